@@ -173,7 +173,7 @@ describe("settings", function()
         peer_queue_bytes_max = true,
         uncommitted_bytes_max = true,
         client_memory_max = true,
-        command_memory_max = true,
+        query_memory_max = true,
         block_bytes_max = true,
         session_timeout_ms = true,
       }
@@ -391,9 +391,9 @@ describe("settings", function()
       { client_memory_max = 2097152 + 4096 },
     },
     {
-      { command_memory_max = 1048576 },
-      "command_memory_max is 1048576",
-      { command_memory_max = 16777216 },
+      { query_memory_max = 1048576 },
+      "query_memory_max is 1048576",
+      { query_memory_max = 16777216 },
     },
     {
       { session_timeout_ms = 4999 },
@@ -475,8 +475,8 @@ describe("settings", function()
     -- what all nodes decide alike knows nothing of a node's own settings
     assert.equal("ok", change({}, { session_timeout_ms = 1000 }, true))
     assert.matches(
-      "command_memory_max is 1048576",
-      change({}, { command_memory_max = 1048576 }, true),
+      "query_memory_max is 1048576",
+      change({}, { query_memory_max = 1048576 }, true),
       1,
       true
     )

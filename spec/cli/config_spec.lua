@@ -109,13 +109,13 @@ describe("moonclave config", function()
       )
 
       -- A setting of the cluster can be changed through a follower or the leader.
-      local told = done(c, "n3", "set", "command_steps_max=1000000", "command-memory-max=64MiB")
+      local told = done(c, "n3", "set", "command_steps_max=1000000", "query-memory-max=64MiB")
       local index = tonumber(
         told:match "^command_steps_max is 1000000 in the cluster, from index (%d+) on\n"
       )
       assert.is_truthy(index, told)
       assert.is_truthy(
-        told:find("command_memory_max is 64MiB in the cluster, from index " .. index, 1, true),
+        told:find("query_memory_max is 64MiB in the cluster, from index " .. index, 1, true),
         told
       )
       everywhere(c, "command_steps_max", 1000000)
@@ -159,7 +159,7 @@ describe("moonclave config", function()
         ["comand_steps_max=5"] = "did you mean command_steps_max?",
         ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
         ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
-        ["command_memory_max=1MiB"] = "it must be at least 16777216",
+        ["query_memory_max=1MiB"] = "it must be at least 16777216",
         ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other",
       } do
         local list = { "set" }
@@ -207,7 +207,7 @@ describe("moonclave config", function()
       assert.are.same({ 1000000, 7, 64 << 20, 0, 3000 }, {
         value(c, "n2", "command_steps_max"),
         value(c, "n2", "session_window"),
-        value(c, "n2", "command_memory_max"),
+        value(c, "n2", "query_memory_max"),
         value(c, "n2", "follower_reads"),
         value(c, "n2", "request_timeout_ms"),
       })

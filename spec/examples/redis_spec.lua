@@ -65,16 +65,13 @@ describe("beside a real Redis, examples/redis", function()
 
   cluster.it("has the same ranges by name if the scores differ", function()
     local pair <close> = pair_support.start()
-    local replies, difference = compare.replies(
-      pair,
-      {
-        words "ZADD z 1 a 2 b 3 c 4 d",
-        words "ZRANGEBYLEX z - +",
-        words "ZREVRANGEBYLEX z (d [b",
-        words "ZLEXCOUNT z (a +",
-        words "ZREMRANGEBYLEX z [b [c",
-      }
-    )
+    local replies, difference = compare.replies(pair, {
+      words "ZADD z 1 a 2 b 3 c 4 d",
+      words "ZRANGEBYLEX z - +",
+      words "ZREVRANGEBYLEX z (d [b",
+      words "ZLEXCOUNT z (a +",
+      words "ZREMRANGEBYLEX z [b [c",
+    })
     assert.is_nil(difference)
     assert.same({ "a", "b", "c", "d" }, replies[2].value)
   end)
@@ -493,7 +490,7 @@ describe("in one machine, examples/redis", function()
   end)
 
   it("takes few steps for one item of a large value", function()
-    machine:configure { command_steps_max = 4000 }
+    machine:configure { command_steps_max = 4000, query_steps_max = 4000 }
     for i = 1, 6000 do
       for _, line in ipairs {
         "RPUSH l #",
@@ -526,7 +523,7 @@ describe("in one machine, examples/redis", function()
     } do
       call(line)
     end
-    assert.error_matches(function() call "LRANGE l 0 -1" end, "command_steps_max")
+    assert.error_matches(function() call "LRANGE l 0 -1" end, "_steps_max")
   end)
 
   it("refuses arguments that are not strings, also within a transaction", function()

@@ -129,7 +129,7 @@ describe("the queue example", function()
 
   it("takes and acknowledges the first job of a backlog within a small budget", function()
     local machine = machines.machine(read_file "examples/queue/fsm.lua")
-    machine:configure { command_steps_max = 5000 }
+    machine:configure { command_steps_max = 5000, query_steps_max = 5000 }
     local index = 1
     local function run(name, arguments)
       index = index + 1

@@ -260,7 +260,6 @@ describe("a variable of a module", function()
       ["nil"] = "false",
       ["'1'"] = "1",
       ["{}"] = "{}",
-      ["('x'):rep(99)"] = "('x'):rep(99)",
       ["2"] = "1",
       ["3"] = "4",
     } do

@@ -7,7 +7,8 @@ local MODULES = 'local json, base64, sha256 = require "moonclave.json", '
   .. 'require "moonclave.sha256"'
 
 local function in_fsm(body, arguments)
-  return fsm.value(body, { before = MODULES, arguments = arguments })
+  local settings = { command_steps_max = 200000000 }
+  return fsm.value(body, { before = MODULES, arguments = arguments, settings = settings })
 end
 
 local function in_api(body)
@@ -213,18 +214,9 @@ describe("in a state machine", function()
     end
   end)
 
-  it(
-    "a text that would become too large a value is not parsed",
-    function()
-      assert.matches(
-        "command_memory_max",
-        (
-          fsm.failure("json.decode('[' .. ('{},'):rep(20000) .. '1]')", {
-            before = MODULES,
-            settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 19 },
-          })
-        )
-      )
-    end
-  )
+  it("a query does not parse a text whose value would exceed its memory", function()
+    local app = fsm.app("return json.decode('[' .. ('{},'):rep(4000) .. '1]')", MODULES)
+    local machine = fsm.machine(app, { settings = { query_memory_max = 1 << 20 } })
+    assert.matches("query_memory_max", select(2, machine:query "run").message)
+  end)
 end)

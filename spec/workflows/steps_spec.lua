@@ -498,6 +498,8 @@ describe("a workflow is parked, and its wake-up undone,", function()
       "by a journal that is too large",
       "for _ = 1, 30 do flow:undo('x', ('x'):rep(200000)) end flow:wait 'x'",
       "the journal has more than",
+      options = "{ instructions_max = 50000000 }",
+      settings = { command_steps_max = 100000000 },
     },
     {
       "by an endless loop",
@@ -529,8 +531,11 @@ describe("a workflow is parked, and its wake-up undone,", function()
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
   } do
     it(row[1], function()
-      local app =
-        main('flow:wait "go" flow:command("note", { text = "a" }) ' .. row[2], row.options)
+      local app = main(
+        'flow:wait "go" flow:command("note", { text = "a" }) ' .. row[2],
+        row.options,
+        row.settings
+      )
       app:start("w", {})
       assert.same({ "parked", "" }, { app:signal("w", "go").status, app:notes() })
       has(app:get "w".problem, row[3])

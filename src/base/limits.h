@@ -28,13 +28,14 @@
 #define LIMITS_TABLE(X) \
     /* constant, name, scope, unit, what the limit counts, the way out, the setting */ \
     X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
-    X(COMMAND_MEMORY,   "command_memory",   CLUSTER, BYTES, "the Lua values of one command or query", "Hold fewer values at once" OR_RAISE(command_memory_max), "command_memory_max") \
     X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max), "entry_bytes_max") \
-    X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command or query", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
+    X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
     X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE_ON_NODE(clients_max), "clients_max") \
     X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots and the log", "Delete what is not needed, or give the node more disk space", NULL) \
     X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Send fewer commands with a key" OR_RAISE(idempotency_bytes_max), "idempotency_bytes_max") \
     X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
+    X(QUERY_MEMORY,     "query_memory",     CLUSTER, BYTES, "the Lua values of one query", "Hold fewer values at once" OR_RAISE(query_memory_max), "query_memory_max") \
+    X(QUERY_STEPS,      "query_steps",      CLUSTER, COUNT, "the Lua instructions of one query", "Do the work in several calls" OR_RAISE(query_steps_max), "query_steps_max") \
     X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max), "block_bytes_max") \
     X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max), "session_bytes_max") \
     X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max), "sessions_max") \

@@ -61,7 +61,9 @@ struct machine_pending {
 
 /* The most that one successful command or query has used of each budget. */
 struct machine_peaks {
-    uint64_t steps, memory_bytes, result_bytes;
+    uint64_t steps;                     /* of a command */
+    uint64_t query_steps, memory_bytes; /* of a query */
+    uint64_t result_bytes;
 };
 
 /* How long a call may run. All zero: until its end. */

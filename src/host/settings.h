@@ -67,10 +67,10 @@
     X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, "a worker that does not respond for this long is restarted") \
     X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, true, "memory limit of one worker; Lua may use half of it. A change replaces the workers") \
     X(api_files_max,           4096, 32, 1048576, "files", NODE, true, "maximum number of open files and sockets of one worker. A change replaces the workers") \
-    X(command_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of one command or query") \
-    X(command_memory_max,      268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "maximum memory for the Lua values of one command") \
-    X(migrate_steps_max,       2000000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of the app's migrate function") \
-    X(migrate_memory_max,      1073741824, 1048576, 17179869184, "bytes", REPLICATED, true, "maximum memory for the Lua values of migrate, and maximum size of the state that it writes") \
+    X(command_steps_max,       10000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of one command. It also bounds the command's memory, at 80 bytes for each") \
+    X(migrate_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of the app's migrate function") \
+    X(query_steps_max,         200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of one query") \
+    X(query_memory_max,        268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "maximum memory for the Lua values of one query") \
     X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, "maximum size of one Lua string, and of one result") \
     X(session_timeout_ms,      3600000, 1000, 2592000000, "ms", REPLICATED, true, "a session expires when it is unused for this long") \
     X(session_window,          128, 1, 4096, "replies", REPLICATED, true, "how many of the newest replies each session keeps; also the limit on its commands in flight") \

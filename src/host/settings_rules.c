@@ -38,7 +38,7 @@ static const struct rule {
      "to hold one entry of entry_bytes_max, or it would always be refused"},
     {"client_memory_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
      "to hold one request of entry_bytes_max, or it would always be refused"},
-    {"command_memory_max", "block_bytes_max", 1, 0, "to hold one block of block_bytes_max"},
+    {"query_memory_max", "block_bytes_max", 1, 0, "to hold one block of block_bytes_max"},
     {"session_timeout_ms", "request_timeout_ms", 1, 0,
      "(request_timeout_ms), or a session may expire while a request waits in it"},
 };

@@ -12,11 +12,10 @@
 #include "script/values.h"
 
 /* The limit for one view, or for loading. A policy for nine servers takes 1% of it. */
-#define STEPS_MAX  500000
-#define MEMORY_MAX ((uint64_t)64 << 20)
-#define BLOCK_MAX  ((uint64_t)16 << 20)
-#define OWN_FILE   "policy.lua"
-#define DEFAULT    "moonclave.policy"
+#define STEPS_MAX 500000
+#define BLOCK_MAX ((uint64_t)16 << 20)
+#define OWN_FILE  "policy.lua"
+#define DEFAULT   "moonclave.policy"
 
 struct policy_vm {
     struct budget budget; /* must be the first field, for budget_of */
@@ -150,8 +149,9 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
         error_set(error, ERROR_SCRIPT, "%.*s: more than %d steps: is there an endless loop?",
                   (int)(end ? end - text : (long)strlen(text)), text, STEPS_MAX);
     } else if (stop != BUDGET_RUNS && stop != BUDGET_STACK) {
-        error_set(error, ERROR_SCRIPT, "%s: it uses more than %d MiB of memory", OWN_FILE,
-                  (int)(MEMORY_MAX >> 20));
+        error_set(error, ERROR_SCRIPT,
+                  "%s: it makes a string of more than %d MiB, or the system has no memory",
+                  OWN_FILE, (int)(BLOCK_MAX >> 20));
     } else {
         error_set(error, ERROR_SCRIPT, "%s", text);
     }
@@ -192,7 +192,6 @@ enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct
     vm->L = budget_new_state(&vm->budget);
     vm->budget.steps_max = STEPS_MAX;
     enum error_code code = run(vm, open_vm, NULL, &vm->problem);
-    vm->budget.memory_max = MEMORY_MAX;
     vm->budget.block_max = BLOCK_MAX;
     if (code == ERROR_OK) code = run(vm, load_policy, NULL, &vm->problem);
     if (code == ERROR_OK) vm->problem.code = ERROR_OK;

@@ -23,11 +23,13 @@ static const struct pure_host *host_of(lua_State *L)
     return lua_touserdata(L, lua_upvalueindex(1));
 }
 
-/* Charges for a call that needs so many bytes of memory, and returns the empty scratch buffer. */
+/* Charges for a call that needs so many bytes of memory outside of Lua, and returns the empty
+ * scratch buffer. */
 static struct buffer *begin(lua_State *L, uint64_t steps, uint64_t bytes)
 {
     if (host_of(L)->is_replicated) budget_charge(L, CALL_STEPS + steps);
-    if (host_of(L)->is_replicated && bytes > budget_of(L)->memory_max) budget_end(L, BUDGET_MEMORY);
+    const uint64_t memory_max = host_of(L)->is_replicated ? budget_of(L)->memory_max : 0;
+    if (memory_max > 0 && bytes > memory_max) budget_end(L, BUDGET_MEMORY);
     buffer_clear(host_of(L)->scratch(L));
     return host_of(L)->scratch(L);
 }

@@ -531,8 +531,6 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
             lua_pop(L, 1);
         }
     }
-    /* Which keys came first differs between nodes, and a census sees them. */
-    if (count > FEW_KEYS) lua_settop(L, top);
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
     if (!valid) refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
     if (array && last == (int64_t)count && tag != VALUE_OBJECT &&

@@ -27,8 +27,8 @@ The sandbox has these parts of Lua 5.4:
 ---`migrate` is called once on every node, in one transaction, with the state and its version. It
 ---returns the state, or a table to replace the state. If migrate raises an error, every node
 ---refuses the new version, and nothing changes. Without a migrate, a newer version takes the state
----as it is, and an older one is refused. migrate has its own budget (migrate_steps_max,
----migrate_memory_max); commands and queries wait meanwhile. `init` is not called. The code is
+---as it is, and an older one is refused. migrate has its own budget (migrate_steps_max);
+---commands and queries wait meanwhile. `init` is not called. The code is
 ---loaded again after migrate, so variables that migrate sets in its module are lost.
 ---
 ---To refuse, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a

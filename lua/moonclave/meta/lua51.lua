@@ -5,7 +5,7 @@
 
 `local lua51 = require "moonclave.lua51"` runs a text as Redis runs a script: as Lua 5.1,
 whose numbers are all doubles, with `string`, `table`, `math`, `bit`, `struct`, `cjson` and
-`cmsgpack`. A script may spend a fifth of its command's steps. It reaches only what the app gives
+`cmsgpack`. A script spends the steps of its command. It reaches only what the app gives
 it, and keeps nothing between calls.
 
 A script gets copies of the app's values, and functions only through `lua51.globals`. The app gets a

@@ -17,9 +17,9 @@ through a step are JSON of at most 256 KiB.
 ---  transaction
 ---@field steps_max? integer  a workflow with more steps is parked; default 1,000
 ---@field instructions_max? integer a wake-up that takes more, with its commands, parks it; default
----  50,000,000
+---  8,000,000
 ---@field check_max? integer a deploy replays so many steps, and then only samples; default
----  1,000,000
+---  100,000
 
 ---The options of an action. A deploy changes them also for the calls that wait.
 ---@class moonclave.workflows.action_options

@@ -32,7 +32,7 @@ local CALL = { group = TEXT, lease_ms = COUNT, retry_ms = COUNT, tries = COUNT }
 
 local NO_LIMIT = math.maxinteger
 local MODULE_DEFAULTS =
-  { check_max = 1000000, instructions_max = 50000000, keep_ms = 86400000, steps_max = 1000 }
+  { check_max = 100000, instructions_max = 8000000, keep_ms = 86400000, steps_max = 1000 }
 local ACTION_DEFAULTS =
   { concurrency = NO_LIMIT, lease_ms = 30000, per_ms = 1000, retry_ms = 500, tries = NO_LIMIT }
 

@@ -20,8 +20,9 @@ local M = {}
 M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
 
 local JOURNAL_BYTES_MAX = 4 << 20
--- after replays of this size (M.size), a command leaves further wake-ups to timers
-local INLINE_BYTES = 2 << 20
+-- After replays of this size (M.size), a command leaves further wake-ups to timers. They can take
+-- 25 steps for each byte, and one more wake-up must still fit into command_steps_max.
+local INLINE_BYTES = 64 << 10
 -- The line at which a budget runs out may differ between releases of Lua, so the state must not
 -- have it.
 local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: "
@@ -303,7 +304,7 @@ function M.wake_now(world, run)
 end
 
 ---Wakes a workflow in a transaction of its own. If it exceeds a limit that nothing can catch, such
----as command_memory_max, a second timer parks it. Otherwise the first timer cancels the second.
+---as block_bytes_max, a second timer parks it. Otherwise the first timer cancels the second.
 function M.wake_later(world, run)
   if run.guard then return run end
   world.ctx.after(0, "wake", run.id)

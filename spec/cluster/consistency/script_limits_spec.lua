@@ -14,12 +14,12 @@ local APP = [[
     arguments = { fill = { n = "integer" } },
   }]]
 
-describe("a command near command_memory_max", function()
+describe("a command near command_steps_max", function()
   cluster.it("has one outcome, whichever nodes have run a query or restarted before", function()
     local c <close> = cluster.new {
       nodes = 3,
       app = false,
-      flags = { "--command-memory-max=1MiB", "--block-bytes-max=1MiB", "--heartbeat-ms=20" },
+      flags = { "--command-steps-max=200000", "--heartbeat-ms=20" },
     }
     c.app = c.folder .. "/app.lua"
     cluster.write_file(c.app, APP)
@@ -47,7 +47,7 @@ describe("a command near command_memory_max", function()
       if reply.body == "true" then
         done = done + 1
       else
-        assert.matches("command_memory_max", reply.body)
+        assert.matches("command_steps_max", reply.body)
       end
       all_agree()
       return reply.body == "true"

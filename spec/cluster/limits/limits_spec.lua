@@ -12,6 +12,7 @@ function fsm.init() return {} end
 function fsm.commands.put(state, args) state[args.key] = args.size and ("v"):rep(args.size) end
 function fsm.commands.text(_, args) return ("v"):rep(args.size or 0) end
 function fsm.queries.spin(_, args) for _ = 1, tonumber(args.steps) do end end
+fsm.commands.count = fsm.queries.spin
 function fsm.queries.texts(_, args)
   local list = {}
   for i = 1, tonumber(args.count) do list[i] = ("v"):rep(1000) .. i end
@@ -200,15 +201,15 @@ describe("the limit", function()
   end)
 
   scenario(
-    "command_memory",
-    { flags = { "--command-memory-max=1MiB", "--block-bytes-max=64KiB" } },
+    "query_memory",
+    { flags = { "--query-memory-max=1MiB", "--block-bytes-max=64KiB" } },
     function(self)
       succeeds(self:query("texts", "count=500"))
       assert.is_nil(self:warning())
       succeeds(self:query("texts", "count=900"))
       self:warns()
       self:refuses(500, self:query("texts", "count=1100"))
-      self:set "command_memory_max=4MiB"
+      self:set "query_memory_max=4MiB"
       succeeds(self:query("texts", "count=1100"))
     end
   )
@@ -226,11 +227,20 @@ describe("the limit", function()
   end)
 
   scenario("command_steps", { flags = { "--command-steps-max=100000" } }, function(self)
+    self:refuses(500, self:command("count", '{"steps":110000}'))
+    assert.is_nil(self:warning())
+    succeeds(self:command("count", '{"steps":90000}'))
+    self:warns()
+    self:set "command_steps_max=1000000"
+    succeeds(self:command("count", '{"steps":110000}'))
+  end)
+
+  scenario("query_steps", { flags = { "--query-steps-max=100000" } }, function(self)
     self:refuses(500, self:query("spin", "steps=110000"))
     assert.is_nil(self:warning())
     succeeds(self:query("spin", "steps=90000"))
     self:warns()
-    self:set "command_steps_max=1000000"
+    self:set "query_steps_max=1000000"
     succeeds(self:query("spin", "steps=110000"))
   end)
 

@@ -25,7 +25,11 @@ local function start()
   local c = cluster.new {
     nodes = 3,
     app = false,
-    flags = { "--command-steps-max=100000000000", "--request-timeout-ms=60s" },
+    flags = {
+      "--command-steps-max=100000000000",
+      "--query-steps-max=100000000000",
+      "--request-timeout-ms=60s",
+    },
   }
   c.app = c.folder .. "/app.lua"
   cluster.write_file(c.app, APP)

@@ -214,18 +214,15 @@ describe("the settings of a backup", function()
     local new <close> = started(1)
     local text = restore(new, backup_of(old))
     assert.matches(
-      "setting:  command_steps_max becomes 70000000 as in the backup; it is 200000000",
+      "setting:  command_steps_max becomes 70000000 as in the backup; it is 10000000",
       text
     )
     for _ = 1, 2 do
-      assert.same(
-        { 70000000, 600000, 64 << 20 },
-        {
-          setting(new, "command_steps_max"),
-          setting(new, "idempotency_min_ms"),
-          setting(new, "state_bytes_max"),
-        }
-      )
+      assert.same({ 70000000, 600000, 64 << 20 }, {
+        setting(new, "command_steps_max"),
+        setting(new, "idempotency_min_ms"),
+        setting(new, "state_bytes_max"),
+      })
       post(new, "/v1/snapshot")
       new:stop "n1"
       new:start()
@@ -237,10 +234,10 @@ describe("the settings of a backup", function()
     local path = backup_of(old)
     local new <close> = started(1, { "--state-bytes-max=32MiB" })
     assert.matches(
-      "setting:  command_steps_max stays 200000000; the backup has 70000000",
+      "setting:  command_steps_max stays 10000000; the backup has 70000000",
       restore(new, path, "--settings=cluster")
     )
-    assert.equal(200000000, setting(new, "command_steps_max"))
+    assert.equal(10000000, setting(new, "command_steps_max"))
     assert.matches(
       '"settings":{"dropped":{"state_bytes_max":67108864},"taken":{"command_steps_max":70000000,',
       restore(new, path, "--json"),

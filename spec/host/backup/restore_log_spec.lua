@@ -541,12 +541,12 @@ describe("what is restored", function()
         assert.equal("bad_request", select(2, begin(w, backup)))
       end
       -- less than block_bytes_max
-      backup.settings = { session_window = 5, command_memory_max = 1 << 20 }
+      backup.settings = { session_window = 5, query_memory_max = 1 << 20 }
       local id = begin(w, backup)
       send(w, backup, id)
       local code, body = step(w, w.n1, "commit", id)
       assert.equal("bad_request", code)
-      assert.matches("nothing has changed: command_memory_max is 1048576", body.message)
+      assert.matches("nothing has changed: query_memory_max is 1048576", body.message)
       backup.settings = { session_window = 5, idempotency_min_ms = 600000 }
       id = begin(w, backup)
       send(w, backup, id)

@@ -165,8 +165,8 @@ describe("the cluster's settings", function()
       refused(
         w,
         node,
-        { command_memory_max = MIB },
-        "command_memory_max is 1048576: it must be at least 16777216"
+        { query_memory_max = MIB },
+        "query_memory_max is 1048576: it must be at least 16777216"
       )
       refused(
         w,
@@ -198,7 +198,7 @@ describe("the cluster's settings", function()
       .. "everywhere alike",
     function()
       local w <close> = cluster()
-      local a = w.n1:admin("config", { command_memory_max = "16MiB" })
+      local a = w.n1:admin("config", { query_memory_max = "16MiB" })
       -- looked at before the first is applied
       local b = w.n1:admin("config", { block_bytes_max = "17MiB" })
       w:settle()
@@ -210,7 +210,7 @@ describe("the cluster's settings", function()
       for _, node in ipairs(w.nodes) do
         assert.same(
           { 16 * MIB, 16 * MIB },
-          { value(node, "command_memory_max"), value(node, "block_bytes_max") }
+          { value(node, "query_memory_max"), value(node, "block_bytes_max") }
         )
         assert.equal(16 * MIB, node.machine.settings.block_bytes_max)
         assert.equal(base.null, node.host:config().settings.block_bytes_max.index)
@@ -563,7 +563,7 @@ describe("a flag that the cluster does not go by", function()
     w:advance(150)
     assert.equal(
       1,
-      w.n3:logged "was started with command_steps_max=5000, the cluster has 200000000"
+      w.n3:logged "was started with command_steps_max=5000, the cluster has 10000000"
     )
     assert.equal(0, w.n1:logged "was started with")
     assert.equal(0, w.n3:logged "session_window")

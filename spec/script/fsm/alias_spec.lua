@@ -236,13 +236,13 @@ describe("a table in two places", function()
     "cannot grow the state without bounds",
     function()
       assert.matches(
-        "command_memory_max",
+        "command_steps_max",
         (
           failure(
             [[
       state[1] = { 1 }
       for i = 2, 20 do state[i] = { state[i - 1], state[i - 1], state[i - 1], state[i - 1] } end]],
-            { settings = { command_memory_max = 1 << 20 } }
+            { settings = { command_steps_max = 200000 } }
           )
         )
       )

@@ -31,7 +31,6 @@ describe("a long list", function()
         run(machine, "l.name = 'queue' expire(l, 15000, 5000)")
         machine:configure {
           command_steps_max = 10000,
-          command_memory_max = 1 << 20,
           state_bytes_max = 1 << 30,
         }
         machine:pace(10000)

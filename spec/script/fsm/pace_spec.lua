@@ -122,7 +122,8 @@ end)
 
 describe("a query in the background", function()
   it("ends when it is interrupted, also within a function in C", function()
-    local machine = new(nil, { command_steps_max = 100000000000 })
+    local machine =
+      new(nil, { command_steps_max = 100000000000, query_steps_max = 100000000000 })
     machine:pace(2500, true)
     for _, code in ipairs {
       "while true do pcall(function() while true do end end) end",

@@ -203,7 +203,6 @@ describe("ctx.sql.put", function()
   it("refuses a row above 16 MiB, whatever the budgets", function()
     local machine = new(nil, {
       block_bytes_max = 64 << 20,
-      command_memory_max = 256 << 20,
       command_steps_max = 1 << 30,
     })
     local _, _, reply = run(
@@ -247,10 +246,6 @@ describe("ctx.sql.put", function()
     local code =
       "local row = { account = ('x'):rep(1000), n = 1 } for _ = 1, 2000 do put('entries', row) end"
     assert.equal(2000, #run(new(), code))
-    assert.matches(
-      "command_memory_max",
-      select(3, run(new(nil, { command_memory_max = 1 << 20 }), code)).message
-    )
     assert.matches(
       "command_steps_max",
       select(3, run(new(nil, { command_steps_max = 200000 }), code)).message

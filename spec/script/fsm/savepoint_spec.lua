@@ -76,13 +76,13 @@ describe("a savepoint", function()
     "pays for the values that it puts back, because each one is a copy until the command ends",
     function()
       assert.matches(
-        "command_memory_max",
+        "command_steps_max",
         (
           failure(
             [[
       state.large = ("x"):rep(100000)
       for _ = 1, 100 do moonclave.savepoint(function() state.large = nil; error "no" end, log) end]],
-            { settings = { command_memory_max = 4 << 20 } }
+            { settings = { command_steps_max = 500000 } }
           )
         )
       )

@@ -139,33 +139,26 @@ describe("a state that has reached state_bytes_max", function()
 end)
 
 describe("one command", function()
-  local settings =
-    { state_bytes_max = 1 << 30, command_memory_max = 16 * MIB, block_bytes_max = 16 * MIB }
+  local settings = { state_bytes_max = 1 << 30, command_steps_max = 700000 }
 
-  it(
-    "cannot take more than a command's memory before it is refused, in many small tables either",
-    function()
-      for name, count in pairs { tables = 100000, list = 130000, churn = 40000 } do
-        local machine = machine_of(settings)
-        local code, reply = machine:apply({ index = 2 }, name, { count = count })
-        assert.equal("command_failed", code, name)
-        assert.equal(
-          "more than 16777216 bytes of memory (command_memory_max). Hold fewer values at once, or "
-            .. "raise the limit with `moonclave config set command_memory_max=...`",
-          reply.message
-        )
-        assert.same({}, machine:state().items)
-      end
+  it("cannot add more small tables than its steps allow", function()
+    for name, count in pairs { tables = 100000, list = 130000, churn = 40000 } do
+      local machine = machine_of(settings)
+      local code, reply = machine:apply({ index = 2 }, name, { count = count })
+      assert.equal("command_failed", code, name)
+      assert.matches("command_steps_max", reply.message)
+      assert.same({}, machine:state().items)
     end
-  )
+  end)
 
-  it("nor by copying what is there", function()
+  it("cannot copy more small tables than its steps allow", function()
     local machine = machine_of(settings)
     local function apply(name, arguments) return (machine:apply({ index = 2 }, name, arguments)) end
     -- What is in them is little: the memory is that of the tables themselves.
     assert.equal("ok", (machine:apply({ index = 2 }, "list", { count = 40000 })))
     assert.equal("ok", apply("copy", { from = "list", to = "one" }))
     assert.is_true(machine:bytes() > 16 * MIB)
+    machine:configure { state_bytes_max = 1 << 30, command_steps_max = 400000 }
     assert.equal("command_failed", apply("double"))
     assert.equal("ok", apply("delete", { key = "one" }))
     assert.equal("ok", apply("double"))
@@ -189,8 +182,8 @@ describe("one command", function()
     assert.equal("ok", (machine:apply({ index = 2 }, "churn", { count = 400 })))
   end)
 
-  it("is held to what it was before, where there is no limit", function()
-    local machine = machine_of { command_memory_max = 16 * MIB, block_bytes_max = 16 * MIB }
+  it("may add any amount within its steps if the state has no limit", function()
+    local machine = machine_of {}
     assert.equal("ok", (machine:apply({ index = 2 }, "tables", { count = 100000 })))
   end)
 end)

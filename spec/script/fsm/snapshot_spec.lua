@@ -158,8 +158,7 @@ describe("a state machine's snapshot", function()
       return { commands = { spin = spin, idle = function() return #text end } }]]
     local machine = support.machine(code)
     local bytes, hash = written(machine, 100)
-    local small =
-      { command_steps_max = 1000, command_memory_max = 1 << 20, block_bytes_max = 65536 }
+    local small = { command_steps_max = 1000, block_bytes_max = 65536 }
     local other = fsm.new(small)
     assert.equal("script_error", (other:load(fsm.bundle { ["fsm.lua"] = code }, nil, INIT)))
     other = fsm.new(small)
@@ -179,17 +178,12 @@ describe("a state machine's snapshot", function()
     local machine = fsm.new()
     machine:configure { command_steps_max = 5000 }
     local bytes, hash = written(support.machine "return { commands = {} }", 100)
-    assert.equal(
-      "ok",
-      (
-        machine:restore_begin(
-          fsm.bundle {
-            ["fsm.lua"] = "return { commands = { spin = function() while true do end end } }",
-          },
-          INIT
-        )
-      )
-    )
+    assert.equal("ok", (machine:restore_begin(
+      fsm.bundle {
+        ["fsm.lua"] = "return { commands = { spin = function() while true do end end } }",
+      },
+      INIT
+    )))
     assert.equal("ok", (machine:restore_feed(bytes)))
     assert.equal("ok", (machine:restore_finish(INIT, hash)))
     assert.equal("command_failed", (machine:apply({ index = 9 }, "spin")))

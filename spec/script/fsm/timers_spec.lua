@@ -200,9 +200,9 @@ describe("an expiry", function()
   end)
 
   it("is charged when it is copied", function()
-    machine = new { command_memory_max = 4 << 20 }
+    machine = new { command_steps_max = 500000 }
     run "for i = 1, 1000 do state.t[i] = i expire(state.t, i, 2000) end"
-    refused("state[('x'):rep(100000)] = state.t", "command_memory_max")
+    refused("state[('x'):rep(100000)] = state.t", "command_steps_max")
   end)
 
   -- Each number in the state is the time at which it must expire; `true` never expires.

@@ -190,15 +190,10 @@ log "loads"]]
         app(2, "function fsm.migrate(state) state.items = {} while true do end end"),
         "more than 2000000 steps %(migrate_steps_max%).*config set migrate_steps_max=",
       },
-      {
-        app(2, "function fsm.migrate(state) local t = {} for i = 1, 1e9 do t[i] = i end end"),
-        "config set migrate_memory_max=\\|config set block_bytes_max=",
-      },
       { "no bundle", "bundle" },
     } do
       machine:configure {
         migrate_steps_max = row[2]:find "steps" and 2000000 or nil,
-        migrate_memory_max = 1 << 20,
       }
       local code, text = machine:upgrade(row[1], DEPLOY)
       assert.equal("script_error", code)

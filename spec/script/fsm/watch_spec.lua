@@ -61,13 +61,12 @@ describe("a watched command", function()
     end)
   end
 
-  it("runs out of memory and of stack as any other", function()
+  it("runs out of steps and of stack as any other", function()
     for body, message in pairs {
-      ["local t = {} while true do t[#t + 1] = {} end"] = "memory",
+      ["local t = {} while true do t[#t + 1] = {} end"] = "steps",
       ["local function f() return 1 + f() end f()"] = "stack overflow",
     } do
-      local settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 20 }
-      if message ~= "memory" then settings = nil end
+      local settings = { command_steps_max = 200000 }
       local plain = { machine_of(app(body), settings):apply({}, "run") }
       assert.matches(message, plain[2].message)
       assert.same(plain, select(2, profiled(app(body), settings)))
@@ -115,14 +114,11 @@ end } }]]
     end
     assert.is_true(large["run;run;fsm.lua:14"] >= 10)
     large["run;run;fsm.lua:14"], large["run;run;down;fsm.lua:8"] = nil, nil
-    assert.same(
-      {
-        ["run;run;fails;spin;fsm.lua:2"] = 1,
-        ["run;run;spin;fsm.lua:2"] = 6,
-        ["run;run;down;spin;fsm.lua:2"] = 3,
-      },
-      large
-    )
+    assert.same({
+      ["run;run;fails;spin;fsm.lua:2"] = 1,
+      ["run;run;spin;fsm.lua:2"] = 6,
+      ["run;run;down;spin;fsm.lua:2"] = 3,
+    }, large)
   end)
 
   it("adds up by call, function and line", function()

@@ -220,8 +220,7 @@ describe("moonclave.lua51", function()
 
   it("ends a script that spends its budget, whatever it catches", function()
     local m = machine {
-      command_steps_max = 1500000,
-      command_memory_max = 4 << 20,
+      command_steps_max = 300000,
       block_bytes_max = 1 << 20,
     }
     local long = "local a, b = ('0'):rep(400000), ('0'):rep(400000) local t = { [a] = 1 } for i = "
@@ -256,11 +255,7 @@ describe("moonclave.lua51", function()
     for _, text in ipairs(texts) do
       assert.matches("^failed: .*more than 300000 steps", outcome(m, text), text)
     end
-    m = machine { command_memory_max = 4 << 20, block_bytes_max = 1 << 20 }
-    assert.matches(
-      "command_memory_max",
-      outcome(m, "pcall(function() local t while 1 do t = { t } end end)")
-    )
+    m = machine { block_bytes_max = 1 << 20 }
     assert.matches(
       "block_bytes_max",
       outcome(m, "local a = ('a'):rep(600000) pcall(cjson.encode, { a, a })")
@@ -310,35 +305,6 @@ describe("moonclave.lua51", function()
       for _ = 1, 3 do
         assert.equal(1, outcome(enough, text))
         assert.matches("more than %d+ steps", outcome(short, text))
-      end
-    end)
-
-    it("the memory that is left for others", function()
-      local text =
-        "local t = {} for i = 1, 100 do t[i] = ('x'):rep(20000) end for i = 1, 2000 do end return 1"
-      local settings = { block_bytes_max = 1 << 20 }
-      settings.command_memory_max = lowest_limit(
-        settings,
-        "command_memory_max",
-        1 << 20,
-        4 << 20,
-        text
-      ) + 20000
-      local m = machine(settings)
-      for i = 1, 600 do
-        assert.equal(i, outcome(m, ("local a = '%s' return %d"):format(("x"):rep(30000), i)))
-      end
-      assert.equal(1, outcome(m, text))
-      -- Lua frees only half of its spare call frames in one collection.
-      for n = 3000, 9000, 2000 do
-        assert.equal(
-          1,
-          outcome(
-            m,
-            ("local function f(n) return n < 1 and 1 or f(n - 1) end return f(%d)"):format(n)
-          )
-        )
-        assert.equal(1, outcome(m, text), n)
       end
     end)
   end)

@@ -3,19 +3,13 @@ local fsm = require "native.machine"
 
 local small = {
   command_steps_max = 1000000,
-  command_memory_max = 8 * 1024 * 1024,
   block_bytes_max = 1024 * 1024,
 }
 local steps =
   "more than 1000000 steps %(command_steps_max%): is there an endless loop%? Do the work in "
 
-local OUT_OF_MEMORY = "more than 8388608 bytes of memory (command_memory_max). "
-  .. "Hold fewer values at once, or raise "
-  .. "the limit with `moonclave config set command_memory_max=...`"
-
 local many_steps = {
   command_steps_max = 100000000,
-  command_memory_max = 8 * 1024 * 1024,
   block_bytes_max = 1024 * 1024,
 }
 
@@ -147,11 +141,16 @@ describe("steps", function()
     end
   end)
 
-  it("hold for queries too", function()
-    local machine = support.machine(support.app "while true do end", { settings = small })
-    local code, reply = machine:query "run"
+  it("of a query have their own limit", function()
+    local machine = support.machine(
+      support.app "for _ = 1, command do end",
+      { settings = { command_steps_max = 10000, query_steps_max = 100000 } }
+    )
+    assert.equal("ok", (machine:query("run", 90000)))
+    local code, reply = machine:query("run", 110000)
     assert.equal("command_failed", code)
-    assert.matches(steps, reply.message)
+    assert.matches("100000 steps %(query_steps_max%).*set query_steps_max=", reply.message)
+    assert.matches("command_steps_max", select(2, machine:apply({}, "run", 90000)).message)
   end)
 
   it("follow the replicated settings", function()
@@ -165,133 +164,6 @@ describe("steps", function()
 end)
 
 describe("memory", function()
-  it("ends a command that takes too much, alike everywhere", function()
-    local message = OUT_OF_MEMORY
-    assert.equal(
-      message,
-      spent(
-        [[
-      local t = {} for i = 1, 300000 do t[i % 30000] = { i } end
-      local u = {} for i = 1, 60000 do u[i] = { {} } end t.u = u]],
-        many_steps
-      )
-    )
-    assert.equal(
-      message,
-      spent(
-        [[
-      local t = {} while true do pcall(function() for i = 1, 1e9 do t = { t } end end) end]],
-        many_steps
-      )
-    )
-    assert.equal(
-      message,
-      spent("local t = {} for i = 1, 30000 do t[i] = ('x'):rep(500) .. i end", many_steps)
-    )
-  end)
-
-  it("finds values wherever a command holds them", function()
-    for _, body in ipairs {
-      "local t = {} for i = 1, 1e9 do t[i] = 1 end",
-      "local t = {} while true do t[{}] = true end",
-      "local t = {} while true do t = setmetatable({}, t) end",
-      "local f while true do local g = f f = function() return g end end",
-      "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(10000) end",
-      "local function tree(d) return d > 0 and { tree(d - 1), tree(d - 1) } end tree(30)",
-      [[local a local function b(d) return { a(d - 1), a(d - 1) } end
-        function a(d) if d > 0 then return b(d) end end a(30)]],
-      "local function f() return ('x'):rep(100000) .. f() end f()",
-      "local function f(...) f(('x'):rep(100000), ...) end f()",
-      "local function f() for _ in ('x'):rep(100000):gmatch 'x' do f() end end f()",
-      "local t = {} local function f(...) while true do t[#t + 1] = { ... "
-        .. "} end end f(('x'):rep(50000):byte(1, -1))",
-      "local t = {} for i = 1, 23 do t = { t, t } end copy(t)",
-      "state.t = {} for i = 1, 22 do state.t = { state.t, state.t } end copy(state.t)",
-    } do
-      assert.matches("(command_memory_max)", spent(body, many_steps), 1, true, body)
-    end
-  end)
-
-  it("does not count what is left in registers that no variable holds", function()
-    local names = "a, b, c, d, e, f, g, h, j, k"
-    local options = {
-      settings = { command_memory_max = 1 << 20 },
-      before = "local LARGE = ('y'):rep(600000)",
-    }
-    for _, round in ipairs {
-      "",
-      "do local _ <close> = nil if i then goto continue end end local "
-        .. names
-        .. " ::continue::",
-    } do
-      for padding = 0, 9 do -- so that ticks fall on other instructions
-        local body = ([[
-          local held = ("x"):rep(600000)
-          do local %s = 0, 0, 0, 0, 0, 0, 0, 0, 0, LARGE end
-          for i = 1, 30000 do %s %s end]]):format(
-          names,
-          ("held = held "):rep(padding),
-          round
-        )
-        assert.equal("ok", (support.run(body, options)), round)
-      end
-    end
-  end)
-
-  it("refuses arguments that would not fit, before it unpacks them", function()
-    local tables = {}
-    for i = 1, 20000 do
-      tables[i] = {}
-    end
-    local options = { settings = { command_memory_max = 1 << 20 }, arguments = tables }
-    assert.matches("command_memory_max", (support.failure("return 1", options)))
-  end)
-
-  it("does not count garbage of earlier commands", function()
-    local machine = support.machine(
-      support.app [[
-      local t = {} for i = 1, 5000 do t[i] = { i, {} } end]],
-      { settings = small }
-    )
-    for i = 1, 60 do
-      assert.equal("ok", (machine:apply({ index = i }, "run")))
-    end
-  end)
-
-  it("does not count the stack that an earlier query has used", function()
-    local machine = support.machine(
-      support.app(
-        [[
-      local held = { deep(command.depth) }
-      for i = 1, command.strings do held[i] = ("x"):rep(100000) .. i end
-      for _ = 1, 2000 do end]],
-        "local function deep(n) return n > 0 and 1 + deep(n - 1) or 0 end"
-      ),
-      { settings = { command_memory_max = 16 << 20 } }
-    )
-    assert.equal("ok", (machine:query("run", { depth = 9000, strings = 0 })))
-    assert.equal("ok", (machine:apply({ index = 1 }, "run", { depth = 0, strings = 160 })))
-  end)
-
-  it("counts neither freed blocks nor the loaded app", function()
-    local machine = support.machine(
-      support.app [[
-      local held = { command.bytes }
-      for i = 1, command.tables do held[i] = {} end
-      for _ = 1, 2000 do end]],
-      { settings = { command_memory_max = 1 << 20 } }
-    )
-    assert.equal("ok", (machine:apply({ index = 1 }, "run", { tables = 8000 })))
-    assert.equal(
-      "ok",
-      (machine:apply({ index = 2 }, "run", { tables = 0, bytes = ("x"):rep(990000) }))
-    )
-    assert.equal(
-      "command_failed",
-      (machine:apply({ index = 3 }, "run", { tables = 0, bytes = ("x"):rep(1 << 20) }))
-    )
-  end)
-
   it("ends a command that asks for one block too large", function()
     local message = "a string of more than 1048576 bytes (block_bytes_max). "
       .. "Handle the data in smaller pieces, "
@@ -326,11 +198,29 @@ describe("memory", function()
     assert.matches("resulting string too large", spent("return ('x'):rep(1 << 40)", many_steps))
   end)
 
-  it("bounds what one command writes to the state", function()
-    local message =
-      spent("local s = ('x'):rep(100000) for i = 1, 1e9 do state[i] = s end", many_steps)
-    assert.matches("memory", message)
+  it(
+    "that a command writes to the state is bounded by its steps",
+    function()
+      assert.matches(
+        steps,
+        spent "local s = ('x'):rep(100000) for i = 1, 1e9 do state[i] = s end"
+      )
+    end
+  )
+
+  it("for the arguments of a command is charged before they are unpacked", function()
+    local tables = {}
+    for i = 1, 20000 do
+      tables[i] = {}
+    end
+    local options = { settings = { command_steps_max = 20000 }, arguments = tables }
+    assert.matches("command_steps_max", (support.failure("return 1", options)))
   end)
+
+  it(
+    "is not blamed when a command itself raises Lua's message for it",
+    function() assert.equal("not enough memory", spent "error('not enough memory', 0)") end
+  )
 
   it("bounds results", function()
     local message = spent(
@@ -408,37 +298,12 @@ describe("exhaustion", function()
     until code == "ok"
     assert.is_true(nth > 40, nth)
   end)
-
-  it("is not confused by a block that was refused long before", function()
-    -- Many short strings make Lua ask for a larger table of all strings, past block_bytes_max here,
-    -- and it gets over that; when it does depends on the garbage of earlier commands, so what is
-    -- said must not.
-    local limits = {
-      command_steps_max = 100000000,
-      command_memory_max = 8 * 1024 * 1024,
-      block_bytes_max = 65536,
-    }
-    assert.equal(
-      OUT_OF_MEMORY,
-      spent(
-        [[
-      local t = {}
-      for i = 1, 1e9 do
-        local u = {}
-        for j = 1, 100 do u[j] = 'k' .. i .. ' ' .. j end
-        t = { u, t }
-      end]],
-        limits
-      )
-    )
-  end)
 end)
 
 describe("recursion", function()
   it("that is too deep fails alike", function()
     local default = {
       command_steps_max = 50000000,
-      command_memory_max = 256 * 1024 * 1024,
       block_bytes_max = 16 * 1024 * 1024,
     }
     assert.matches(

@@ -5,8 +5,8 @@ local fsm = require "native.machine"
 local merged = require "support.merged"
 
 local MIB = 1 << 20
-local SMALL = { command_memory_max = MIB, block_bytes_max = MIB }
-local ROOMY = { command_memory_max = 256 * MIB, block_bytes_max = 16 * MIB }
+local SMALL = { block_bytes_max = MIB }
+local ROOMY = { block_bytes_max = 16 * MIB }
 
 -- Command and query `run` are the body, with the size `n`. So are the timer that `later` sets, and
 -- `migrate`.
@@ -174,18 +174,11 @@ end
 
 local KEYS = [[local t = {} for i = 1, n do t["k" .. i] = i end]]
 
-describe("the limit of memory gives the same outcome", function()
-  local MEMORY = "bytes of memory"
+describe("a command that allocates has the same outcome at the step limit", function()
+  local STEPS = { command_steps_max = 150000 }
 
-  it(
-    "for a table with many names",
-    function()
-      assert.is_true(sweep { body = KEYS, limit = MEMORY, low = 1000, high = 60000 } > 12050)
-    end
-  )
-
-  -- After each of these, a string of n bytes fills the rest: so the sweep finds a difference of one
-  -- byte.
+  -- After each of these, a string of n bytes takes the remaining steps. So the sweep finds a
+  -- difference of one step.
   for _, case in ipairs {
     { "short strings", [[local t = {} for i = 1, 5000 do t[i] = "name " .. i end]] },
     {
@@ -244,88 +237,28 @@ describe("the limit of memory gives the same outcome", function()
       function()
         sweep {
           body = case[2] .. [[ local rest = ("x"):rep(n) linger()]],
-          limit = MEMORY,
+          settings = STEPS,
+          limit = "steps",
           low = 1000,
-          high = MIB - 100,
+          high = 2 * MIB,
         }
       end
     )
   end
 
-  it(
-    "for a recursion",
-    function()
-      sweep {
-        body = [[local function f(d) local s = ("x"):rep(900) if d == 0 then linger() else f(d ]]
-          .. [[- 1) end end f(n)]],
-        limit = MEMORY,
-        low = 100,
-        high = 2000,
-      }
-    end
-  )
-
-  it(
-    "for the operands of a long expression, and for a recursion through metamethods",
-    function()
-      sweep {
-        body = "select(1, " .. ("('x'):rep(n), "):rep(20) .. "0)",
-        limit = MEMORY,
-        low = 1000,
-        high = 100000,
-      }
-      sweep {
-        body = [[local t = {}
-      setmetatable(t, { __index = function(_, d) return d > 0 and ("x"):rep(50000) == t[d - 1] end })
-      return t[n] ]],
-        limit = MEMORY,
-        low = 1,
-        high = 60,
-      }
-    end
-  )
-
-  it("within a pcall, and in the handler of an xpcall", function()
-    sweep {
-      body = "return pcall(function() " .. KEYS .. " end)",
-      limit = MEMORY,
-      low = 1000,
-      high = 60000,
-    }
-    sweep {
-      body = [[local t = {} t.a, t.b, t.c = { t }, { { t } }, {}
-      return xpcall(copy, function() local rest = ("x"):rep(n) linger() end, t)]],
-      limit = MEMORY,
-      low = 1000,
-      high = MIB - 100,
-    }
+  it("for a script in Lua 5.1", function()
+    local body = [[script("local t = {} for i = 1, ... do t['k' .. i] = i end", n)]]
+    sweep { body = body, settings = STEPS, limit = "steps", low = 1000, high = 60000 }
   end)
 
   it(
-    "for a script in Lua 5.1",
-    function()
-      sweep {
-        body = [[script("local t = {} for i = 1, ... do t['k' .. i] = i end", n)]],
-        limit = MEMORY,
-        low = 1000,
-        high = 60000,
-      }
-    end
-  )
-
-  it(
     "for a timer",
-    function() sweep { body = KEYS, way = "timer", limit = MEMORY, low = 1000, high = 60000 } end
-  )
-
-  it(
-    "for migrate",
     function()
       sweep {
         body = KEYS,
-        way = "migrate",
-        settings = merged(SMALL, { migrate_memory_max = MIB }),
-        limit = "migrate_memory_max",
+        way = "timer",
+        settings = STEPS,
+        limit = "steps",
         low = 1000,
         high = 60000,
       }
@@ -334,7 +267,7 @@ describe("the limit of memory gives the same outcome", function()
 end)
 
 describe("the limit of a block gives the same outcome", function()
-  local BLOCK = { command_memory_max = 8 * MIB, block_bytes_max = 65536 }
+  local BLOCK = { block_bytes_max = 65536 }
 
   for _, body in ipairs {
     [[local s = ("x"):rep(30000) .. ("y"):rep(n)]],
@@ -499,7 +432,7 @@ describe("the limits of the stack give the same outcome", function()
     function()
       sweep {
         body = "deep(n)",
-        settings = { command_memory_max = 64 * MIB, block_bytes_max = 65536 },
+        settings = { block_bytes_max = 65536 },
         limit = "stack overflow",
         low = 100,
         high = 30000,

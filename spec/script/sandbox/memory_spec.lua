@@ -1,186 +1,177 @@
--- What a command makes the process hold, against command_memory_max. Each body runs in a process of
--- its own.
+-- The step limit bounds the memory of a command, and the allocator limits that of a query.
 local support = require "script.fsm.support"
 
 local MIB = 1 << 20
--- By default, AddressSanitizer keeps freed blocks, and adds large margins and a stack trace to each
--- block.
-local LEAN =
-  'ASAN_OPTIONS="$ASAN_OPTIONS:quarantine_size_mb=0:max_redzone=16:malloc_context_size=0"'
+local BYTES_PER_STEP = 80 -- the bound that the guide gives
+local STEPS = 500000
+-- The process also grows by the stack and by the allocator's first pages.
+local SLACK_BYTES = 2 * MIB
 
 local PROGRAM = [[
 local support = require "script.fsm.support"
 local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
-local settings = { command_steps_max = 4000000, command_memory_max = 1 << 20 }
-support.failure "error()" -- The memory of an empty state machine is not the command's.
-local before = peak()
-local message = support.failure(%q, { settings = settings, before = "local lua51 = require 'moonclave.lua51'" })
-print(peak() - before, message)]]
+local before = "local lua51, json = require 'moonclave.lua51', require 'moonclave.json'"
+local machine = support.machine(support.app(%q, before))
+machine:configure { command_steps_max = %d }
+local peak_before = peak()
+local _, reply = machine:apply({ index = 2 }, "run")
+print(peak() - peak_before, reply.message)]]
 
--- Returns the bytes by which the process has grown, and the message with which the body has failed.
+-- Runs the body as a command in a process of its own. Returns the bytes by which that process has
+-- grown, and the message with which the command has failed.
 local function measure(body)
   local path = os.tmpname()
   finally(function() os.remove(path) end)
-  assert(io.open(path, "w")):write(PROGRAM:format(body)):close()
-  local pipe <close> = io.popen(LEAN .. " lua5.4 " .. path)
+  assert(io.open(path, "w")):write(PROGRAM:format(body, STEPS)):close()
+  local pipe <close> = io.popen("lua5.4 " .. path)
   return pipe:read("n", "a")
 end
 
-local NILS = ("nil, "):rep(240) .. "nil"
+local function times(count, text) return (text .. ", "):rep(count - 1) .. text end
 
-local function fields(value)
+local function numbered(count, format)
   local list = {}
-  for i = 1, 130 do
-    list[i] = ("f%d = %s, "):format(i, value)
+  for i = 1, count do
+    list[i] = format:format(i)
   end
-  return table.concat(list)
+  return table.concat(list, ", ")
 end
 
-local MAKER = [[(function()
-  local function make() return ("x"):rep(300000) end
-  return setmetatable({}, { __index = make, __tostring = make, __len = function() return 100 end })
-end)()]]
-
-local function keeping(making)
-  return "local keep = {} for i = 1, 1e9 do " .. making .. " keep[i] = t end"
+-- Returns an endless loop that keeps the values of the expression, with few instructions of its
+-- own.
+local function keeping(expression)
+  local eight = "{ " .. times(8, expression) .. " }"
+  return "local keep for i = 1, 1e9 do keep = { keep, " .. times(7, eight) .. " } end"
 end
 
 local function script(text)
   return ("assert(lua51.call({ globals = lua51.globals {}, name = '@s' }, %q))"):format(text)
 end
 
-describe("a command cannot make the process hold much more than command_memory_max", function()
-  local FILL = "local t = {} for j = 1, 129 do t[-j] = j end "
+local function capturing(count)
+  local names = numbered(count, "a%d")
+  return "local " .. names .. " " .. keeping("function() return " .. names .. " end")
+end
 
+local function passing(values, body)
+  return ("local function f(...) %s end f(%s)"):format(body, values)
+end
+
+local function returning(values)
+  return "local function f() return " .. values .. " end " .. keeping "{ f() }"
+end
+
+local FORTY = "local s = ('x'):rep(32) "
+
+describe("a command allocates at most 80 bytes for each step", function()
   for _, case in ipairs {
-    { "a constructor of nils", keeping("local t = { " .. NILS .. " }") },
+    { "a list of numbers", "local t = {} for i = 1, 1e9 do t[i] = i end" },
+    { "a list of tables", "local t = {} for i = 1, 1e9 do t[i] = {} end" },
+    { "tables as keys", "local t = {} while true do t[{}] = true end" },
+    { "empty tables", keeping "{}" },
+    { "small constructors of nils", keeping("{ " .. times(8, "nil") .. " }") },
+    { "large constructors of nils", keeping("{ " .. times(240, "nil") .. " }") },
+    { "records", keeping("{ " .. numbered(5, "f%d = 1") .. " }") },
+    { "metatables", keeping "setmetatable({}, {})" },
+    { "closures with 3 upvalues", capturing(3) },
+    { "closures with 8 upvalues", capturing(8) },
     {
-      "varargs that are nil",
-      "local function f(...) " .. keeping "local t = { ... }" .. " end f(" .. NILS .. ")",
+      "closures with new upvalues",
+      "local f while true do local g, a, b = f f = function() return g, a, b end end",
+    },
+    { "a few varargs", passing(times(15, "nil"), keeping "{ ... }") },
+    { "many varargs", passing(times(127, "nil"), keeping "{ ... }") },
+    { "results that are nil", returning(times(240, "nil")) },
+    { "results in short runs of nil", returning(times(26, times(8, "nil") .. ", 1")) },
+    { "a recursion", "local function f() return ('x'):rep(100000) .. f() end f()" },
+    { "short strings", "local s, t = ('x'):rep(32), {} for i = 1, 1e9 do t[i] = s .. i end" },
+    {
+      "strings that are just too short to be charged",
+      "local s = ('x'):rep(35) " .. keeping "s .. s",
+    },
+    { "long strings", "local s = ('x'):rep(10000) " .. keeping "s .. s" },
+    { "string.byte", FORTY .. keeping "{ s:byte(1, -1) }" },
+    { "string.gmatch", FORTY .. "local f = s.gmatch " .. keeping "f(s, s)" },
+    {
+      "captures",
+      "local s = ('x'):rep(70) " .. keeping "{ s:match(('('):rep(30) .. s .. (')'):rep(30)) }",
     },
     {
-      "results that are nil",
-      "local function f() return " .. NILS .. " end " .. keeping "local t = { f() }",
+      "captures of one long string",
+      "('x'):rep(2000000):match(('('):rep(32) .. '.*' .. (')'):rep(32))",
     },
+    { "table.pack", keeping("table.pack(" .. times(8, "nil") .. ")") },
+    { "table.move", "table.move(setmetatable({}, { __index = type }), 1, 1e9, 1, {})" },
+    { "iterators over Lua tables", "local pairs, t = pairs, {} " .. keeping "pairs(t)" },
+    { "iterators over the state", "local pairs = pairs " .. keeping "pairs(state)" },
     {
-      "constructors that never end",
-      "local function f() return { " .. ("nil, "):rep(5000) .. "f() } end f()",
+      "copies of a Lua table",
+      "local t = {} for _ = 1, 8 do t = { t, t } end " .. keeping "copy(t)",
     },
-    { "table.pack", keeping("local t = table.pack(" .. NILS .. ")") },
-    { "fields that are nil", keeping("local t = { " .. fields "nil" .. "}") },
-    { "one field, many times", keeping("local t = { " .. ("f = 1, "):rep(130) .. "}") },
+    { "one huge copy", "local t = {} for _ = 1, 40 do t = { t, t } end copy(t)" },
+    { "copies of the state", "for i = 1, 999 do state[i] = {} end " .. keeping "copy(state)" },
+    { "tables in the state", "for i = 1, 1e9 do state[i] = { {}, {}, {}, {} } end" },
     {
-      "a constructor that deletes its fields",
-      keeping("local t = { " .. fields "1" .. fields "nil" .. "}"),
+      "links in the state",
+      "state.t = {} for _ = 1, 25 do state.t = { state.t, state.t } end",
     },
-    { "assignments of nil", keeping(FILL .. "for j = 1, 129 do t[-j] = nil end") },
+    { "timers", "while true do ctx.after(1, 'run') end" },
+    { "json.decode", "local s = '[' .. ('{},'):rep(999) .. '1]' " .. keeping "json.decode(s)" },
+    { "compiled functions", "local s = ('_=function()end '):rep(99) " .. keeping "load(s)" },
     {
-      "assignments of a variable that is nil",
-      keeping(FILL .. "local none for j = 1, 129 do t[-j] = none end"),
+      "one large chunk",
+      "load('local t return ' .. ('#t+'):rep(120000) .. '1', '=') while true do end",
     },
-    { "rawset", keeping(FILL .. "for j = 1, 129 do rawset(t, -j, nil) end") },
-    { "table.move", keeping(FILL .. "table.move({}, -129, -1, -129, t)") },
-    {
-      "table.remove",
-      keeping("local t = { ('x'):rep(129):byte(1, -1) } for _ = 1, 129 do table.remove(t) end"),
-    },
-    {
-      "operands that wait for a metamethod",
-      [[local t = {}
-      setmetatable(t, { __index = function() return ("x"):rep(300000) == t.x end }) return t.x]],
-    },
-    {
-      "the buffers of gsub",
-      [[local s = ("x"):rep(300000)
-      local function f(c) return c == "a" and s or ("ab"):gsub(".", f) end f()]],
-    },
-    {
-      "the arguments of C functions",
-      [[local function f() return table.concat(setmetatable({}, { __index = f }),
-      ("x"):rep(300000), 1, 1) end f()]],
-    },
-    {
-      "the remains of an error",
-      [[local function f() pcall(function()
-      local s = ("x"):rep(300000) local _ <close> = setmetatable({}, { __close = f }) error() end) end f()]],
-    },
-    {
-      "operands that wait for a function with varargs",
-      [[local function f(...)
-      return ("x"):rep(300000) == f(1, ...) end f(]] .. NILS .. ")",
-    },
-    { "the results of table.unpack", "table.unpack(" .. MAKER .. ", 1, 100)" },
-    { "the elements of table.sort", "table.sort(" .. MAKER .. ")" },
-    {
-      "the arguments of string.format",
-      "local t = " .. MAKER .. " return ('%.1s'):rep(100):format(" .. ("t, "):rep(99) .. "t)",
-    },
-    {
-      "the operands of one expression",
-      "local s = ('x'):rep(300000) select(1, " .. ("s .. 1, "):rep(100) .. "0)",
-    },
-    { "the fields of one constructor", "local t = { " .. fields "('x'):rep(200000)" .. "}" },
-    { "compiled code", keeping(("local t = load %q"):format(("_ = function() end "):rep(50))) },
-    { "a constructor in Lua 5.1", script(keeping("local t = { " .. NILS .. " }")) },
-    {
-      "assignments in Lua 5.1",
-      script(
-        keeping "local t = { ('x'):rep(999):byte(1, -1) } for j = 1, 999 do t[j] = nil end"
-      ),
-    },
+    { "tables in Lua 5.1", script(keeping "{}") },
+    { "closures in Lua 5.1", script(capturing(3)) },
   } do
-    it("by " .. case[1], function()
+    it("for " .. case[1], function()
+      if (os.getenv "SANITIZE" or "") ~= "" then
+        return pending "AddressSanitizer enlarges every block"
+      end
       local bytes, message = measure(case[2])
-      assert.matches("command_%a+_max", message)
-      assert.is_true(bytes < 8 * MIB, ("%d MiB: %s"):format(bytes // MIB, message))
+      assert.matches("command_steps_max", message)
+      assert(
+        bytes < STEPS * BYTES_PER_STEP + SLACK_BYTES,
+        bytes // STEPS .. " bytes for each step"
+      )
     end)
   end
 end)
 
-describe("a long computation that holds little", function()
-  it(
-    "runs within pcalls, a sort and a metamethod, and may call deeper for a moment",
-    function()
-      assert.is_true(support.value(
-        [[
-      local inner = setmetatable({}, { __index = function() return ("a"):gsub("a", function() end) end })
-      local outer = setmetatable({}, { __index = function()
-        for i = 1, 500000 do if i % 50 == 0 then local _ = inner.x end end
-        return true
-      end })
-      local function pass(f, ...) return (f(...)) end
-      return pass(pass, pass, pcall, pcall, pcall, table.sort, { 1, 2 }, function() return outer.x end)
-    ]],
-        { settings = { command_memory_max = MIB } }
-      ))
-    end
-  )
-end)
+describe("query_memory_max", function()
+  local HOLD = "local t = {} for i = 1, command do t[i] = ('x'):rep(1000) .. i end return #t"
 
-describe("a table with empty slots", function()
-  it(
-    "keeps its keys and values",
-    function()
-      assert.same(
-        { 3, "x", true, 12, 4, 1 },
-        support.value [[
-      local function f(...) return ... end
-      local sparse = { 1, nil, 3, nil, nil, nil, nil, nil, nil, nil, nil, 12, a = "x" }
-      local packed = table.pack(nil, 1, nil, nil)
-      return { ({ f(1, nil, 3) })[3], sparse.a, sparse[11] == nil, sparse[12], packed.n, packed[2] }]]
-      )
-    end
-  )
+  local function machine_of(body)
+    return support.machine(support.app(body), { settings = { query_memory_max = MIB } })
+  end
 
-  it("counts only while the command holds it, unless the command has emptied it", function()
-    local options = { settings = { command_memory_max = MIB } }
+  it("ends a query that holds too much, and the next query runs", function()
+    local machine = machine_of(HOLD)
     assert.equal(
-      "ok",
-      (support.run("for _ = 1, 5000 do local _ = { " .. NILS .. " } end", options))
+      "more than 1048576 bytes of memory (query_memory_max). Hold fewer values at once, or raise "
+        .. "the limit with `moonclave config set query_memory_max=...`",
+      select(2, machine:query("run", 2000)).message
     )
-    assert.equal("ok", (support.run("for _ = 1, 60000 do state.absent = nil end", options)))
-    local churn = "local t = {} for _ = 1, 60000 do t.x = 1 t.x = %s end"
-    assert.equal("ok", (support.run(churn:format "false", options)))
-    assert.matches("command_memory_max", (support.failure(churn:format "nil", options)))
+    assert.equal(900, (select(2, machine:query("run", 900))))
+  end)
+
+  it("cannot be caught", function()
+    local machine = machine_of("pcall(function() " .. HOLD .. " end) return 'caught'")
+    assert.matches("query_memory_max", select(2, machine:query("run", 2000)).message)
+  end)
+
+  it("does not count garbage", function()
+    local machine = machine_of "for i = 1, 50000 do local _ = { ('x'):rep(1000) .. i } end"
+    assert.equal("ok", (machine:query "run"))
+  end)
+
+  it("does not apply to a command, nor to a query within a log entry", function()
+    local machine = machine_of(HOLD)
+    assert.equal("command_failed", (machine:query("run", 2000)))
+    assert.equal(2000, (select(2, machine:apply({}, "run", 2000))))
+    local batch = { 0, { "run", true, 0, 2000 } }
+    assert.matches("query_memory_max", (select(2, machine:query("$redis", batch))))
+    assert.equal("\0\xCD\x07\xD0", (select(2, machine:apply({}, "$redis", batch))))
   end)
 end)

@@ -76,7 +76,7 @@ describe("counting steps", function()
         .. " end end",
     } do
       local steps = steps_of(body)
-      assert.is_true(steps > 100000 and steps < 200000, ("%d: %s"):format(steps, body))
+      assert.is_true(steps > 100000 and steps < 500000, ("%d: %s"):format(steps, body))
     end
   end)
 

@@ -153,31 +153,6 @@ describe("a class that completes itself", function()
       assert.same(expected, (select(2, machine:query "run")))
     end
   end)
-
-  it(
-    "takes no memory for each object",
-    function()
-      assert.is_true(support.value("for _ = 1, 20000 do Base:new {} end return true", {
-        before = CLASSES,
-        settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 19 },
-      }))
-    end
-  )
-
-  it(
-    "cannot hide memory from the budget",
-    function()
-      assert.matches(
-        "command_memory_max",
-        (
-          support.failure("for i = 1, 300 do hold('__add', ('x'):rep(99999)) end", {
-            before = CLASSES,
-            settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 19 },
-          })
-        )
-      )
-    end
-  )
 end)
 
 describe("compiled code", function()

@@ -7,6 +7,7 @@ void limits_turn(struct host *host)
     struct machine_peaks peaks = host->machine.take_peaks(host->machine.context);
     if (peaks.result_bytes == 0) return; /* No call has succeeded in this turn. */
     limit_peak_add(&host->requests->peaks.steps, peaks.steps, host->now_us);
+    limit_peak_add(&host->requests->peaks.query_steps, peaks.query_steps, host->now_us);
     limit_peak_add(&host->requests->peaks.memory, peaks.memory_bytes, host->now_us);
     limit_peak_add(&host->requests->peaks.result, peaks.result_bytes, host->now_us);
 }
@@ -19,8 +20,6 @@ void host_limits(const struct host *host, struct limits *limits)
     uint64_t now_us = host->ports.now_us(host->ports.context);
     uint64_t uncommitted = host->raft != NULL ? raft_uncommitted_bytes(host->raft) : 0;
     struct limit_use *of = limits->of;
-    of[LIMIT_COMMAND_MEMORY] =
-        (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->command_memory_max};
     of[LIMIT_COMMAND_SIZE] =
         (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
     of[LIMIT_COMMAND_STEPS] =
@@ -29,6 +28,10 @@ void host_limits(const struct host *host, struct limits *limits)
     of[LIMIT_IDEMPOTENCY_KEYS] = (struct limit_use){
         keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
     of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};
+    of[LIMIT_QUERY_MEMORY] =
+        (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->query_memory_max};
+    of[LIMIT_QUERY_STEPS] =
+        (struct limit_use){limit_peak_get(peaks->query_steps, now_us), settings->query_steps_max};
     of[LIMIT_RESULT_SIZE] =
         (struct limit_use){limit_peak_get(peaks->result, now_us), settings->block_bytes_max};
     of[LIMIT_SESSION_REPLIES] =

@@ -16,7 +16,7 @@ struct reads {
 /* The most that single requests have used recently. */
 struct peaks {
     struct limit_peak request, result, memory; /* bytes */
-    struct limit_peak steps;
+    struct limit_peak steps, query_steps;
 };
 
 /* Queries that are too long for the foreground (long.c). */

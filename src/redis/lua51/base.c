@@ -378,7 +378,6 @@ static int table_maxn(lua_State *L)
 
 static int table_remove(lua_State *L)
 {
-    sandbox_count_empty_slot(L, 1);
     lua_Integer length = check_length(L), index = optional_index(L, 2, length);
     if (index < 1 || index > length) return 0;
     budget_charge(L, (uint64_t)(length - index));

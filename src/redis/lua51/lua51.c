@@ -308,9 +308,7 @@ static int module_call(lua_State *L)
     lua_pushvalue(L, 1);
     lua51_set(L, SLOT_RUN);
     lua51_switch(L, true);
-    int64_t withheld = budget_begin_script(budget_of(L));
     int status = lua_pcall(L, arguments, 1, handler);
-    budget_end_script(budget_of(L), withheld);
     lua51_switch(L, false);
     end_call(L);
     budget_forgive_overflow(budget_of(L));

@@ -8,14 +8,11 @@
  *   stack play no part.
  * - A hit is charged the same steps as a miss. The compiled code is kept in C, outside of the
  *   budget.
- * - Functions that were loaded from there are kept in a weak table. A command gets each of them
- *   only once: the census would count the constants of two runs once after a hit, and twice after a
- *   miss.
+ * - Functions that were loaded from there are kept in a weak table.
  */
 #include "redis/lua51/lua51.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/write_guards/census.h"
 
 #include <ctype.h>
 #include <string.h>
@@ -156,7 +153,6 @@ struct compiled {
     struct buffer name, text;
     struct buffer dump; /* or the syntax error */
     uint64_t steps;
-    uint64_t command; /* The last command that got the function from the weak table. */
     bool valid;
 };
 
@@ -211,7 +207,6 @@ static struct compiled *find_or_compile(lua_State *L, struct slice text, const c
 {
     struct cache *cache = lua_touserdata(L, -1);
     budget_charge(L, 1000 + text.size + strlen(name));
-    budget_retain(L, text.size * CENSUS_CODE);
     for (struct compiled *one = cache->all; one < cache->all + cache->count; one++) {
         if (!slice_equal(buffer_slice(&one->text), text)) continue;
         if (!slice_equal(buffer_slice(&one->name), slice_text(name))) continue;
@@ -255,9 +250,7 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared)
     const struct budget *budget = budget_of(L);
     struct compiled *compiled = find_or_compile(L, text, name);
     lua_Integer slot = compiled - ((struct cache *)lua_touserdata(L, at))->all + 1;
-    shared = shared && compiled->command != budget->commands &&
-             compiled->dump.size * BYTECODE_GROWTH_MAX <= budget->block_max;
-    if (shared) compiled->command = budget->commands;
+    shared = shared && compiled->dump.size * BYTECODE_GROWTH_MAX <= budget->block_max;
     lua_getiuservalue(L, at, 1);
     if (!compiled->valid) {
         value_push_text(L, buffer_slice(&compiled->dump));

@@ -195,7 +195,6 @@ void lua51_put(lua_State *L, int at)
         luaL_error(L, "table index is NaN");
     if (!is_sortable(L, key) && !lua_isnil(L, key + 1)) list_key(L, at, key);
     if (lua_type(L, key) == LUA_TNUMBER && lua_tonumber(L, key) == 0) keep_sign_of_zero(L, at, key);
-    if (lua_isnil(L, key + 1)) sandbox_count_empty_slot(L, at);
     budget_charge(L, 4);
     lua_rawset(L, at);
 }

@@ -23,7 +23,6 @@
 struct builder {
     lua_State *L;
     uint64_t steps, steps_max;
-    uint64_t bytes, bytes_max; /* The size of the tables, as state_bytes counts it. */
 };
 
 /* ---- building, without ever raising ---- */
@@ -44,12 +43,6 @@ static bool build_value(struct builder *builder, int at, unsigned levels, struct
     if (value->type == STATE_STRING) return spend(builder, value->string.size);
     if (value->type == STATE_TABLE) value->table = build(builder, at, levels);
     return value->type != STATE_TABLE || value->table != NULL;
-}
-
-static bool add_bytes(struct builder *builder, uint64_t bytes)
-{
-    builder->bytes += bytes;
-    return builder->bytes <= builder->bytes_max;
 }
 
 /* Builds a small table without nested tables in its packed form, for the same steps as build_keys.
@@ -115,10 +108,7 @@ static struct state_table *build(struct builder *builder, int at, unsigned level
     if (has_metatable) builder->steps += fsm_class_steps(L, at);
     if (has_metatable && builder->steps > builder->steps_max) return NULL;
     struct state_table *table = build_record(builder, at, tag);
-    if (!table) table = build_keys(builder, at, tag, levels);
-    if (!table || add_bytes(builder, state_size(table))) return table;
-    state_discard(table);
-    return NULL;
+    return table ? table : build_keys(builder, at, tag, levels);
 }
 
 static bool is_storable(lua_State *L, int at)
@@ -128,8 +118,8 @@ static bool is_storable(lua_State *L, int at)
 }
 
 /* The builder has stopped at the first problem that it met, and another node may have met another
- * one first. So this function looks for each kind in turn: a mistake in the value, too many bytes,
- * too many steps. */
+ * one first. So this function looks for a mistake in the value first, and otherwise reports too
+ * many steps. */
 static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
@@ -142,11 +132,6 @@ static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
     fsm_charge_refused(L, at);
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
-    struct builder builder = {.L = L, .steps_max = UINT64_MAX, .bytes_max = fsm_growth_max(fsm)};
-    struct state_table *built =
-        builder.bytes_max < UINT64_MAX ? build(&builder, at, VALUE_DEPTH_MAX) : NULL;
-    if (built) state_discard(built);
-    fsm_check_growth(L, builder.bytes);
     budget_end(L, BUDGET_STEPS);
     abort(); /* budget_end raises */
 }
@@ -154,11 +139,7 @@ static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
 {
     struct budget *budget = budget_of(L);
-    struct builder builder = {
-        .L = L,
-        .steps_max = budget_steps_available(budget),
-        .bytes_max = fsm_growth_max(fsm_of(L)),
-    };
+    struct builder builder = {.L = L, .steps_max = budget_steps_available(budget)};
     if (depth > VALUE_DEPTH_MAX) raise_build_error(L, at, depth);
     struct state_table *built = build(&builder, at, VALUE_DEPTH_MAX - depth + 1);
     if (!built) budget_expect(L, builder.steps);
@@ -172,9 +153,7 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
 void fsm_charge_written(lua_State *L, uint64_t before)
 {
     const struct fsm *fsm = fsm_of(L);
-    uint64_t written = state_written(fsm->state);
-    budget_charge_bytes(L, written - before);
-    if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    budget_charge_bytes(L, state_written(fsm->state) - before);
     fsm_check_growth(L, state_grown(fsm->state));
 }
 

@@ -1,7 +1,7 @@
 /*
  * The reply of a failed command: code, message, traceback. It must be the same on every node, so it
- * has no addresses and nothing in the order of a Lua table. When memory runs out it names no line,
- * because the line at which the census happens may have nothing to do with the cause.
+ * has no addresses and nothing in the order of a Lua table. When a query runs out of memory it
+ * names no line, because Lua calls no message handler then.
  */
 #include "script/fsm/internal.h"
 
@@ -132,8 +132,8 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         snprintf(text, FSM_MESSAGE_MAX, "%s%s", message, hint_for(fsm, message));
         break;
     case BUDGET_MEMORY:
-        snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (%s_memory_max)",
-                 budget->memory_max, budget->setting_prefix);
+        snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (query_memory_max)",
+                 budget->memory_max);
         break;
     case BUDGET_BLOCK:
         snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)",
@@ -161,13 +161,10 @@ static const char *way_out(const struct fsm *fsm)
 {
     switch (fsm->budget.stop) {
     case BUDGET_STEPS:
-        return fsm->migrating
-                   ? "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max)
-                   : limit_way_out(LIMIT_COMMAND_STEPS);
-    case BUDGET_MEMORY:
-        return fsm->migrating
-                   ? "Leave a part of the work to later commands" OR_RAISE(migrate_memory_max)
-                   : limit_way_out(LIMIT_COMMAND_MEMORY);
+        if (fsm->migrating)
+            return "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max);
+        return limit_way_out(fsm_has_query_limits(fsm) ? LIMIT_QUERY_STEPS : LIMIT_COMMAND_STEPS);
+    case BUDGET_MEMORY: return limit_way_out(LIMIT_QUERY_MEMORY);
     case BUDGET_BLOCK: return limit_way_out(LIMIT_RESULT_SIZE);
     default: return NULL;
     }
@@ -210,7 +207,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * into SQL tables either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
- * add at most state_bytes_max, and at most its own memory limit, whatever it deletes. This rule
+ * add at most state_bytes_max,  whatever it deletes. This rule
  * applies only if there is a limit.
  */
 
@@ -273,17 +270,8 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
     return text;
 }
 
-uint64_t fsm_growth_max(const struct fsm *fsm)
-{
-    if (fsm->settings.state_bytes_max == 0) return UINT64_MAX;
-    uint64_t bytes_max = fsm->settings.state_bytes_max;
-    return bytes_max < fsm->budget.memory_max ? bytes_max : fsm->budget.memory_max;
-}
-
 void fsm_check_growth(lua_State *L, uint64_t grown)
 {
-    const struct fsm *fsm = fsm_of(L);
-    if (grown <= fsm_growth_max(fsm)) return;
-    budget_end(L, fsm->settings.state_bytes_max < fsm->budget.memory_max ? BUDGET_STATE
-                                                                         : BUDGET_MEMORY);
+    const uint64_t bytes_max = fsm_of(L)->settings.state_bytes_max;
+    if (bytes_max > 0 && grown > bytes_max) budget_end(L, BUDGET_STATE);
 }

@@ -205,10 +205,10 @@ void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
 static void write_carried_charged(lua_State *L, const struct reordering *moved)
 {
     struct fsm *fsm = fsm_of(L);
-    if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    /* Writing stops early only if the charge below is certain to end the command. */
+    const uint64_t bytes_max = (fsm->budget.steps_max + 1) * BYTES_PER_STEP;
     uint64_t before = state_written(fsm->state),
-             written = write_carried(fsm, 0, false, moved, fsm->budget.memory_max);
-    if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+             written = write_carried(fsm, 0, false, moved, bytes_max);
     buffer_clear(&fsm->carried);
     budget_charge_bytes(L, written);
     fsm_charge_written(L, before);

@@ -1,30 +1,29 @@
 /*
- * Measures values before they are made in Lua. No tick falls within a C function, and two of them
- * can make a huge value from a small one: unpacking the arguments, and copy(t). So these are
- * checked before they begin. This file also computes the steps that a refused value costs.
+ * Charges for work on a whole value, before that work begins: unpacking arguments, copy(t), and the
+ * walks that find out why a value is rejected.
+ *
+ * The order in which C code visits the keys of a Lua table differs between nodes. If such a walk
+ * charged as it went and failed halfway, nodes would have charged different steps. So the price is
+ * computed first, as a sum over the whole value, which does not depend on the order.
  */
 #include "script/fsm/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "script/sandbox/write_guards/census.h"
 #include "script/values.h"
 #include "state/readers.h"
 
-#define BYTES_MAX ((uint64_t)1 << 40) /* This is above every limit. Larger sums are cut to it. */
-#define HEIGHTS   256                 /* This is above the height of every value. */
+#define FREE_BYTES     1024 /* Unpacking a value of at most this size is not charged. */
+#define UNPACKED_STEPS 2    /* The price of each key and each value that is unpacked. */
 
-/* Strings are left out: they take about as much as their bytes, and are charged. */
+/* The allocator charges for the bytes of long strings. */
 void fsm_check_unpacked(lua_State *L, struct slice bytes)
 {
-    const uint64_t bytes_max = budget_of(L)->memory_max;
-    if (bytes.size <= bytes_max / (CENSUS_TABLE + CENSUS_FIELD)) return;
-    struct mp_reader reader = mp_reader_of(bytes);
+    if (bytes.size <= FREE_BYTES) return;
+    uint64_t steps = 0;
     struct mp_item item;
-    for (uint64_t sum = 0; mp_read(&reader, &item);) {
-        if (item.type == MP_ARRAY) sum += CENSUS_TABLE + (uint64_t)item.count * CENSUS_SLOT;
-        if (item.type == MP_MAP) sum += CENSUS_TABLE + (uint64_t)item.count * CENSUS_FIELD;
-        if (sum > bytes_max) budget_end(L, BUDGET_MEMORY);
-    }
+    for (struct mp_reader reader = mp_reader_of(bytes); mp_read(&reader, &item);)
+        steps += UNPACKED_STEPS;
+    budget_charge(L, steps);
 }
 
 /* Is the table a link, or may it have links in it? */
@@ -34,20 +33,22 @@ static bool leads_to_links(lua_State *L, const struct state_table *table)
     return handle && (handle->target || handle->has_links);
 }
 
-/* ---- refused values ---- */
+/* ---- the price of a value ---- */
 
 struct price {
     lua_State *L;
     uint64_t steps, steps_max;
     const void *path[VALUE_DEPTH_MAX]; /* The tables that contain the current one. */
-    bool has_cycle;
+    bool has_cycle, is_too_deep;
 };
 
 static void price_value(struct price *price, int at, int depth);
 
-static void price_stored(struct price *price, const struct state_table *table)
+static void price_stored(struct price *price, const struct state_table *table, int depth)
 {
+    fsm_expect_table(price->L, table);
     if (state_reading) state_read_deep(table);
+    if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX) price->is_too_deep = true;
     price->steps += state_weight_deep(table) / BYTES_PER_STEP;
 }
 
@@ -57,7 +58,7 @@ static void price_handle(struct price *price, int at, int depth)
     lua_State *L = price->L;
     const struct state_table *table = fsm_check_table(L, at);
     if (!fsm_check_handle(L, at)->has_links) {
-        price_stored(price, table);
+        price_stored(price, table, depth);
         return;
     }
     price->steps += state_weight(table) / BYTES_PER_STEP;
@@ -69,7 +70,7 @@ static void price_handle(struct price *price, int at, int depth)
         price->steps += FSM_ITEM_STEPS;
         if (value.type != STATE_TABLE) continue;
         if (!leads_to_links(L, value.table)) {
-            price_stored(price, value.table);
+            price_stored(price, value.table, depth + 1);
             continue;
         }
         fsm_push_table(fsm_of(L), value.table);
@@ -103,7 +104,11 @@ static void price_value(struct price *price, int at, int depth)
 {
     lua_State *L = price->L;
     if (lua_type(L, at) == LUA_TSTRING) price->steps += lua_rawlen(L, at) / BYTES_PER_STEP;
-    if (depth == VALUE_DEPTH_MAX || !(lua_istable(L, at) || sandbox_is_handle(L, at))) return;
+    if (!lua_istable(L, at) && !sandbox_is_handle(L, at)) return;
+    if (depth == VALUE_DEPTH_MAX) {
+        price->is_too_deep = true;
+        return;
+    }
     price->path[depth] = lua_topointer(L, at);
     for (int i = 0; i < depth; i++) {
         if (price->path[i] != price->path[depth]) continue;
@@ -147,109 +152,13 @@ void fsm_encode_charged(lua_State *L, int at, struct buffer *out)
     sandbox_raise(L, lua_tostring(L, -1));
 }
 
-/* ---- copies ---- */
-
-struct extent {
-    uint64_t bytes;
-    int height; /* levels of tables */
-};
-
-/* `known` is the stack index of a cache of extents by table, because one table may occur very often
- * in a value. The cache is nil until a nested table is met. The whole value is just below it on the
- * stack. */
-static struct extent measure(lua_State *L, int at, int known, int depth);
-
-static void add(struct extent *extent, struct extent inner, bool has_integer_key)
+void fsm_charge_copy(lua_State *L, int at)
 {
-    extent->bytes += inner.bytes + (has_integer_key ? CENSUS_SLOT : CENSUS_FIELD);
-    if (extent->bytes > BYTES_MAX) extent->bytes = BYTES_MAX;
-    if (inner.height >= extent->height) extent->height = inner.height + 1;
-}
-
-static struct extent measure_table(lua_State *L, int at, int known, int depth)
-{
-    struct extent extent = {CENSUS_TABLE, 1};
-    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1))
-        add(&extent, measure(L, lua_gettop(L), known, depth + 1), lua_isinteger(L, -2));
-    return extent;
-}
-
-/* A part of the state without links counts by its weight. */
-static struct extent measure_stored(const struct state_table *table)
-{
-    if (state_reading) state_read_deep(table);
-    return (struct extent){state_weight_deep(table), (int)state_height(table)};
-}
-
-static struct extent measure_handle(lua_State *L, int at, int known, int depth)
-{
-    const struct state_table *table = fsm_check_table(L, at);
-    fsm_expect_table(L, table);
-    if (!fsm_check_handle(L, at)->has_links) return measure_stored(table);
-    struct extent extent = {state_weight(table), 1};
-    struct state_cursor cursor;
-    struct state_key key;
-    struct state_value value;
-    for (state_scan(&cursor, table, NULL); state_scan_next(&cursor, &key, &value);) {
-        if (value.type != STATE_TABLE) continue;
-        if (!leads_to_links(L, value.table)) {
-            add(&extent, measure_stored(value.table), !key.is_string);
-            continue;
-        }
-        fsm_push_table(fsm_of(L), value.table);
-        add(&extent, measure(L, lua_gettop(L), known, depth + 1), !key.is_string);
-        lua_pop(L, 1);
-    }
-    return extent;
-}
-
-/* Lua may collect a handle during the walk and use its address again. Its table stays, because no
- * sweep happens. */
-static const void *identity_of(lua_State *L, int at)
-{
-    return sandbox_is_handle(L, at) ? fsm_table_of(L, at) : lua_topointer(L, at);
-}
-
-static struct extent recall(lua_State *L, int at, int known)
-{
-    if (lua_isnil(L, known)) {
-        lua_newtable(L);
-        lua_replace(L, known);
-    }
-    lua_rawgetp(L, known, identity_of(L, at));
-    uint64_t packed = (uint64_t)lua_tointeger(L, -1);
-    lua_pop(L, 1);
-    return (struct extent){packed / HEIGHTS, (int)(packed % HEIGHTS)};
-}
-
-static struct extent measure(lua_State *L, int at, int known, int depth)
-{
-    if (!lua_istable(L, at) && !sandbox_is_handle(L, at)) return (struct extent){0};
-    luaL_checkstack(L, 8, "in a nested table");
-    struct extent extent = depth > 0 ? recall(L, at, known) : (struct extent){0};
-    if (extent.height == 0 && depth < VALUE_DEPTH_MAX)
-        extent = (sandbox_is_handle(L, at) ? measure_handle : measure_table)(L, at, known, depth);
-    if (depth == VALUE_DEPTH_MAX || depth + extent.height > VALUE_DEPTH_MAX) {
-        lua_settop(L, known); /* A census in the error's handler would count these slots. */
-        fsm_charge_refused(L, known - 1);
+    struct price price = {.L = L, .steps_max = budget_steps_available(budget_of(L))};
+    price_value(&price, lua_absindex(L, at), 0);
+    /* In the foreground the walk may have ended early, so the call must be interrupted first. */
+    if (price.steps > price.steps_max) budget_expect(L, price.steps);
+    budget_charge(L, price.steps);
+    if (price.has_cycle || price.is_too_deep)
         luaL_error(L, "copy: the table is nested too deep, or within itself");
-    }
-    if (depth > 0) {
-        lua_pushinteger(L, (lua_Integer)(extent.bytes * HEIGHTS + (uint64_t)extent.height));
-        lua_rawsetp(L, known, identity_of(L, at));
-    }
-    return extent;
-}
-
-/* A copy walks Lua's tables in an order that differs between nodes, and charges as it goes. If it
- * could fail halfway, nodes would have charged different steps. So this walk finds every error
- * first, and charges only if it does. */
-void fsm_check_copy(lua_State *L, int at)
-{
-    lua_pushvalue(L, at);
-    lua_pushnil(L);
-    int known = lua_gettop(L);
-    if (measure(L, known - 1, known, 0).bytes > budget_of(L)->memory_max)
-        budget_end(L, BUDGET_MEMORY);
-    lua_pop(L, 2);
 }

@@ -213,7 +213,6 @@ void fsm_set_limits(struct fsm *fsm, const struct settings *settings)
 {
     fsm->settings = *settings;
     fsm->budget.steps_max = settings->command_steps_max;
-    fsm->budget.memory_max = settings->command_memory_max;
     fsm->budget.block_max = settings->block_bytes_max;
 }
 
@@ -425,8 +424,13 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
     const struct budget *budget = &fsm->budget;
     struct machine_peaks *peaks = &fsm->peaks;
     uint64_t steps = budget->steps_max - (uint64_t)budget->steps_left;
-    if (steps > peaks->steps) peaks->steps = steps;
-    if (budget->memory_peak > peaks->memory_bytes) peaks->memory_bytes = budget->memory_peak;
+    if (fsm_has_query_limits(fsm)) {
+        if (steps > peaks->query_steps) peaks->query_steps = steps;
+        if (budget->memory_used > budget->memory_before + peaks->memory_bytes)
+            peaks->memory_bytes = budget->memory_used - budget->memory_before;
+    } else if (steps > peaks->steps) {
+        peaks->steps = steps;
+    }
     if (result_bytes > peaks->result_bytes) peaks->result_bytes = result_bytes;
 }
 
@@ -527,14 +531,25 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
 }
 
 /* Random numbers in a query have the seed of the last applied entry: the same query gives the same
- * answer. */
+ * answer.
+ *
+ * Only here do the limits of queries apply. A query within a batch that is in the log has the
+ * limits of a command, because its outcome is replicated. */
 static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
 {
     struct fsm *fsm = context;
     random_init(&fsm->random, fsm->entry.seed);
     fsm->seen = 0;
     fsm->selects = false;
-    return call_body(fsm, body, NULL, reply);
+    struct budget *budget = &fsm->budget;
+    budget->steps_max = fsm->settings.query_steps_max;
+    budget->memory_max = fsm->settings.query_memory_max;
+    budget->setting_prefix = "query";
+    enum error_code code = call_body(fsm, body, NULL, reply);
+    budget->steps_max = fsm->settings.command_steps_max;
+    budget->memory_max = 0;
+    budget->setting_prefix = "command";
+    return code;
 }
 
 static uint64_t machine_hash(void *context)

@@ -14,8 +14,8 @@ struct fsm;
 struct lua_State;
 struct state;
 
-/* `log` receives the lines of the script's log(...); may be null. Settings used: command_steps_max,
- * command_memory_max, block_bytes_max. Free it with fsm_free. */
+/* `log` receives the lines of the script's log(...); may be null. Of the settings, it uses the
+ * limits of commands, queries and the state. Free it with fsm_free. */
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),
                     void *log_context);
 void fsm_free(struct fsm *fsm);

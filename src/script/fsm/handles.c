@@ -12,18 +12,18 @@
  * When Lua has collected that value, no script can tell the handle from a new one. So a sweep ends
  * such handles, packs their records, and frees their numbers. When that happens differs between
  * nodes, so nothing that a script can observe may depend on numbers, or on whether a table has a
- * handle. A handle that holds more than its table is kept until the command ends, and counts as
- * memory so long. Only its Lua value is made again.
+ * handle. A handle that holds more than its table is kept until the command ends. Only its Lua
+ * value is made again.
  */
 #include "script/fsm/internal.h"
 
 #include "base/memory.h"
-#include "script/sandbox/write_guards/census.h"
 #include "script/tree.h"
 
-#define ANCHORS_KEPT 64 /* After a command with more handles, the anchors are not kept for reuse. \
-                         */
-#define SWEEP_MIN 128   /* Fewer handles are not worth a sweep. */
+#define ANCHORS_KEPT \
+    64                /* After a command with more handles, the anchors are not kept for reuse. \
+                       */
+#define SWEEP_MIN 128 /* Fewer handles are not worth a sweep. */
 
 static void push_new_anchors(lua_State *L, uint32_t size)
 {
@@ -101,7 +101,6 @@ struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table)
 {
     struct fsm_handle *handle = fsm_handle_of(fsm, table);
     if (!handle) handle = add_handle(fsm, table);
-    if (!handle->is_kept) budget_retain(fsm->L, CENSUS_KEPT_HANDLE);
     handle->is_kept = true;
     return handle;
 }

@@ -131,6 +131,12 @@ static inline struct fsm *fsm_of(lua_State *L)
     return (struct fsm *)budget_of(L);
 }
 
+/* Returns true while a query runs that is not a part of a log entry. */
+static inline bool fsm_has_query_limits(const struct fsm *fsm)
+{
+    return fsm->budget.memory_max > 0;
+}
+
 /* The arguments and the result of the function in a protected call, which gets this as a light
  * userdata. */
 struct fsm_call {
@@ -303,9 +309,7 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before);
 int fsm_overdraw(lua_State *L); /* ctx.overdraw */
 /* Writes the error for a full state, and returns `text`. Call it while the transaction is open. */
 const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
-/* Returns the most bytes that a transaction may add, as state_grown counts them. */
-uint64_t fsm_growth_max(const struct fsm *fsm);
-/* Ends the command if `grown` is above that. */
+/* Ends the command if `grown`, the bytes that it has added to the state, exceed state_bytes_max. */
 void fsm_check_growth(lua_State *L, uint64_t grown);
 
 /* ---- handles.c ---- */
@@ -363,11 +367,12 @@ void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
  * handle is not copied: it yields an empty table, which fsm_adopt turns into a link. */
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 
-/* ---- extent.c: each ends the command if the value would take more than its memory limit ---- */
-void fsm_check_unpacked(lua_State *L, struct slice bytes); /* Checks one msgpack value. */
-/* Checks a copy of the value. Also raises if it is nested too deep. */
-void fsm_check_copy(lua_State *L, int at);
-/* Each element that is stored or refused costs this, in addition to its bytes. */
+/* ---- extent.c ---- */
+/* Charges for unpacking one msgpack value into Lua. Raises. */
+void fsm_check_unpacked(lua_State *L, struct slice bytes);
+/* Charges for a copy of the value at `at`. Also raises if the value is nested too deep. */
+void fsm_charge_copy(lua_State *L, int at);
+/* Each element that is stored, copied or rejected costs this, in addition to its bytes. */
 #define FSM_ITEM_STEPS 8
 /* Returns the steps for reading a table's class, which value_is_plain and value_is_storable do; 0:
  * it has none. */

@@ -26,9 +26,11 @@ void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state
         fsm_keep_handle(fsm, (struct state_table *)table)->has_links = true;
 }
 
+/* The copy is charged as a write afterwards. This smaller charge comes first, so that a copy which
+ * is far too large is never made. */
 static struct state_table *copy_within_limits(lua_State *L, const struct state_table *table)
 {
-    fsm_check_growth(L, state_size_deep(table));
+    budget_charge(L, state_size_deep(table) / MEMORY_PER_STEP);
     return state_copy(table);
 }
 
@@ -115,6 +117,7 @@ void fsm_replace_root(lua_State *L, int at)
     struct state_table *root = source ? copy_within_limits(L, source) : fsm_build(L, at, 1);
     expiry_detach_root(fsm);
     state_put_root(fsm->state, root);
+    fsm_check_growth(L, state_size_deep(root));
     fsm_charge_written(L, before);
     if (source) {
         expiry_copy_from(fsm, source);

@@ -14,8 +14,6 @@ int fsm_publish(lua_State *L)
     if (fsm->mode != FSM_COMMAND || fsm->migrating)
         return sandbox_raise(L, "only a command can publish");
     budget_charge_bytes(L, channel.size + message.size);
-    if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max)
-        budget_end(L, BUDGET_MEMORY);
     mp_write_string(&fsm->published, channel);
     mp_write_string(&fsm->published, message);
     return 0;

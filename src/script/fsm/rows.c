@@ -441,12 +441,12 @@ static size_t next_offset(const struct fsm *fsm)
     return fsm->rows.index == fsm->entry.index ? fsm->rows.changes.size : 0;
 }
 
-/* The changes of a command count as its memory. */
+/* Charges for the change that began at the offset `start`, which stays in memory until the entry is
+ * applied. */
 static int charge_change(lua_State *L, size_t start)
 {
-    const struct fsm *fsm = fsm_of(L);
-    budget_retain(L, fsm->rows.changes.size - start);
-    return fsm->budget.retained > fsm->budget.memory_max ? budget_end(L, BUDGET_MEMORY) : 0;
+    budget_charge_bytes(L, fsm_of(L)->rows.changes.size - start);
+    return 0;
 }
 
 int rows_put(lua_State *L)

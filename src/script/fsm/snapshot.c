@@ -41,9 +41,9 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
     fsm_reset(fsm);
     const struct settings limits = fsm->settings;
     struct settings none = limits;
-    none.command_steps_max = INT64_MAX;
-    /* Sizes are added to these limits. */
-    none.command_memory_max = none.block_bytes_max = SIZE_MAX / 2;
+    none.command_steps_max = INT64_MAX / 16; /* This limit is also converted to bytes. */
+                                             /* Sizes are added to this limit. */
+    none.block_bytes_max = SIZE_MAX / 2;
     fsm_set_limits(fsm, &none);
     enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
     fsm_set_limits(fsm, &limits);

@@ -66,7 +66,7 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
     struct state_value value;
     state_scan(&cursor, table, NULL);
     while (state_scan_next(&cursor, &key, &value)) {
-        budget_charge(L, 4);
+        budget_charge(L, 1); /* This is where a long copy can be interrupted. */
         tree_push_key(L, key);
         if (value.type == STATE_TABLE) {
             copy_out(L, fsm_follow_link(fsm_of(L), value.table), depth + 1);
@@ -89,12 +89,11 @@ static void copy_value(lua_State *L, int at, int depth)
         return;
     }
     check_depth(L, depth);
-    sandbox_push_table_like(L, at);
+    lua_newtable(L);
     enum value_tag tag = value_tag_of(L, at);
     if (tag != VALUE_UNTAGGED && tag != VALUE_METATABLE) value_set_tag(L, -1, tag);
     int copy = lua_gettop(L);
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
-        budget_charge(L, 4);
         lua_pushvalue(L, -2);
         copy_value(L, copy + 2, depth + 1);
         lua_rawset(L, copy);
@@ -105,7 +104,7 @@ static void copy_value(lua_State *L, int at, int depth)
 int fsm_copy(lua_State *L)
 {
     luaL_checkany(L, 1);
-    fsm_check_copy(L, 1);
+    fsm_charge_copy(L, 1);
     copy_value(L, 1, 0);
     return 1;
 }
@@ -114,7 +113,7 @@ void fsm_make_plain(lua_State *L, int at)
 {
     if (!sandbox_is_handle(L, at)) return;
     at = lua_absindex(L, at);
-    fsm_check_copy(L, at);
+    fsm_charge_copy(L, at);
     copy_out(L, fsm_check_table(L, at), 0);
     lua_replace(L, at);
 }
@@ -126,7 +125,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     struct state_table *table = fsm_check_table(L, at);
     fsm_expect_table(L, table);
     if (fsm_check_handle(L, at)->has_links) {
-        fsm_check_copy(L, at);
+        fsm_charge_copy(L, at);
         copy_out(L, table, depth);
         value_encode_with(
             L, -1, out, &(struct value_rules){.depth = depth, .bytes_max = fsm->budget.block_max});
@@ -249,6 +248,7 @@ static void push_walk(lua_State *L, struct walk *walk, const struct state_range 
 
 static struct walk *new_walk(lua_State *L)
 {
+    budget_charge(L, sizeof(struct walk) / MEMORY_PER_STEP);
     struct walk *walk = lua_newuserdatauv(L, sizeof *walk, 0);
     *walk = (struct walk){.options.limit = LUA_MAXINTEGER};
     return walk;

@@ -145,7 +145,6 @@ static enum error_code migrate(struct fsm *next, int64_t from_version, struct er
     char text[FSM_MESSAGE_MAX];
     next->migrating = true;
     next->budget.steps_max = next->settings.migrate_steps_max;
-    next->budget.memory_max = next->settings.migrate_memory_max;
     next->budget.setting_prefix = "migrate";
     enum error_code code = fsm_run(next, run_migrate, &migration.call, FSM_COMMAND);
     if (code == ERROR_OK && !fsm_is_full(next, bytes)) return code;

@@ -7,7 +7,6 @@
 #include "script/library.h"
 #include "script/sandbox/math.h"
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/write_guards/census.h"
 #include "script/values.h"
 
 #include <stdlib.h>
@@ -16,6 +15,9 @@
     "add its file, or run `luarocks --lua-version 5.4 --tree lua_modules install ROCK` in the " \
     "app's folder. Only " \
     "api.lua can use a module in C"
+
+/* The block of a Lua string is at most so much larger than its text. */
+#define STRING_HEAD_BYTES 25
 
 const char sandbox_handle_key;
 
@@ -291,7 +293,6 @@ static int base_rawset(lua_State *L)
     } else if (sandbox_sealed(L, 1)) {
         lua_settable(L, 1);
     } else {
-        if (lua_isnil(L, 3)) sandbox_count_empty_slot(L, 1);
         metatables_rawset(L, 1);
     }
     lua_settop(L, 1);
@@ -418,9 +419,8 @@ static int base_load(lua_State *L)
     numbers_prepare_text(L, 2);
     const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
     budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
-    budget_retain(L, size * CENSUS_CODE);
     /* The name is checked here because Lua may have it already, and not allocate it. */
-    if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    if (STRING_HEAD_BYTES + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     int status = bytecode_load(L, slice_of(text, size), name);
     budget_rethrow(L, status);
     if (status != LUA_OK) {

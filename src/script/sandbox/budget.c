@@ -2,17 +2,17 @@
 #include "script/sandbox/budget.h"
 
 #include "base/memory.h"
-#include "script/sandbox/write_guards/census.h"
+#include "script/sandbox/write_guards/stack.h"
 
 #include <assert.h>
-#include <math.h>
 
-#define SCRIPT_PARTS  5
 #define YOUNG_PERCENT 10     /* Lua collects young objects after so much growth. */
 #define COLLECT_BYTES 262144 /* Less memory is not worth a full collection. */
 #define CHARGED_MAX   16384  /* after this many charged steps, the next instruction ticks */
-#define CENSUS_BYTES  64     /* A census is due every memory_max / CENSUS_BYTES steps. */
-#define CENSUS_CALLS  64     /* A census also waits for depth * depth / CENSUS_CALLS steps. */
+/* Lua interns short strings, so whether one is allocated depends on earlier calls. No short string
+ * has a larger block than this. */
+#define SHORT_STRING_BYTES 96
+#define COLLECTED_PER_STEP 64 /* A full collection costs a query one step for so many bytes. */
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
@@ -80,48 +80,20 @@ static inline bool must_interrupt(struct budget *budget, uint64_t steps)
     return budget->interrupt && atomic_load_explicit(budget->interrupt, memory_order_relaxed);
 }
 
-/* Only the census decides. A small memory_used proves that the command is not even near its limit,
- * so the census is skipped then. A node whose history makes memory_used large takes longer, and
- * gives the same answer. */
-static bool holds_too_much(lua_State *L, struct budget *budget, int in_use)
-{
-    const uint64_t unseen = budget->retained + budget->steps_obscured * BYTES_PER_STEP;
-    if (unseen > budget->memory_max) return true;
-    struct limit_use use = {unseen + census_bytes_bound(budget->memory_used), budget->memory_max};
-    if (limit_is_near(use)) collect(budget);
-    use.used = unseen + census_bytes_bound(budget->memory_used);
-    if (limit_is_near(use)) use.used = unseen + census_bytes(L, use.max - unseen, in_use);
-    if (use.used > budget->memory_peak) budget->memory_peak = use.used;
-    return use.used > use.max;
-}
-
-/* The census takes a time that grows with the square of the depth, so in a deep recursion it is
- * made less often. */
-static bool is_census_due(lua_State *L, uint64_t steps_since)
-{
-    lua_Debug frame;
-    if (steps_since < budget_of(L)->memory_max / CENSUS_BYTES) return false;
-    return !lua_getstack(L, (int)fmin(sqrt((double)steps_since * CENSUS_CALLS), CALLS_MAX), &frame);
-}
-
 /* Takes the steps of one tick, and returns why the command must end. */
 static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
     budget->steps_left -= STEPS_PER_TICK;
-    const uint64_t steps = STEPS_PER_TICK + budget->charged;
-    budget->steps_since_census += steps;
-    budget->steps_since_operands += steps;
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
     budget->ticked_in_script = budget->lua51;
-    if (census_is_too_deep(L, budget->had_large_block)) return BUDGET_STACK;
-    const bool is_due = is_census_due(L, budget->steps_since_census);
-    if (is_due || budget->steps_obscured > 0)
-        budget->steps_obscured = census_is_obscured(L, is_due) ? budget->steps_obscured + steps : 0;
-    if (!is_due) return BUDGET_RUNS;
-    budget->steps_since_census = 0;
-    return holds_too_much(L, budget, 0) ? BUDGET_MEMORY : BUDGET_RUNS;
+    /* The check may enlarge the stack, and would take a rejected block for an overflow. */
+    const uint64_t memory_max = budget->memory_max;
+    budget->memory_max = 0;
+    const bool is_too_deep = stack_is_too_deep(L, budget->had_large_block);
+    budget->memory_max = memory_max;
+    return is_too_deep ? BUDGET_STACK : BUDGET_RUNS;
 }
 
 /* Raises the error of a spent budget, whose position is on top. The texts here are for the steps
@@ -133,16 +105,14 @@ static int raise_spent(lua_State *L, const struct budget *budget)
     else if (budget->stop == BUDGET_STACK)
         lua_pushfstring(L,
                         "stack overflow: more than %d nested calls, or %d values in their "
-                        "variables: is there an "
-                        "endless recursion?",
+                        "variables: is there an endless recursion?",
                         CALLS_MAX, SLOTS_MAX);
-    else if (budget->share > 0 && !budget->in_script)
+    else if (budget->share > 0)
         lua_pushfstring(L, "more than %I steps: is there an endless loop?",
                         (LUAI_UACINT)budget->share);
     else
-        lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
-                        (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
-                        budget->in_script ? "a fifth of " : "", budget->setting_prefix);
+        lua_pushfstring(L, "more than %I steps (%s_steps_max): is there an endless loop?",
+                        (LUAI_UACINT)budget->steps_max, budget->setting_prefix);
     lua_concat(L, 2);
     return lua_error(L);
 }
@@ -174,8 +144,8 @@ void budget_interrupt(struct budget *budget)
     tick_after(budget->L, budget, 1);
 }
 
-/* Takes steps. After many charged steps the next instruction ticks, because that work may have
- * taken much memory. */
+/* Takes steps. After many charged steps the next instruction ticks, because that work may have put
+ * many values on the stack. */
 static void spend(struct budget *budget, uint64_t steps)
 {
     bool was_below = budget->charged < CHARGED_MAX;
@@ -197,6 +167,12 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
     bool is_string = !block && old_size == LUA_TSTRING;
     if (is_string && size > budget->block_max) {
         budget->block_refused = true;
+        return NULL;
+    }
+    if (budget->memory_max > 0 && size > before && budget->running &&
+        budget->memory_used + (size - before) > budget->memory_before + budget->memory_max) {
+        /* Lua now collects all garbage and tries again, which a query could cause endlessly. */
+        spend(budget, budget->memory_used / COLLECTED_PER_STEP);
         return NULL;
     }
     if (size > before && budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
@@ -226,10 +202,8 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 
 lua_State *budget_new_state(struct budget *budget)
 {
-    *budget = (struct budget){.setting_prefix = "command",
-                              .steps_left = INT64_MAX,
-                              .memory_max = SIZE_MAX,
-                              .block_max = SIZE_MAX};
+    *budget = (struct budget){
+        .setting_prefix = "command", .steps_left = INT64_MAX, .block_max = SIZE_MAX};
     budget->L = lua_newstate(budget_allocate, budget);
     assert(budget->L);
     *(struct budget **)lua_getextraspace(budget->L) = budget;
@@ -238,11 +212,13 @@ lua_State *budget_new_state(struct budget *budget)
 
 /* ---- a command ---- */
 
-/* Returns why a call has ended with LUA_ERRMEM. */
+/* Returns why a call has ended with LUA_ERRMEM. A script can also cause that status itself, with
+ * error("not enough memory", 0), which is an ordinary error in a command. */
 static enum budget_stop memory_stop(const struct budget *budget)
 {
     if (budget->exhausted) return BUDGET_EXHAUSTED;
-    return budget->block_refused ? BUDGET_BLOCK : BUDGET_MEMORY;
+    if (budget->block_refused) return BUDGET_BLOCK;
+    return budget->memory_max > 0 ? BUDGET_MEMORY : BUDGET_RUNS;
 }
 
 void budget_begin_work(struct budget *budget)
@@ -262,26 +238,11 @@ void budget_begin(struct budget *budget)
     budget->running = true;
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
-    budget->charged = budget->steps_since_census = budget->retained = budget->memory_peak = 0;
-    budget->steps_since_operands = budget->steps_obscured = 0;
+    budget->charged = 0;
+    budget->memory_before = budget->memory_used;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
     lua_sethook(budget->L, budget_tick, LUA_MASKCOUNT, STEPS_PER_TICK);
-}
-
-int64_t budget_begin_script(struct budget *budget)
-{
-    int64_t withheld = budget->steps_left - (int64_t)(budget->steps_max / SCRIPT_PARTS);
-    budget->in_script = withheld > 0;
-    if (withheld <= 0) return 0;
-    budget->steps_left -= withheld;
-    return withheld;
-}
-
-void budget_end_script(struct budget *budget, int64_t withheld)
-{
-    budget->steps_left += withheld;
-    budget->in_script = false;
 }
 
 struct budget_share budget_begin_share(struct budget *budget, int64_t steps)
@@ -348,19 +309,6 @@ uint64_t budget_steps_available(const struct budget *budget)
     uint64_t steps = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0;
     uint64_t work = budget->worked < budget->work_max ? budget->work_max - budget->worked : 0;
     return budget->work_max > 0 && work < steps ? work : steps;
-}
-
-void budget_retain(lua_State *L, uint64_t bytes)
-{
-    budget_of(L)->retained += bytes;
-}
-
-void budget_check_operands(lua_State *L, int in_use)
-{
-    struct budget *budget = budget_of(L);
-    if (!is_census_due(L, budget->steps_since_operands)) return;
-    budget->steps_since_operands = 0;
-    if (holds_too_much(L, budget, in_use)) budget_end(L, BUDGET_MEMORY);
 }
 
 bool budget_take(struct budget *budget, uint64_t steps)

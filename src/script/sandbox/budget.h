@@ -1,22 +1,34 @@
 /*
- * The budget of one command or query: steps, memory and stack, counted so that every node stops the
- * command at the same instruction. The README of this folder explains why each count is the same
- * everywhere.
+ * The budget of one command or query: the limits of its steps, its stack and its strings.
  *
- * Steps: Lua's count hook runs ("ticks") every STEPS_PER_TICK instructions. C functions that work
- * for long charge by the byte or the element. Every long string is charged when it is allocated,
- * because no tick sees the bytes that `..` copies. A spent budget raises in every further
- * instruction until the outermost call has ended, so a pcall cannot catch it.
+ * Steps. Lua's count hook runs every STEPS_PER_TICK instructions; such a run is called a tick. A C
+ * function that can work for long charges steps for each byte or element. The allocator charges for
+ * every long string, because no instruction count reflects the bytes that `..` copies. Once the
+ * budget is spent, every further instruction raises an error until the outermost call has ended, so
+ * `pcall` cannot catch it.
  *
- * Memory and stack: ticks check them by a census of the command's values (census.h), never by what
- * Lua has allocated. The allocator refuses only one thing: a string above block_max.
+ * Memory. How much Lua has allocated differs between nodes: it depends on the garbage of earlier
+ * calls, on caches, and on the seed of the string hashes. So it must not decide the outcome of a
+ * command. Instead, everything that can allocate much is charged, and the step limit bounds memory:
+ * a command allocates at most 80 bytes for each step (spec/script/sandbox/memory_spec.lua). Code
+ * that allocates for a script must keep that true. A query is not replicated, so the allocator
+ * simply limits it to `memory_max`.
  *
- * A node may also interrupt a call, because it runs too long for the event loop or is no longer
- * wanted. That works like a spent budget, but the call has no outcome: the VM's owner rolls it
- * back.
+ * Every node must stop a command at the same instruction. All code that charges follows these
+ * rules,
+ * which spec/script/sandbox/determinism_spec.lua tests on VMs with different histories:
  *
- * If the system has no memory for a block, the command has no outcome. The VM never gets memory
- * again (`exhausted`), and its caller must stop the node, whatever the script did.
+ * - Each command restarts the hook's count, so ticks fall on the same instructions.
+ * - Short strings are free, because Lua may have interned them already. For a similar reason no
+ *   long
+ *   text goes through lua_pushstring, which has a cache.
+ * - The order of a Lua table's keys differs between nodes. So a C function that walks a table
+ *   charges for all of it, even if it fails halfway, and tests for its errors in a fixed order.
+ *
+ * Two things end a call without an outcome. The node may interrupt a call, because it runs too long
+ * for the event loop or is no longer wanted; the VM's owner then rolls it back. And if the system
+ * has no memory for a block, the VM never gets memory again (`exhausted`), and its owner must stop
+ * the node.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 #define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
@@ -32,10 +44,13 @@
 #include <time.h>
 
 #define STEPS_PER_TICK 1000
-#define BYTES_PER_STEP 8
-#define RESULTS_MAX    100000 /* A C function may return so many values. */
+#define BYTES_PER_STEP 8 /* Copying or scanning so many bytes costs one step. */
+/* Memory that no other charge covers costs one step for so many bytes. */
+#define MEMORY_PER_STEP 64
+#define RESULTS_MAX     100000 /* A C function may return so many values. */
 
-/* Why a command was ended. BUDGET_STATE: it adds more to the state than state_bytes_max allows. */
+/* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max. BUDGET_STATE: a command adds
+ * more to the state than state_bytes_max allows. */
 enum budget_stop {
     BUDGET_RUNS,
     BUDGET_STEPS,
@@ -53,11 +68,11 @@ struct budget {
     bool has_lazy_fields; /* The running call has set fields of frozen classes (frozen.c). */
     const struct frozen_set *frozen;       /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
-    uint64_t steps_max, memory_max, block_max;
-    const char *setting_prefix; /* The limits' settings begin with it: "command". */
-    uint64_t retained;          /* These bytes count as memory until the command ends. */
-    /* The most memory that a check has found in this command, for monitoring only. */
-    uint64_t memory_peak;
+    uint64_t steps_max, block_max;
+    /* The allocator rejects blocks once memory_used is this far above memory_before. It is 0, which
+     * means no limit, except in queries. */
+    uint64_t memory_max;
+    const char *setting_prefix;  /* The name of the step limit's setting begins with this. */
     uint64_t commands;           /* The number of commands that have begun in this VM. */
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;
@@ -67,12 +82,7 @@ struct budget {
     bool stopping;
     /* If this is not 0, another hook counts the instructions, and calls budget_tick at 1. */
     int until_tick;
-    uint64_t charged; /* The steps that were charged since the last tick. */
-    uint64_t steps_since_census;
-    /* The steps since the last census that has read the operands of an expression. */
-    uint64_t steps_since_operands;
-    /* The steps for which census_is_obscured has been true without a break. */
-    uint64_t steps_obscured;
+    uint64_t charged;          /* The steps that were charged since the last tick. */
     uint64_t worked, work_max; /* The call is interrupted after work_max steps, unless that is 0. */
     /* With a work_max, it is also interrupted after so much time, unless this is 0. */
     uint64_t work_us_max;
@@ -80,13 +90,13 @@ struct budget {
     uint64_t work_began_us, clock_read_at;
     /* The call is interrupted when another thread sets this. May be null. */
     const atomic_bool *interrupt;
-    bool running;          /* A command has begun, and has not finished. */
-    bool in_script;        /* A client's script runs on its share of the steps. */
-    bool ticked_in_script; /* The last tick fell in Lua 5.1 code, not in a function of the app. */
-    bool compiling;        /* Lua's compiler runs, and its strings are not charged. */
-    uint64_t memory_used;  /* The bytes of all blocks of the VM, which differ between nodes. */
-    bool had_large_block;  /* Lua's stack may have become large since the last full collection. */
-    uint64_t collect_at;   /* From this memory_used on, a command begins with a full collection. */
+    bool running;           /* A command has begun, and has not finished. */
+    bool ticked_in_script;  /* The last tick fell in Lua 5.1 code, not in a function of the app. */
+    bool compiling;         /* Lua's compiler runs, and its strings are not charged. */
+    uint64_t memory_used;   /* The bytes of all blocks of the VM, which differ between nodes. */
+    uint64_t memory_before; /* The value of memory_used when the call began. */
+    bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
+    uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
     bool block_refused;      /* The allocator has refused a string above block_max. */
     bool exhausted;          /* The system had no memory. This stays true. */
@@ -122,10 +132,6 @@ void budget_begin(struct budget *budget); /* Begins a command, with the full bud
 void budget_begin_work(struct budget *budget);
 /* Frees what a large command has left. budget_begin does that, too. */
 void budget_collect(struct budget *budget);
-/* Any client can send a script that loops, and all other commands wait for it. So a script gets a
- * fifth of the budget. Returns the steps that are withheld until its end. */
-int64_t budget_begin_script(struct budget *budget);
-void budget_end_script(struct budget *budget, int64_t withheld);
 /* Limits a part of a command to so many steps, if more are left. Call budget_end_share after the
  * part's protected call, and before budget_rethrow. If the part has run out of steps or stack, it
  * has used its share, and the command goes on. */
@@ -152,11 +158,6 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
 void budget_expect(lua_State *L, uint64_t steps);
 /* Returns the steps that a walk in C may take before it must call budget_expect. */
 uint64_t budget_steps_available(const struct budget *budget);
-/* Counts memory that the census cannot see, from now until the command ends. */
-void budget_retain(lua_State *L, uint64_t bytes);
-/* Makes a census if one is due, which reads the first `in_use` registers of the calling Lua
- * function. Raises. */
-void budget_check_operands(lua_State *L, int in_use);
 /* Takes steps without raising. false: too few are left, and nothing was taken. */
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */

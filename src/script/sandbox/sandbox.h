@@ -71,10 +71,6 @@ void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
 void sandbox_pattern_functions(lua_State *L); /* Adds only find, match, gmatch and gsub. */
 void sandbox_table_functions(lua_State *L);
-/* Is it table.sort or table.unpack? Is it string.format? The census reads the slots of these
- * functions. */
-bool sandbox_table_gathers(lua_CFunction function);
-bool sandbox_string_gathers(lua_CFunction function);
 /* Returns a string argument. A number becomes its text. */
 struct slice sandbox_check_text(lua_State *L, int at);
 /* The three parts of xpcall, whose arguments are the stack. Only the second never raises; it
@@ -99,12 +95,6 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
  * Charges steps. */
 lua_Integer sandbox_border(lua_State *L, int at);
 bool sandbox_has_own_length(lua_State *L, int at); /* Has the value a __len? */
-/* Pushes an empty table with the capacity for a table's keys. */
-void sandbox_push_table_like(lua_State *L, int at);
-void sandbox_compact(lua_State *L); /* Pushes a copy without empty slots of the Lua table on top. */
-/* Call it when nil is assigned into the value at `at`. It counts the slot that a Lua table may
- * keep. */
-void sandbox_count_empty_slot(lua_State *L, int at);
 
 /* ---- metatables.c ---- */
 int metatables_set(lua_State *L); /* setmetatable */

@@ -412,11 +412,6 @@ static int string_stock(lua_State *L)
 
 /* ---- the library ---- */
 
-bool sandbox_string_gathers(lua_CFunction function)
-{
-    return function == string_format;
-}
-
 void sandbox_pattern_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {

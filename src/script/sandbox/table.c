@@ -6,7 +6,6 @@
 #include "script/sandbox/sandbox.h"
 
 #include "script/sandbox/math.h"
-#include "script/sandbox/write_guards/census.h"
 
 #define HOLES_MAX  4  /* `#` looks past so many nils in a row. */
 #define PROBES_MAX 64 /* One round of sandbox_border pushes fewer values. */
@@ -60,34 +59,6 @@ static lua_Integer check_list(lua_State *L, int at)
     return sandbox_has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
 }
 
-/* ---- empty slots, which the census cannot see ---- */
-
-void sandbox_count_empty_slot(lua_State *L, int at)
-{
-    if (lua_istable(L, at) && !sandbox_is_handle(L, at)) budget_retain(L, CENSUS_EMPTY_SLOT);
-}
-
-void sandbox_push_table_like(lua_State *L, int at)
-{
-    int length = 0, count = 0;
-    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1))
-        length++;
-    for (; lua_next(L, at); lua_pop(L, 1))
-        count++;
-    lua_createtable(L, length, count - length);
-}
-
-void sandbox_compact(lua_State *L)
-{
-    int at = lua_gettop(L);
-    sandbox_push_table_like(L, at);
-    for (lua_pushnil(L); lua_next(L, at); lua_rawset(L, at + 1)) {
-        lua_pushvalue(L, -2);
-        lua_insert(L, -2);
-    }
-    if (lua_getmetatable(L, at)) lua_setmetatable(L, -2);
-}
-
 /* ---- insert and remove ---- */
 
 /* Pops a value into the list. Each element is checked, because a metamethod may have redirected
@@ -95,7 +66,6 @@ void sandbox_compact(lua_State *L)
 static void set(lua_State *L, int list, lua_Integer index)
 {
     if (frozen_target_of(L, list) == TARGET_FROZEN) frozen_refuse(L);
-    if (lua_isnil(L, -1)) sandbox_count_empty_slot(L, list);
     lua_seti(L, list, index);
 }
 
@@ -194,7 +164,6 @@ static int table_pack(lua_State *L)
         lua_rawseti(L, 1, i);
     lua_pushinteger(L, count);
     lua_setfield(L, 1, "n");
-    sandbox_compact(L);
     return 1;
 }
 
@@ -293,11 +262,6 @@ static int table_sort(lua_State *L)
 }
 
 /* ---- the library ---- */
-
-bool sandbox_table_gathers(lua_CFunction function)
-{
-    return function == table_sort || function == table_unpack;
-}
 
 void sandbox_table_functions(lua_State *L)
 {

@@ -169,7 +169,7 @@ the config file or command line. Some settings need a restart, and say why. Unsa
 
   moonclave config list --changed
   moonclave config get command_steps_max
-  moonclave config set command_steps_max=1000000 command_memory_max=64MiB
+  moonclave config set command_steps_max=1000000 query_memory_max=64MiB
   moonclave config set request_timeout_ms=2s --addr 127.0.0.1:5002
   moonclave config set snapshot_log_bytes=default
 

@@ -22,7 +22,7 @@ end
 
 local is_common =
   one_of [[election_timeout_ms heartbeat_ms request_timeout_ms leases follower_reads snapshot_log_bytes
-  clients_max client_memory_max api_workers command_steps_max command_memory_max state_bytes_max]]
+  clients_max client_memory_max api_workers command_steps_max query_memory_max state_bytes_max]]
 
 local is_internal =
   one_of [[append_bytes_max append_window uncommitted_bytes_max log_cache_bytes_max

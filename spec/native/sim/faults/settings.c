@@ -4,7 +4,7 @@
  * the same moment.
  *
  * The settings in force are computed a second time here, along the one history of applied entries:
- * a SETTINGS entry changes them, unless block_bytes_max would exceed command_memory_max. Every host
+ * a SETTINGS entry changes them, unless block_bytes_max would exceed query_memory_max. Every host
  * and every machine must use exactly these settings at every index, and a snapshot must bring them.
  */
 #include "native/sim/extension.h"
@@ -25,7 +25,7 @@ static const struct option {
     uint64_t values[4];
 } options[] = {
     {"command_steps_max", true, {2, 3, 4, 20}},
-    {"command_memory_max", true, {1, 2, 2, 4}},
+    {"query_memory_max", true, {1, 2, 2, 4}},
     {"block_bytes_max", false, {16 << 20, 32 << 20, 200 << 20, 300 << 20}},
     {"block_bytes_max", false, {16 << 20, 100 << 20, 256 << 20, 300 << 20}},
     {"session_timeout_ms", true, {1, 2, 2, 4}},
@@ -140,8 +140,8 @@ static const struct sim_change *seen_at(const struct sim *sim, raft_index index,
 static bool is_allowed(const struct settings *before, const struct settings *after)
 {
     bool touched = before->block_bytes_max != after->block_bytes_max ||
-                   before->command_memory_max != after->command_memory_max;
-    return !touched || after->block_bytes_max <= after->command_memory_max;
+                   before->query_memory_max != after->query_memory_max;
+    return !touched || after->block_bytes_max <= after->query_memory_max;
 }
 
 void settings_follow(struct sim *sim, raft_index index, raft_term term)

@@ -22,20 +22,10 @@
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is
  * always a metamethod.
  *
- * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount
- * of memory: `...`, a large constructor, and a closure with many upvalues. A call of the same kind
- * charges for them first (budget.h).
- *
- * Empty slots: the census cannot see the slots of a table that hold nil. So the slots of a large
- * constructor count while it runs, and then its table is replaced by a compact copy. Each
- * assignment of nil is reported in advance.
- *
- * Operands: at a tick, the census cannot tell a function's temporary registers from stale ones. So
- * an expression with many calls or concatenations reports how many registers it uses.
- *
- * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's
- * compiler leaves some active where their registers hold stale values. Here their scopes are made
- * exact.
+ * Charges: Lua's hook counts every instruction as one step, but four instructions can fill any
+ * number of slots: `...`, a large constructor, a closure with many upvalues, and a long run of
+ * nils.
+ * A call of the same kind charges for them first, so that the steps bound memory (budget.h).
  */
 #include "script/sandbox/write_guards/bytecode.h"
 
@@ -58,7 +48,6 @@ enum {
     SETUPVAL = 10,
     GETTABUP = 11,
     GETTABLE = 12,
-    GETFIELD = 14,
     SETTABUP = 15,
     SETTABLE = 16,
     SETFIELD = 18,
@@ -74,33 +63,28 @@ enum {
     LEN = 52,
     CONCAT = 53,
     CLOSE = 54,
-    TBC = 55,
     JMP = 56,
     EQ = 57,
     EQK = 60,
     EQI = 61,
     TEST = 66,
-    CALL = 68,
     FORLOOP = 73,
     FORPREP = 74,
     TFORPREP = 75,
     TFORLOOP = 77,
-    SETLIST = 78,
     CLOSURE = 79,
     VARARG = 80,
     VARARGPREP = 81,
     EXTRAARG = 82,
 };
 
-#define HEADER_BYTES   (16 + sizeof(lua_Integer) + sizeof(lua_Number))
-#define HEAD_BYTES_MAX 14       /* A stripped function has at most so many bytes before its code. */
-#define JUMP_ZERO      0xffffff /* Signed operands are stored with these offsets added. */
-#define LOADI_ZERO     0xffff
-#define SMALL_ZERO     0x7f
-#define FREE_SLOTS     8 /* A constructor or closure with so few slots is not charged. */
-/* An expression reports its operands after so many calls or concatenations. */
-#define FREE_OPERANDS 8
-#define FREE_HASH     4 /* This operand of NEWTABLE reserves FREE_SLOTS fields. */
+#define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
+#define JUMP_ZERO     0xffffff /* Signed operands are stored with these offsets added. */
+#define LOADI_ZERO    0xffff
+#define SMALL_ZERO    0x7f
+#define FREE_SLOTS    8 /* An instruction that fills so few slots is not charged. */
+#define FREE_UPVALUES 3 /* A closure with so few upvalues is not charged. */
+#define UPVALUE_SLOTS 3 /* An upvalue takes as much memory as so many slots. */
 #define FLAG_K        (1u << 15)
 #define LOOP_MAX      0x1ffff
 #define METHOD_GC     2u
@@ -115,12 +99,7 @@ struct instruction {
     int locals;  /* The registers from this one on are temporary. */
     int reached; /* 1 + the first instruction that jumps here, or 0 if none does. */
     int new_pc;  /* Where the instruction begins in the new code, with all that is put before it. */
-    /* The value of CHARGE_RESERVE for a constructor's NEWTABLE and for its last SETLIST. */
-    int reserved;
     bool guarded;
-    bool reports;   /* CHARGE_OPERANDS goes before the instruction */
-    bool may_clear; /* the instruction may assign nil into a table */
-    bool ends_list; /* the last SETLIST of a constructor that may have many items */
 };
 
 struct function {
@@ -133,10 +112,8 @@ struct function {
     const uint8_t *locals, *end; /* The debug information about its variables. */
     struct instruction *code;    /* count + 1 elements */
     int count, line, registers;
-    int last;             /* The RETURN that ends its source. Only trampolines follow. */
     int require;          /* The number of its upvalue of that name, from 1, or 0. */
-    bool is_nil[256];     /* Which of the first constants are nil. */
-    bool is_number[256];  /* Which of them are numbers. */
+    bool is_number[256];  /* Which of the first constants are numbers. */
     bool has_long_string; /* A constant is a long string, which is compared by its bytes. */
 };
 
@@ -205,7 +182,6 @@ static void read_constants(const uint8_t **at, struct function *f)
     for (int i = 0, count = read_number(at); i < count; i++) {
         int tag = *(*at)++;
         if (tag == LUA_TSTRING + 16) f->has_long_string = true;
-        if (tag == LUA_TNIL && i < (int)sizeof f->is_nil) f->is_nil[i] = true;
         if (tag % 16 == LUA_TNUMBER && i < (int)sizeof f->is_number) f->is_number[i] = true;
         size_t size = tag % 16 == LUA_TSTRING ? (size_t)read_number(at) - 1 : 0;
         buffer_append(&f->texts, &(struct slice){*at, size}, sizeof(struct slice));
@@ -242,17 +218,6 @@ static void read_debug(const uint8_t **at, struct function *f)
     f->end = *at;
 }
 
-/* Reads the head of a function, and its first line. Returns the number of its registers, which ends
- * the head. */
-static int read_head(const uint8_t **at, int *line)
-{
-    read_string(at);
-    *line = read_number(at);
-    read_number(at);
-    *at += 2;
-    return *(*at)++;
-}
-
 static void write_number(struct buffer *out, int number);
 static uint8_t rewrite_function(struct pass *pass, struct buffer *out);
 
@@ -260,10 +225,13 @@ static struct function read_function(struct pass *pass)
 {
     struct function f = {0};
     const uint8_t **at = &pass->at, *start = *at;
-    f.registers = read_head(at, &f.line);
-    f.head = slice_between(start, *at - 1);
+    read_string(at); /* the name of the source */
+    f.line = read_number(at);
+    read_number(at); /* the last line */
+    *at += 2;        /* the number of parameters, and whether there is a `...` */
+    f.head = slice_between(start, *at);
+    f.registers = *(*at)++;
     f.count = read_number(at);
-    f.last = f.count - 1;
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
     for (int pc = 0; pc < f.count; pc++, *at += 4)
         memcpy(&f.code[pc].word, *at, 4);
@@ -348,61 +316,18 @@ static void repair(struct function *f)
     }
 }
 
-/* ---- scopes ---- */
-
 static uint32_t jump(int from, int to)
 {
     return JMP | (uint32_t)(JUMP_ZERO + to - from - 1) << 7;
 }
 
-/* A `goto` that leads back closes variables while they are still active, and the frame of a __close
- * overwrites them. So its CLOSE and JMP move to the end of the function, where no variable is
- * active. */
-static void add_trampolines(struct function *f)
-{
-    bool calls_close = false;
-    for (int pc = 0; pc < f->last; pc++) {
-        struct instruction close = f->code[pc];
-        calls_close = calls_close || op_of(close) == TBC || op_of(close) == TFORPREP;
-        if (!calls_close || op_of(close) != CLOSE || op_of(f->code[pc + 1]) != JMP) continue;
-        int target = target_of(f->code, pc + 1);
-        if (target > pc || a_of(close) >= f->code[pc + 1].locals) continue;
-        f->code = memory_resize(f->code, (size_t)f->count + 3, sizeof *f->code);
-        f->code[pc].word = jump(pc, f->count);
-        f->code[f->count] = (struct instruction){.word = close.word, .line = close.line};
-        f->code[f->count + 1] =
-            (struct instruction){.word = jump(f->count + 1, target), .line = close.line};
-        f->code[f->count += 2] = (struct instruction){0};
-    }
-}
-
-/* A `goto` may skip the declaration of a variable, and land on the CLOSE or the last RETURN at the
- * end of its scope. */
-static int scope_end(const struct function *f, int first, int end)
-{
-    while (first > 0 && end > first && (op_of(f->code[end - 1]) == CLOSE || end - 1 == f->last))
-        end--;
-    return end;
-}
-
 /* ---- guards ---- */
 
-/* The slots that the instruction at pc allocates, if it makes a table or a closure. */
-static int slots_of(const struct function *f, int pc)
+/* Finds the assignments that need a guard. A table needs no guard while its constructor runs,
+ * because it is not frozen and cannot have a metatable yet. */
+static void find_writes(struct function *f)
 {
-    struct instruction now = f->code[pc];
-    if (op_of(now) == CLOSURE) return f->captures.data[now.word >> 15];
-    if (op_of(now) != NEWTABLE) return 0;
-    int high = now.word & FLAG_K ? (int)(f->code[pc + 1].word >> 7) : 0; /* in units of 256 */
-    return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
-}
-
-/* Finds the assignments that need a guard or a check for nil. A table needs no guard while its
- * constructor runs, because it cannot have a metatable yet. If the constructor is small, its fields
- * need no check either. */
-static void find_writes(struct function *f, bool with_guards)
-{
-    uint64_t fresh = 0, small = 0; /* sets of registers */
+    uint64_t fresh = 0; /* The set of registers that hold such a table. */
     for (int pc = 0; pc < f->count; pc++) {
         struct instruction *now = &f->code[pc];
         int op = op_of(*now), a = a_of(*now);
@@ -410,22 +335,11 @@ static void find_writes(struct function *f, bool with_guards)
         if (now->reached) fresh = 0;
         bool into_table = op >= SETTABUP && op <= SETFIELD;
         bool constructs = into_table && op != SETTABUP && fresh & bit && a >= now->locals;
-        bool may_be_nil = !(now->word & FLAG_K) || f->is_nil[c_of(*now)];
-        now->guarded = with_guards && (op == SETUPVAL || (into_table && !constructs));
-        now->may_clear = into_table && may_be_nil && !(constructs && small & bit);
+        now->guarded = op == SETUPVAL || (into_table && !constructs);
         if ((!into_table || op == SETTABUP) && op != EXTRAARG && (op < MMBIN || op > MMBINK))
-            fresh &= bit - 1; /* an instruction writes no register below its A */
-        if (op != NEWTABLE) continue;
-        fresh |= bit;
-        small = slots_of(f, pc) <= FREE_SLOTS ? small | bit : small & ~bit;
+            fresh &= bit - 1; /* An instruction writes no register below its A. */
+        if (op == NEWTABLE) fresh |= bit;
     }
-}
-
-/* Returns an instruction, without its register A, that loads the table into which `write`
- * assigns. */
-static uint32_t load_target(struct instruction write)
-{
-    return (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
 }
 
 /* Loads a value into a register, and calls a metamethod of numbers with `number` and the value.
@@ -443,7 +357,9 @@ static uint32_t write_guard(struct buffer *out, struct instruction write, uint32
 {
     uint32_t is_upvalue = op_of(write) == SETUPVAL;
     uint32_t operands = (uint32_t)(a_of(write) << 8 | (b_of(write) + 1));
-    uint32_t load = is_upvalue ? LOADI | (LOADI_ZERO + operands) << 15 : load_target(write);
+    uint32_t load_table =
+        (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
+    uint32_t load = is_upvalue ? LOADI | (LOADI_ZERO + operands) << 15 : load_table;
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
     if (is_upvalue) return write.word;
     return (write.word & ~0x7fffu) | spare << 7 |
@@ -452,6 +368,20 @@ static uint32_t write_guard(struct buffer *out, struct instruction write, uint32
 
 /* ---- charges ---- */
 
+/* Returns the number of slots that the instruction at pc allocates or fills with nil. */
+static int slots_of(const struct function *f, int pc)
+{
+    struct instruction now = f->code[pc];
+    if (op_of(now) == LOADNIL) return b_of(now) + 1;
+    if (op_of(now) == CLOSURE) {
+        int upvalues = f->captures.data[now.word >> 15];
+        return upvalues > FREE_UPVALUES ? upvalues * UPVALUE_SLOTS : 0;
+    }
+    if (op_of(now) != NEWTABLE) return 0;
+    int high = now.word & FLAG_K ? (int)(f->code[pc + 1].word >> 7) : 0; /* in units of 256 */
+    return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
+}
+
 static void write_charge_of(const struct function *f, enum charge_event event, int value,
                             struct buffer *out)
 {
@@ -459,71 +389,12 @@ static void write_charge_of(const struct function *f, enum charge_event event, i
                event);
 }
 
-/* An expression begins where the first temporary register is loaded. Nothing can go before a call
- * whose arguments end at the top of the stack. */
-static void find_long_expressions(struct function *f)
-{
-    for (int pc = 0, results = 0; pc < f->count; pc++) {
-        struct instruction *now = &f->code[pc];
-        int op = op_of(*now);
-        bool computes = op == CALL || op == CONCAT,
-             loads = (op <= GETFIELD && op != SETUPVAL) || op == NEWTABLE;
-        if ((computes || loads) && a_of(*now) == now->locals) results = 0;
-        now->reports = computes && ++results > FREE_OPERANDS && b_of(*now) > 0;
-    }
-}
-
 static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
-    if (f->code[pc].reports) write_charge_of(f, CHARGE_OPERANDS, a_of(f->code[pc]), out);
     if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0)
         write_charge_of(f, CHARGE_VARARGS, 0, out);
-    if (f->code[pc].reserved > 0) write_charge_of(f, CHARGE_RESERVE, f->code[pc].reserved, out);
     for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
         write_charge_of(f, CHARGE_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
-}
-
-/* ---- empty slots ---- */
-
-static void find_list_ends(struct function *f)
-{
-    /* For each register: the last SETLIST of its constructor. */
-    struct instruction *last[256] = {0};
-    for (int pc = f->count - 1; pc >= 0; pc--) {
-        struct instruction *now = &f->code[pc], **end = &last[a_of(*now)];
-        if (op_of(*now) == SETLIST && !*end) {
-            *end = now;
-            now->ends_list =
-                b_of(*now) == 0 || b_of(*now) + c_of(*now) > FREE_SLOTS || now->word & FLAG_K;
-        } else if (op_of(*now) == NEWTABLE && *end) {
-            int units = (*end)->ends_list ? slots_of(f, pc) / RESERVE_SLOTS : 0;
-            now->reserved = units < LOADI_ZERO ? units : LOADI_ZERO;
-            (*end)->reserved = -now->reserved;
-            *end = NULL;
-        }
-    }
-}
-
-/* Reports an assignment if its value is nil. A constant is known to be nil here; a register is
- * compared with nil. */
-static void write_nil_check(struct buffer *out, struct instruction write, uint32_t spare)
-{
-    const uint32_t words[] = {LOADNIL | spare << 7, EQ | spare << 7 | (uint32_t)c_of(write) << 16,
-                              jump(0, 3)};
-    if (!(write.word & FLAG_K)) buffer_append(out, words, sizeof words);
-    write_call(out, load_target(write), spare, METHOD_EQ, CHARGE_EMPTY_SLOT);
-}
-
-/* Appends the compaction of a table, if the instruction at pc completes its list. A SETLIST may
- * take two words. */
-static void write_compaction(const struct function *f, int pc, struct buffer *out)
-{
-    bool is_second_word = op_of(f->code[pc]) == EXTRAARG;
-    struct instruction list = f->code[pc - is_second_word];
-    if (!list.ends_list || (list.word & FLAG_K && !is_second_word)) return;
-    write_call(out, (uint32_t)(MOVE | a_of(list) << 16), (uint32_t)a_of(list), METHOD_EQ,
-               CHARGE_COMPACT);
-    if (list.reserved < 0) write_charge_of(f, CHARGE_RESERVE, list.reserved, out);
 }
 
 /* ---- length, and Lua 5.1 ---- */
@@ -605,9 +476,6 @@ static void write_instruction(const struct pass *pass, const struct function *f,
 {
     write_charge(f, pc, out);
     if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc], !pass->lua51);
-    if (op_of(f->code[pc]) == NEWTABLE && b_of(f->code[pc]) > FREE_HASH)
-        word = (word & ~0xff0000u) | FREE_HASH << 16;
-    if (f->code[pc].may_clear) write_nil_check(out, f->code[pc], (uint32_t)f->registers);
     if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);
@@ -615,7 +483,6 @@ static void write_instruction(const struct pass *pass, const struct function *f,
         write_length(out, f->code[pc], f->registers);
     else
         buffer_append(out, &word, sizeof word);
-    write_compaction(f, pc, out);
 }
 
 static void lay_out_code(const struct pass *pass, struct function *f)
@@ -690,9 +557,8 @@ static void write_debug(const struct function *f, struct buffer *out)
     const uint8_t *at = f->locals;
     for (write_number(out, count = read_number(&at)); count > 0; count--) {
         buffer_append_slice(out, read_string(&at));
-        int first = read_number(&at), end = read_number(&at);
-        write_number(out, f->code[first].new_pc);
-        write_number(out, f->code[scope_end(f, first, end)].new_pc);
+        write_number(out, f->code[read_number(&at)].new_pc); /* where its scope begins */
+        write_number(out, f->code[read_number(&at)].new_pc); /* and where it ends */
     }
     buffer_append_slice(out, slice_between(at, f->end));
 }
@@ -702,7 +568,7 @@ static void write_debug(const struct function *f, struct buffer *out)
  * another one. */
 static void write_lines(const struct function *f, struct buffer *out)
 {
-    for (int pc = 0; pc < f->last; pc++) {
+    for (int pc = 0; pc < f->count - 1; pc++) {
         const int op = op_of(f->code[pc]), row[] = {f->line, f->code[pc].line};
         if (op != JMP && op != VARARGPREP) buffer_append(out, row, sizeof row);
     }
@@ -731,11 +597,8 @@ static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
     if (pass->lines) write_lines(&f, pass->lines);
     if (pass->required && f.line > 0) find_required(&f, pass->required);
     repair(&f);
-    add_trampolines(&f);
     find_targets(&f);
-    find_writes(&f, !pass->lua51);
-    find_list_ends(&f);
-    find_long_expressions(&f);
+    if (!pass->lua51) find_writes(&f);
     lay_out_code(pass, &f);
     if (f.code[f.count].new_pc > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
@@ -825,23 +688,6 @@ int bytecode_lines(lua_State *L)
     buffer_deinit(&lines);
     buffer_deinit(&dump);
     return 1;
-}
-
-/* Stops the dump after the head of its first function. */
-static int collect_head(lua_State *L, const void *bytes, size_t size, void *dump)
-{
-    collect(L, bytes, size, dump);
-    return ((const struct buffer *)dump)->size >= HEADER_BYTES + HEAD_BYTES_MAX;
-}
-
-int bytecode_registers(lua_State *L)
-{
-    struct buffer dump = {0};
-    lua_dump(L, collect_head, &dump, true);
-    const uint8_t *at = dump.data + HEADER_BYTES;
-    int registers = read_head(&at, &(int){0});
-    buffer_deinit(&dump);
-    return registers;
 }
 
 int bytecode_find_write(lua_State *L, int *upvalue)

@@ -16,8 +16,6 @@ int bytecode_undump(lua_State *L, struct slice dump, const char *name);
 /* Returns the first line where the function on top assigns to an upvalue, or to a field of a plain
  * table in an upvalue, and sets that upvalue's number. Returns 0 if there is no such line. */
 int bytecode_find_write(lua_State *L, int *upvalue);
-/* Returns the number of registers of the Lua function on top. */
-int bytecode_registers(lua_State *L);
 /* A function for Lua. It takes a chunk that was loaded from text, and returns a string with two
  * ints for each of its instructions: the line where the instruction's function is defined, and its
  * own line. */
@@ -35,17 +33,9 @@ enum bytecode_event {
 /* All compiled code calls the metamethod __eq of numbers with one of these and a value
  * (events.c). */
 enum charge_event {
-    CHARGE_STEPS,      /* The value is the price of the next instruction. */
-    CHARGE_VARARGS,    /* The next instruction copies `...`. */
-    CHARGE_EMPTY_SLOT, /* The next instruction assigns nil into the value. */
-    /* A constructor takes so many times RESERVE_SLOTS slots, or gives them back if negative. */
-    CHARGE_RESERVE,
-    /* A constructor has made the value. The event returns a copy without empty slots. */
-    CHARGE_COMPACT,
-    /* A long expression holds operands. The value is the number of registers that are in use. */
-    CHARGE_OPERANDS,
+    CHARGE_STEPS,   /* The value is the price of the next instruction. */
+    CHARGE_VARARGS, /* The next instruction copies `...`. */
 };
-#define RESERVE_SLOTS 16
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the
  * dump. */
 #define BYTECODE_NAMES       "goto, _ENV, close, const"

@@ -8,16 +8,13 @@
 #include "script/sandbox/math.h"
 #include "script/sandbox/sandbox.h"
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/write_guards/census.h"
 
 #include <math.h>
 
-/* Can no script and no census tell the two values on top apart? 1 is not 1.0, and long strings have
- * an identity. */
+/* Returns true if no script can tell the two values on top apart. 1 is not 1.0, nor 0.0 -0.0. */
 static bool are_identical(lua_State *L)
 {
-    return lua_rawequal(L, -1, -2) && lua_topointer(L, -1) == lua_topointer(L, -2) &&
-           lua_isinteger(L, -1) == lua_isinteger(L, -2) &&
+    return lua_rawequal(L, -1, -2) && lua_isinteger(L, -1) == lua_isinteger(L, -2) &&
            !signbit(lua_tonumber(L, -1)) == !signbit(lua_tonumber(L, -2));
 }
 
@@ -69,20 +66,12 @@ static uint64_t weigh_varargs(lua_State *L)
     return count > 16 ? (uint64_t)count / 2 : 0;
 }
 
-/* (enum charge_event, value) */
+/* (enum charge_event, value): charges for the next instruction. */
 static int charge_event(lua_State *L)
 {
-    switch ((enum charge_event)lua_tointeger(L, 1)) {
-    case CHARGE_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
-    case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
-    case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
-    case CHARGE_RESERVE:
-        budget_retain(L, (uint64_t)(lua_tointeger(L, 2) * RESERVE_SLOTS * CENSUS_SLOT));
-        break;
-    case CHARGE_OPERANDS: budget_check_operands(L, (int)lua_tointeger(L, 2)); break;
-    case CHARGE_COMPACT: sandbox_compact(L); break;
-    }
-    return 1;
+    bool is_varargs = lua_tointeger(L, 1) == CHARGE_VARARGS;
+    budget_charge(L, is_varargs ? weigh_varargs(L) : (uint64_t)lua_tointeger(L, 2));
+    return 0;
 }
 
 void write_guards_add_charges(lua_State *L)

@@ -19,7 +19,7 @@
 
 /* The record of an assignment to a lazy field is a list. The registry has the latest under the
  * address of lazy_key. */
-enum { LAZY_KEY = 1, LAZY_VALUE, LAZY_OLD_VALUE, LAZY_CLASS, LAZY_PREVIOUS };
+enum { LAZY_KEY = 1, LAZY_OLD_VALUE, LAZY_CLASS, LAZY_PREVIOUS };
 static const char lazy_key;
 
 /* A hash set of addresses with linear probing, which is at most a quarter full. It is a userdata in
@@ -131,16 +131,13 @@ void frozen_rawset(lua_State *L, int at)
     lua_pushvalue(L, key);
     lua_rawget(L, at);
     if (!lua_rawequal(L, value, old_value)) {
-        const int fields[] = {[LAZY_KEY] = key,
-                              [LAZY_VALUE] = value,
-                              [LAZY_OLD_VALUE] = old_value,
-                              [LAZY_CLASS] = at};
+        const int fields[] = {[LAZY_KEY] = key, [LAZY_OLD_VALUE] = old_value, [LAZY_CLASS] = at};
         lua_createtable(L, LAZY_PREVIOUS, 0);
         for (int field = LAZY_KEY; field <= LAZY_CLASS; field++) {
             lua_pushvalue(L, fields[field]);
             lua_rawseti(L, -2, field);
         }
-        frozen_push_lazy_fields(L);
+        lua_rawgetp(L, LUA_REGISTRYINDEX, &lazy_key);
         lua_rawseti(L, -2, LAZY_PREVIOUS);
         lua_rawsetp(L, LUA_REGISTRYINDEX, &lazy_key);
         budget_of(L)->has_lazy_fields = true;
@@ -149,17 +146,13 @@ void frozen_rawset(lua_State *L, int at)
     lua_rawset(L, at);
 }
 
-void frozen_push_lazy_fields(lua_State *L)
-{
-    lua_rawgetp(L, LUA_REGISTRYINDEX, &lazy_key);
-}
-
 /* This runs outside of protected calls. It allocates nothing, because it only stores nil, or at a
  * key that exists. */
 void frozen_end_lazy_fields(lua_State *L)
 {
     const int record = lua_gettop(L) + 1;
-    for (frozen_push_lazy_fields(L); !lua_isnil(L, record); lua_settop(L, record)) {
+    for (lua_rawgetp(L, LUA_REGISTRYINDEX, &lazy_key); !lua_isnil(L, record);
+         lua_settop(L, record)) {
         lua_rawgeti(L, record, LAZY_CLASS);
         lua_rawgeti(L, record, LAZY_KEY);
         lua_rawgeti(L, record, LAZY_OLD_VALUE);

@@ -41,7 +41,6 @@ enum frozen_target frozen_target_of(lua_State *L, int at);
 /* Works like lua_rawset on a frozen table, at an absolute index. Raises unless it sets a lazy field
  * of a class. */
 void frozen_rawset(lua_State *L, int at);
-void frozen_push_lazy_fields(lua_State *L); /* Pushes a table that holds all of them, or nil. */
 /* Restores the classes. Call it after a call that has_lazy_fields. */
 void frozen_end_lazy_fields(lua_State *L);
 /* Returns the position of the running iterator, which must be its third upvalue. Raises if the
