@@ -96,27 +96,50 @@ describe("the commands", function()
     end
   )
 
-  it(
-    "leave the settings to `help settings`, which has each once, and the internal limits last",
-    function()
-      local text, page =
-        expect.exit(0, run "help settings"), expect.exit(0, run "help --man settings")
-      for _, flag in ipairs(setting_flags()) do
-        assert.equal(
-          1,
-          select(2, text:gsub("\n  %-%-" .. flag:gsub("%-", "%%-") .. " N", "")),
-          flag
-        )
-        assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), page, 1, true)
-        assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
-      end
-      assert.matches(
-        "election%-timeout%-ms.*policy%-dead%-ms.*\nInternal limits.*append%-window",
-        text
-      )
-      assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
+  local function listed_settings()
+    local listed, count = {}, 0
+    for flag in expect.exit(0, run "help settings"):gmatch "\n  %-%-([%l-]+) N" do
+      assert.is_nil(listed[flag], flag)
+      listed[flag], count = true, count + 1
     end
-  )
+    return listed, count
+  end
+
+  it("leave the settings to `help settings`, which lists about 30 of them", function()
+    local listed, count = listed_settings()
+    local page = expect.exit(0, run "help --man settings")
+    assert.is_true(count >= 25 and count <= 35, count .. " settings are listed")
+    assert.same({ true }, { listed["election-timeout-ms"], listed["append-window"] })
+    for _, flag in ipairs(setting_flags()) do
+      local in_page = page:find("\n.B \\-\\-" .. flag:gsub("-", "\\-"), 1, true)
+      assert.equal(listed[flag] or false, in_page ~= nil, flag)
+      assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
+    end
+    assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
+  end)
+
+  it("list each setting that an error or a health warning advises raising", function()
+    local listed, advised = listed_settings(), 0
+    local _, lines =
+      sh "grep -rhE 'OR_RAISE|[Rr]aise [a-z]+_' src lua --include=*.[ch] --include=*.lua"
+    for _, flag in ipairs(setting_flags()) do
+      local name = flag:gsub("-", "_")
+      if lines:find("OR_RAISE[%u_]*%(%s*" .. name) or lines:find("aise " .. name) then
+        assert.is_true(listed[flag] or false, name .. " is internal")
+        advised = advised + 1
+      end
+    end
+    assert.is_true(advised >= 10)
+  end)
+
+  it("explain a setting by its name, even if it is internal", function()
+    for name, start in pairs {
+      append_window = "^An internal setting:\n  %-%-append%-window N +maximum number",
+      ["request-timeout-ms"] = "^A setting:\n  %-%-request%-timeout%-ms N +how long",
+    } do
+      assert.matches(start, expect.exit(0, run("help " .. name)))
+    end
+  end)
 
   for _, name in ipairs(commands) do
     describe(name, function()

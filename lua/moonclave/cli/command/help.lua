@@ -52,6 +52,7 @@ commands. In a terminal, long pages go to $PAGER (less). Each node also serves t
   moonclave help start
   moonclave help member add
   moonclave help settings
+  moonclave help request_timeout_ms
   moonclave help tutorial
   moonclave help http/errors
   moonclave help 503
@@ -88,6 +89,8 @@ Also prints manual pages and completion scripts, for systems where they are not 
     local name = commands.load(words) and words or commands.full_name(words)
     if name then return nil, manual and manual.page(name) or help.command(name) end
     local text = (manual and manual.topic or from_guide)(words)
+    local setting = not manual and help.setting(words)
+    if setting then text = text and setting .. "\n\n" .. text or setting end
     if text then return nil, manual and text or paged(text) end
     local nearest = require "moonclave.program".nearest
     local meant = nearest(words, commands.names())

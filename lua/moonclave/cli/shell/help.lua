@@ -136,6 +136,14 @@ function M.command(name)
   return table.concat(lines, "\n")
 end
 
+-- Returns the description of one setting, even an internal one, or nil if there is no such setting.
+function M.setting(name)
+  local section, lines = settings.section_of(name), {}
+  if not section then return nil end
+  add_flags(lines, section.heading, section)
+  return (table.concat(lines, "\n"):gsub("^\n", ""))
+end
+
 -- Returns the text of `moonclave help settings`.
 function M.settings()
   local lines = { (settings.INTRODUCTION:gsub("\n$", "")) }

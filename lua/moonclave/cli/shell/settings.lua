@@ -14,6 +14,9 @@ shows and changes the settings of a running cluster. The defaults suit most clus
 A value is a whole number in the setting's unit, or has a unit: B KiB MiB GiB TiB, ms s min h d. Brackets show the
 default and the unit. A setting that is marked "cluster" is equal on all nodes: its flag counts only when the cluster
 is created, and after that `moonclave config set` changes it.
+
+Internal settings, which few clusters need to change, are not listed here. `moonclave help NAME`
+explains any setting, and `moonclave config list` shows them all.
 ]]
 
 local function one_of(names)
@@ -24,34 +27,47 @@ local is_common =
   one_of [[election_timeout_ms heartbeat_ms request_timeout_ms leases follower_reads snapshot_log_bytes
   clients_max client_memory_max api_workers command_steps_max query_memory_max state_bytes_max]]
 
-local is_internal =
-  one_of [[append_bytes_max append_window uncommitted_bytes_max log_cache_bytes_max
-  snapshot_idle_entries snapshot_chunk_bytes snapshot_window trailing_entries disk_retry_ms events_max
-  waiting_requests_max frame_bytes_max http_head_bytes_max api_files_max block_bytes_max session_window
-  user_streams_max user_stream_ms]]
+-- These settings are left out of the list. No error or health warning may advise raising one.
+local is_internal = one_of [[
+  append_bytes_max append_window clock_drift_ppm log_cache_bytes_max peer_queue_bytes_max
+  frame_bytes_max snapshot_idle_entries snapshot_chunk_bytes snapshot_window trailing_entries
+  trailing_bytes history_bytes disk_retry_ms slow_disk_ms slow_apply_ms compare_states events_max
+  stop_timeout_ms user_stream_ms http_idle_ms api_files_max policy_interval_ms policy_lag_max
+  session_timeout_ms session_window idempotency_max_ms]]
 
--- Returns the sections in the order of the help. Each has a `heading`, and rows in the form of
--- flags (flags.lua).
+-- Describes a setting in the form of a flag (flags.lua).
+local function as_flag(row)
+  local scope = row.scope == "cluster" and "; cluster" or ""
+  return { row.name, ("%s (%s; %s%s)"):format(row.help, row.text, row.unit, scope), value = "N" }
+end
+
+-- Returns the sections in the order of the help. Each is a list of flags with a `heading`.
 function M.sections()
   local common, node = { heading = "The most common settings" }, { heading = "Tuning a node" }
   local cluster = { heading = "Limits of the app, of sessions and of idempotency keys" }
   local policy = { heading = "The membership policy" }
-  local internal = { heading = "Internal limits, which tests lower to reach rare cases" }
   for _, row in ipairs(program.settings()) do
     local section = is_common(row) and common
-      or is_internal(row) and internal
       or row.name:find "^policy_" and policy
       or row.scope == "cluster" and cluster
       or node
-    local text = ("%s (%s; %s%s)"):format(
-      row.help,
-      row.text,
-      row.unit,
-      row.scope == "cluster" and "; cluster" or ""
-    )
-    section[#section + 1] = { row.name, text, value = "N" }
+    if not is_internal(row) then section[#section + 1] = as_flag(row) end
   end
-  return { common, node, cluster, policy, internal }
+  return { common, node, cluster, policy }
+end
+
+-- Returns a section that has only the setting with this name, or nil if there is no such setting.
+-- The name may have dashes instead of underscores.
+function M.section_of(name)
+  name = name:gsub("-", "_")
+  for _, row in ipairs(program.settings()) do
+    if row.name == name then
+      return {
+        as_flag(row),
+        heading = is_internal(row) and "An internal setting" or "A setting",
+      }
+    end
+  end
 end
 
 return M
