@@ -164,6 +164,9 @@ $(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/mo
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
     $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
 
+# The checks of the simulator's extension, for their spec.
+$(BUILD)/spec/native/sim_checks.so: $(filter-out %/module.o,$(SIM_OBJ))
+
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 

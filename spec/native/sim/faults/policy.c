@@ -198,18 +198,17 @@ static void capture_before(struct sim_node *node, struct before *before)
  * considers itself the leader, and gets the policy's answer about a learner that was dead before.
  * The entry is committed by a majority of the same voters, or never.
  */
-static void judge_change(struct sim_node *node, const struct before *before,
-                         const struct raft_configuration *now)
+void policy_judge_change(struct sim_node *node, const struct raft_configuration *before,
+                         uint64_t heard_nodes, const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
     unsigned voters = 0, heard = 0, voters_before = 0, changed = 0, learners_gone = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        const struct raft_server *was =
-            raft_configuration_find(&before->configuration, &sim->nodes[n].id);
+        const struct raft_server *was = raft_configuration_find(before, &sim->nodes[n].id);
         const struct raft_server *is = raft_configuration_find(now, &sim->nodes[n].id);
         if (was && was->role == RAFT_VOTER) voters_before++;
         if (is && is->role == RAFT_VOTER) voters++;
-        if (is && is->role == RAFT_VOTER && (before->heard >> n & 1)) heard++;
+        if (is && is->role == RAFT_VOTER && (heard_nodes >> n & 1)) heard++;
         if ((was != NULL) != (is != NULL) || (was && is && was->role != is->role)) changed++;
         if (was && was->role == RAFT_LEARNER && !is) learners_gone++;
     }
@@ -245,7 +244,8 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
         breach(sim, node, "policy_safe", "transfers leadership to %s, which does not vote",
                status.transfer_target.text);
     if (moves) COUNT(sim, policy_transfers);
-    if (changed) judge_change(node, before, status.configuration);
+    if (changed)
+        policy_judge_change(node, &before->configuration, before->heard, status.configuration);
 }
 
 void policy_on_decided(struct sim *sim, struct sim_event *event)
