@@ -43,7 +43,7 @@ local M = {}
 ---@field slow_links? boolean  * some links have little bandwidth; default: in one of eight seeds
 ---@field long_calls? boolean * some commands and queries take many election timeouts; default:
 ---  random
----@field small_disks? boolean  * the disks are hardly larger than the nodes need
+---@field small_disks? boolean  * the disks fill up, and are enlarged when a node reports that
 ---@field deploys? boolean * operators deploy other versions of the app: always or never; default:
 ---  random
 ---@field disk? "model"|"sqlite" * a model of the store (default, fast), or the real store on the

@@ -245,8 +245,9 @@ local function ports_of(node)
     tables = node.has_upload and function(deletes_it) node.has_upload = not deletes_it end
       or nil,
     -- Only where the world has `disk_bytes`, the size of each disk. `node.disk_bytes` overrides it.
-    measure_disk = world.options.disk_bytes and function(incoming)
-      node.jobs[#node.jobs + 1] = { kind = "measure", incoming = incoming }
+    measure_disk = world.options.disk_bytes and function(short)
+      node.short_of_space = short
+      node.jobs[#node.jobs + 1] = { kind = "measure" }
     end or nil,
     send = function(to, frame, name) packet("message", to, { frame = frame, name = name }) end,
     forward = function(to, request_id, request)
@@ -484,7 +485,7 @@ function Node:work(max)
     if files.in_log_order[job.kind] then self:flush() end
     if job.kind == "measure" then
       self.host:disk_measured(
-        files.measure(self.disk, job, self.disk_bytes or self.world.options.disk_bytes)
+        files.free_bytes(self.disk, self.disk_bytes or self.world.options.disk_bytes)
       )
     else
       local report = files.carry_out(self.disk, job)

@@ -93,21 +93,15 @@ function M.carry_out(disk, job)
   return report
 end
 
--- Deletes what the job releases, and returns the measurement of a disk of `size` bytes.
-function M.measure(disk, job, size)
-  if job.incoming then disk.incoming = nil end
+-- Returns the free space of a disk of `size` bytes.
+function M.free_bytes(disk, size)
   local log = #table.concat(disk.entries, "", disk.base.index + 1)
   local snapshots = (disk.incoming and #disk.incoming.bytes or 0)
     + (disk.taking and #disk.taking.bytes or 0)
   for _, snapshot in pairs(disk.snapshots) do
     snapshots = snapshots + #snapshot.bytes
   end
-  return {
-    free = math.max(size - log - snapshots, 0),
-    log = log,
-    snapshots = snapshots,
-    overhead = 4096,
-  }
+  return math.max(size - log - snapshots, 0)
 end
 
 -- ---- the machine: how many bytes follow, its hash and each command's body ----

@@ -60,7 +60,7 @@ static int core_new(lua_State *L)
         .snapshot_chunk_bytes = (size_t)setting(L, "snapshot_chunk_bytes", 1048576),
         .snapshot_window = (size_t)setting(L, "snapshot_window", 8),
         .trailing_entries = (size_t)field_u64(L, 1, "trailing_entries"),
-        .keep = (enum raft_keep)field_u64(L, 1, "keep"),
+        .keeps_nothing = field_boolean(L, 1, "keeps_nothing"),
         .holds_offers = field_boolean(L, 1, "holds_offers"),
     };
     struct raft **core = lua_newuserdatauv(L, sizeof *core, 0);

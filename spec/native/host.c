@@ -329,13 +329,11 @@ static int snapshot_done(lua_State *L)
     return finish(world, 0);
 }
 
-/* host:disk_measured{free=, log=, snapshots=, overhead=}, in bytes */
+/* host:disk_measured(free_bytes) */
 static int disk_measured(lua_State *L)
 {
     struct world *world = check_world(L);
-    const struct host_disk disk = {field_u64(L, 2, "free"), field_u64(L, 2, "log"),
-                                   field_u64(L, 2, "snapshots"), field_u64(L, 2, "overhead")};
-    host_disk_measured(world->host, &disk);
+    host_disk_measured(world->host, (uint64_t)luaL_checkinteger(L, 2));
     return finish(world, 0);
 }
 

@@ -211,7 +211,7 @@ static inline void port_send_clock_request(void *context, const struct raft_id *
 
 static inline void port_measure_disk(void *context, const struct host_release *release)
 {
-    lua_pushboolean(begin(context, PORTS, "measure_disk"), release->incoming);
+    lua_pushboolean(begin(context, PORTS, "measure_disk"), release->spare);
     call(context, 1, 0);
 }
 

@@ -11,7 +11,7 @@
  *   t:flush()  ends a turn; so do t:collect and t:append
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
  *   t:measure()  as when space is short; needs the option history=true; reported as
- *                {what="measured", snapshots= bytes}
+ *                {what="measured", free= bytes}
  *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in
  *                         order:
  *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=,
@@ -244,11 +244,11 @@ static int snapshot(lua_State *L)
     return 0;
 }
 
-static void measured(void *context, const struct host_disk *disk)
+static void measured(void *context, uint64_t free_bytes)
 {
     struct threads *t = context;
     begin_report(t, "measured", ERROR_OK, &(struct error){0});
-    set_u64(t->L, "snapshots", disk->snapshot_bytes);
+    set_u64(t->L, "free", free_bytes);
     end_report(t);
 }
 

@@ -137,16 +137,13 @@ describe("a node's threads", function()
       assert.are.same({}, t:collect(0))
       assert(t:restart())
       local found = t:durable()
-      assert.are.same(
-        { last, 2900, last, 200001, chain },
-        {
-          found.snapshot.index,
-          found.base,
-          found.last_index,
-          found.snapshot.size,
-          found.snapshot.chain,
-        }
-      )
+      assert.are.same({ last, 2900, last, 200001, chain }, {
+        found.snapshot.index,
+        found.base,
+        found.last_index,
+        found.snapshot.size,
+        found.snapshot.chain,
+      })
       assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 1 << 20)))
       local second, second_chain = append(t, 10, 10)
       ok(take(t, second, second_chain, 10))
@@ -444,15 +441,12 @@ describe("a node's threads under load", function()
           expected, at = expected + 1, at + piece
           if draw(3) == 1 then t:append(1, 10) end
           if adopted > 0 and draw(3) == 1 then
-            give(
-              t,
-              {
-                kind = "read",
-                meta = meta_of(adopted),
-                offset = draw(100) - 1,
-                max_bytes = draw(30000),
-              }
-            )
+            give(t, {
+              kind = "read",
+              meta = meta_of(adopted),
+              offset = draw(100) - 1,
+              max_bytes = draw(30000),
+            })
             expected = expected + 1
           end
         end
@@ -562,39 +556,24 @@ describe("appends to the journal", function()
   )
 end)
 
-describe("a measurement of a disk that is short of space", function()
-  local MIB = 1 << 20
-
-  it("leaves out the later writes of a snapshot, which the host counts itself", function()
+describe("a measurement of the disk", function()
+  it("deletes a partly received snapshot only when the node has one that is as new", function()
     in_folder(function(folder)
       local t <close> = assert(
         threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true }
       )
-      local piece = ("x"):rep(MIB)
-      ok(ask(t, { kind = "begin", meta = meta_of(append(t, 1, 10)) }))
-      t:append(20, MIB) -- The measurement waits for this on the log thread.
-      t:measure()
-      for _ = 1, 4 do
-        give(t, { kind = "write", bytes = piece })
+      local incoming = meta_of(15, 77, 1000)
+      ok(ask(t, { kind = "receive", meta = incoming, bytes = bytes_of(15, 600) }))
+      local function received_is_kept()
+        local last, chain = append(t, 10, 10)
+        ok(take(t, last, chain, 100))
+        t:measure()
+        assert.is_true(ok(collect(t, 1)[1]).free > 0)
+        local file <close> = io.open(folder .. "/n1/snapshot-0")
+        return file ~= nil
       end
-      local measured
-      for _, report in ipairs(collect(t, 6)) do
-        measured = ok(report).snapshots or measured
-      end
-      assert.is_true(measured < MIB, measured)
-    end)
-  end)
-
-  it("includes the space that the entries in the WAL take in the database", function()
-    in_folder(function(folder)
-      local t <close> = assert(
-        threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true }
-      )
-      append(t, 2, MIB)
-      assert.equal(2, t:counters().inserted)
-      t:measure()
-      collect(t, 1)
-      assert.is_true(#cluster.read_file(folder .. "/n1/moonclave.db") > 2 * MIB)
+      assert.is_true(received_is_kept())
+      assert.is_false(received_is_kept())
     end)
   end)
 end)

@@ -62,46 +62,6 @@ describe("a snapshot taken", function()
     end
   end)
 
-  it(
-    "keeps entries on a short disk only while a follower that answers lacks them, or not at all",
-    function()
-      local NEEDED, NOTHING = 1, 2
-      local c = leader(9, { trailing_entries = 4, keep = NEEDED })
-      assert.equal(7, c.a:status().first_index)
-      c.a:receive {
-        type = "append_result",
-        from = "c",
-        term = c.a:status().term,
-        success = true,
-        match = 10,
-      }
-      c.a:receive {
-        type = "append_result",
-        from = "b",
-        term = c.a:status().term,
-        success = true,
-        match = 10,
-      }
-      assert.equal(11, c.a:status().first_index)
-      c:close()
-      c = leader(9, { trailing_entries = 4, keep = NOTHING })
-      assert.equal(11, c.a:status().first_index)
-      c:close()
-    end
-  )
-
-  it("is begun with what the core knows of an index", function()
-    local log = Cluster.log({ 1, 1, 2, 2 }, { [2] = Cluster.configuration_entry(1, MEMBERS) })
-    local c = follower(log)
-    c:append("b", "a", 2, log, 4, 0, { commit = 4 })
-    for index, wanted in ipairs { { 1, 0 }, { 1, 2 }, { 2, 2 }, { 2, 2 } } do
-      local meta = c.a.core:prepare(index)
-      assert.same(wanted, { meta.term, meta.configuration_index })
-      assert.equal(Cluster.configuration(MEMBERS), meta.configuration)
-    end
-    assert.equal(log[4].chain, c.a.core:prepare(4).chain)
-  end)
-
   it("changes nothing that is in force, before or after a restart", function()
     local log = Cluster.log({ 1, 1, 1, 1, 1 }, {
       [2] = Cluster.configuration_entry(1, { "a", "b" }),

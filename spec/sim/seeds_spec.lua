@@ -64,12 +64,6 @@ describe("simulated clusters #seeds", function()
           or name:find "^coverage%.tables_" -- tables_spec.lua
         if elsewhere then
           assert.are.equal(0, met, name .. " was met without what it belongs to")
-        elseif name == "coverage.small_disk_refusals" then
-          assert.are.equal(
-            0,
-            met,
-            "a small disk was full: the disk plan must keep space for every write"
-          )
         elseif state and not possible[state] then
           assert.are.equal(
             0,
@@ -106,13 +100,17 @@ describe("simulated clusters #seeds", function()
     assert.is_true(found.sums["coverage.late"] > 100 * count)
   end)
 
-  it("do the same on disks that are hardly larger than the nodes need", function()
-    local count = math.max(1, search.budget() // 20)
-    local options = { first = 1, last = count, jobs = 2, small_disks = true }
-    local found = search.seeds(options)
-    assert.are.equal(0, #found.violations, complain(found, options))
-    assert.is_true(found.sums["coverage.small_disk_trims"] > 0)
-  end)
+  it(
+    "lose nothing on disks that fill up, and resume when a reported shortage has ended",
+    function()
+      local count = math.max(1, search.budget() // 20)
+      local options = { first = 1, last = count, jobs = 2, small_disks = true }
+      local found = search.seeds(options)
+      assert.are.equal(0, #found.violations, complain(found, options))
+      assert.is_true(found.sums["coverage.small_disk_trims"] > 0)
+      assert.is_true(found.sums["coverage.small_disk_refusals"] > 0)
+    end
+  )
 
   it("do the same with the workload as a Lua state machine", function()
     local count = math.max(1, search.budget() // 50)

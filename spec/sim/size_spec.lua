@@ -46,14 +46,11 @@ describe("a state that may not grow #extra", function()
     assert.is_true(refused > 50 and done > 50, ("%d refused, %d done"):format(refused, done))
   end)
 
-  it("stays within disks that nobody enlarges, and the cluster makes progress", function()
+  it("is limited by small disks, on every node alike, until they are enlarged", function()
     local app = assert(apps.load "examples/kv")
     local refused = 0
     for seed = 1, SEEDS // 3 do
-      refused = refused
-        + play(app, seed, function(options)
-          options.small_disks, options.disk_bytes = true, 32768 + (#app.bundle + 1500) * 17 // 8
-        end)
+      refused = refused + play(app, seed, function(options) options.small_disks = true end)
     end
     assert.is_true(refused > 0)
   end)

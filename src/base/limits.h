@@ -31,7 +31,7 @@
     X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max), "entry_bytes_max") \
     X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
     X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE_ON_NODE(clients_max), "clients_max") \
-    X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots and the log", "Delete what is not needed, or give the node more disk space", NULL) \
+    X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots, the log and the reserve", "Delete what is not needed, or give the node more disk space", NULL) \
     X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Send fewer commands with a key" OR_RAISE(idempotency_bytes_max), "idempotency_bytes_max") \
     X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
     X(QUERY_MEMORY,     "query_memory",     CLUSTER, BYTES, "the Lua values of one query", "Hold fewer values at once" OR_RAISE(query_memory_max), "query_memory_max") \

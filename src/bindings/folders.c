@@ -13,8 +13,8 @@
  *                             end of the log or else of the snapshot; snapshot = { index, term,
  *                             size, state_hash }; servers, outgoing and servers_index, from the
  *                             newest configuration; exposed, which is true if other users can read
- *                             the data; volatile, as from store_why_volatile; and disk = { free,
- *                             total, needed }: the bytes that the node has or can get, and needs.
+ *                             the data; volatile, as from store_why_volatile; and free_bytes, the
+ *                             free disk space, if it is known.
  *   folder:tables() -> table  Checks the file of the SQL tables. Returns { needed, index, rows,
  *                             hash }, or { needed, damage }, or nil if the node has no tables.
  *                             `needed` is the index that the file must have.
@@ -140,17 +140,6 @@ static struct folder *check_folder(lua_State *L)
 
 /* ---- the folder ---- */
 
-static void set_disk(lua_State *L, const struct store_overview *overview)
-{
-    struct store_space space;
-    if (!overview->has[STORE_META_SNAPSHOT] || !store_measure(overview->folder, &space)) return;
-    lua_createtable(L, 0, 3);
-    set_u64(L, "free", space.free_bytes);
-    set_u64(L, "total", space.free_bytes + space.log_bytes + space.snapshot_bytes);
-    set_u64(L, "needed", host_disk_needed(overview->meta.snapshot.size, STORE_OVERHEAD_BYTES));
-    lua_setfield(L, -2, "disk");
-}
-
 static int about(lua_State *L)
 {
     const struct folder *folder = check_folder(L);
@@ -184,7 +173,8 @@ static int about(lua_State *L)
         set_hex(L, "state_hash", overview->meta.snapshot.state_hash);
         lua_setfield(L, -2, "snapshot");
     }
-    set_disk(L, overview);
+    uint64_t free_bytes = store_free_bytes(overview->folder);
+    if (free_bytes != UINT64_MAX) set_u64(L, "free_bytes", free_bytes);
     set_configuration(L, &folder->members);
     set_u64(L, "servers_index", folder->members_index);
     return 1;

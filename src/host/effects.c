@@ -19,7 +19,6 @@ static void on_persist(struct host *host, const struct raft_effect *effect)
     skips_persisted(host, &effect->persist);
     for (size_t i = 0; i < effect->persist.entry_count; i++) {
         const struct raft_entry *entry = &effect->persist.entries[i];
-        host->space.unmeasured.log += raft_entry_size(entry);
         if (entry->type == RAFT_REWIND) host->clock->last_rewind = entry->index;
     }
     monitor_write_started(host);

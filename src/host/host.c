@@ -62,7 +62,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host)) at_us = sooner(at_us, compare_wakes_us(host->divergence));
     at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
-    at_us = sooner(at_us, sooner(disks_wakes_us(host), sql_wakes_us(host)));
+    at_us = sooner(at_us, sooner(space_wakes_us(host), sql_wakes_us(host)));
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->requests->timer_us) return;
     host->requests->timer_us = at_us;
@@ -195,11 +195,11 @@ void host_selected(struct host *host, uint64_t token, const struct select_outcom
     leave(host);
 }
 
-void host_disk_measured(struct host *host, const struct host_disk *disk)
+void host_disk_measured(struct host *host, uint64_t free_bytes)
 {
     if (!enter(host)) return;
     host_now(host);
-    disks_measured(host, disk);
+    space_measured(host, free_bytes);
     leave(host);
 }
 
@@ -268,9 +268,8 @@ void host_receive(struct host *host, const struct identity *from,
     /* A node with a wrong state, or without its rows, does not take over. */
     if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || host->lacks_rows))
         for_us = false;
-    struct raft_message shortened;
     if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
-        copies_admit(host, message) && disks_admit(host, &message, &shortened)) {
+        copies_admit(host, message)) {
         contact_heard(host, from->id);
         if (message->type == RAFT_READ_INDEX_RESULT)
             host->requests->reads.leader_time_ms = message->read_index_result.time_ms;
@@ -451,6 +450,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->settings = host->started = *settings;
     host->ports = *ports;
     host->machine = *machine;
+    host->space.free_bytes = UINT64_MAX;
     host->carry_out = effects_carry_out;
     host->requests->apply_slice_us = options->apply_slice_us;
     host->memory_bytes = options->memory_bytes;
@@ -531,7 +531,7 @@ static void observe(struct host *host)
 {
     core_persisted(host);
     clocks_turn(host);
-    disks_turn(host);
+    space_turn(host);
 }
 
 /* The states are compared first, because a node whose state is wrong must answer no query. */

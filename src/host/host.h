@@ -95,25 +95,13 @@ struct host_snapshot_report {
     struct raft_payload bytes; /* READ: 1 to max_bytes; owned by the caller */
 };
 
-/* A measurement of the node's disk, in bytes. */
-struct host_disk {
-    uint64_t free_bytes;
-    uint64_t log_bytes;      /* the files of the log, with the space that is unused in them */
-    uint64_t snapshot_bytes; /* all snapshot files, finished or not */
-    uint64_t overhead_bytes; /* the most that the log takes beyond its entries */
-};
-
 /* What the owner deletes before it measures the disk. */
 struct host_release {
-    bool spare;    /* the history, and files that are only kept to be used again */
-    bool history;  /* the snapshots and the log before the newest snapshot, kept only for replays */
-    bool incoming; /* a snapshot that was received in part */
+    bool spare;   /* the history and the entries that an archive lacks, because space is short */
+    bool history; /* the snapshots and the log before the newest snapshot, kept only for replays */
     /* snapshots before this index that only backups read; those backups fail */
     raft_index backups_before;
 };
-
-/* Returns the disk space that a node needs for snapshots of this size (core/space.h). */
-uint64_t host_disk_needed(uint64_t snapshot_bytes, uint64_t overhead_bytes);
 
 /* What the comparison of states has shown (divergence/divergence.h). Only a consistent node answers
  * from its state. */
@@ -159,8 +147,8 @@ struct host_ports {
      * host_tables_done. Null means that this host keeps no rows. */
     void (*tables)(void *context, const struct tables_job *job);
     /* Measures the disk after all writes and jobs given so far, and completes with
-     * host_disk_measured. One measurement is pending at most. Null means that the node does not
-     * plan its disk. */
+     * host_disk_measured. One measurement is pending at most. Null means that the node has no
+     * free-space threshold. */
     void (*measure_disk)(void *context, const struct host_release *release);
 
     /* These send to a peer, best effort; arguments are borrowed for the call. A forwarded request
@@ -172,7 +160,7 @@ struct host_ports {
                     const struct request *request);
     void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id,
                           const struct reply *reply);
-    /* Sends a msgpack map about states or disks. It arrives at the peer's
+    /* Sends a msgpack map about states. It arrives at the peer's
      * host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
     /* Asks the leader for a clock entry (requests/live.c). It arrives at
@@ -305,8 +293,8 @@ void host_log_read(struct host *host, uint64_t token, const struct raft_entry *e
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
 void host_tables_done(struct host *host, const struct tables_job *job,
                       const struct tables_report *report);
-/* null: the disk cannot be measured */
-void host_disk_measured(struct host *host, const struct host_disk *disk);
+/* `free_bytes` is UINT64_MAX if the disk cannot be measured. */
+void host_disk_measured(struct host *host, uint64_t free_bytes);
 
 /* ---- the SQL tables (sql/tables.c) ---- */
 /* Ports may call these functions, because they do not enter the host. */

@@ -29,8 +29,6 @@ struct machine_entry {
     uint64_t sequence;
     /* disk space is short: what makes the state larger is refused with STATE_FULL */
     bool no_growth;
-    /* disk space is so short that commands which call ctx.overdraw may not grow the state either */
-    bool overdrawn;
     /* for upgrade: the operator allows the new version to drop rows or columns of SQL tables */
     bool may_drop;
 };

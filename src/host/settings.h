@@ -36,9 +36,10 @@
     X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
     X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, "log entries kept after a snapshot, so that a slow follower can catch up without the snapshot") \
     X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, "approximate maximum size of the trailing entries") \
-    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, "the older snapshot and its log are kept for replays until the log after the newest snapshot is this long; an idle node takes at most this much disk space beyond three times its snapshot") \
+    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, "the older snapshot and its log are kept for replays until the log after the newest snapshot is this long") \
     X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, "size of the chunks in which a snapshot is sent to a follower") \
     X(snapshot_window,         8, 1, 1024, "messages", NODE, true, "maximum number of snapshot chunks in flight to one follower") \
+    X(disk_reserve_bytes,      67108864, 4096, 1099511627776, "bytes", NODE, true, "disk space that must stay free besides that of the next snapshot; with less, a leader rejects commands that add data") \
     X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, "how often a write is retried while the disk is full") \
     X(slow_disk_ms,            250, 1, 600000, "ms", NODE, true, "a disk write that takes this long causes an event; a leader with such writes may transfer leadership") \
     X(slow_apply_ms,           100, 1, 600000, "ms", NODE, true, "an entry that takes this long to apply causes an event") \

@@ -41,9 +41,9 @@ static void snapshot(void *context, const struct host_snapshot_job *job)
     snapshot_thread_submit(((struct node *)context)->snapshot_thread, job);
 }
 
-static void disk_measured(void *context, const struct host_disk *disk)
+static void disk_measured(void *context, uint64_t free_bytes)
 {
-    host_disk_measured(((struct node *)context)->host, disk);
+    host_disk_measured(((struct node *)context)->host, free_bytes);
 }
 
 static void measure_disk(void *context, const struct host_release *release)

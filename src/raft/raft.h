@@ -27,16 +27,6 @@
 
 struct raft; /* one server's core */
 
-/* How much a server keeps of what its newest snapshot replaces. The owner lowers this when disk
- * space is short. */
-enum raft_keep {
-    /* trailing_entries, and what a follower needs during and after the transfer of a snapshot */
-    RAFT_KEEP_TRAILING,
-    /* the same, but only while a follower that answers lacks an entry of the snapshot */
-    RAFT_KEEP_NEEDED,
-    RAFT_KEEP_NOTHING, /* such a follower gets the newest snapshot */
-};
-
 struct raft_settings {
     uint64_t election_timeout_us; /* each timeout is drawn between this and twice this */
     uint64_t heartbeat_us;
@@ -53,7 +43,9 @@ struct raft_settings {
     size_t snapshot_chunk_bytes; /* of a snapshot in one message */
     size_t snapshot_window;      /* chunks in flight per follower */
     size_t trailing_entries;     /* kept in the log before a snapshot's end, for slow followers */
-    enum raft_keep keep;
+    /* The owner is short of disk space, so no older snapshot and no log is kept for a follower that
+     * is catching up. Such a follower gets the newest snapshot instead. */
+    bool keeps_nothing;
     /* a newer snapshot does not replace one that is offered: a follower is preparing for it */
     bool holds_offers;
     /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */

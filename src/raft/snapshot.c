@@ -102,16 +102,6 @@ enum error_code raft_snapshot_taken(struct raft *raft, const struct raft_event *
     return ERROR_OK;
 }
 
-static bool keeps_trailing(const struct raft *raft, raft_index newest)
-{
-    if (raft->settings.keep != RAFT_KEEP_NEEDED) return raft->settings.keep == RAFT_KEEP_TRAILING;
-    for (size_t i = 0; i < raft->peers.count; i++) {
-        const struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->match < newest && !raft_peer_gone(raft, peer)) return true;
-    }
-    return false;
-}
-
 /* Once the follower answers a probe, it is offered the newest snapshot. */
 static void keep_nothing_for(struct raft_peer *peer, raft_index newest)
 {
@@ -130,11 +120,10 @@ void raft_compact(struct raft *raft)
     raft_index keep_from = raft->snapshots.keep_from;
     raft_index up_to = newest->index > trailing ? newest->index - trailing : 0;
     if (keep_from > up_to + 1) up_to = raft_min(keep_from - 1, newest->index);
-    if (!keeps_trailing(raft, newest->index)) up_to = newest->index;
     raft_index from = newest->index;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
-        if (raft->settings.keep == RAFT_KEEP_NOTHING) keep_nothing_for(peer, newest->index);
+        if (raft->settings.keeps_nothing) keep_nothing_for(peer, newest->index);
         if (peer->progress == RAFT_SNAPSHOT) {
             up_to = raft_min(up_to, peer->sending.index);
             from = raft_min(from, peer->sending.index);

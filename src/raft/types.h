@@ -64,10 +64,6 @@ enum raft_entry_type {
 #define RAFT_ENTRY_RECOVERY 4
 /* disk space is short: neither this entry nor its timers may make the state larger */
 #define RAFT_ENTRY_NO_GROWTH 8
-/* disk space may become short: old idempotency keys are forgotten early */
-#define RAFT_ENTRY_FEW_KEYS 16
-/* with NO_GROWTH: there is no space for commands that call ctx.overdraw either */
-#define RAFT_ENTRY_OVERDRAWN 32
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a
  * reference. */

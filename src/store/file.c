@@ -13,6 +13,7 @@
 #include <libgen.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #ifdef __linux__
@@ -304,4 +305,11 @@ enum error_code store_error_of(int result)
     case SQLITE_LOCKED: return ERROR_UNAVAILABLE;
     default: return ERROR_INTERNAL;
     }
+}
+
+uint64_t store_free_bytes(const char *folder)
+{
+    struct statvfs volume;
+    if (statvfs(folder, &volume) != 0 || volume.f_blocks == 0) return UINT64_MAX;
+    return (uint64_t)volume.f_bavail * volume.f_frsize;
 }

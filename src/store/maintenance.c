@@ -23,16 +23,6 @@ enum error_code store_maintain(struct store *store, struct error *error)
     return store_check(store, error);
 }
 
-enum error_code store_release_space(struct store *store, struct error *error)
-{
-    struct error failure;
-    enum error_code code = store_check(store, error);
-    if (!code && journal_free_space(store, &failure)) code = store_fail(store, &failure, error);
-    if (code || store->frames == 0) return code;
-    store_checkpoint(store);
-    return store_check(store, error);
-}
-
 bool store_is_maintained(const struct store *store)
 {
     return store->garbage == 0 && !store->shrinking && journal_is_maintained(&store->journal);

@@ -19,10 +19,6 @@
 
 struct store;
 
-/* The most that the log takes beyond its entries, without a journal: the WAL, free pages of the
- * database, and the pages that the next checkpoint adds. */
-#define STORE_OVERHEAD_BYTES (12u << 20)
-
 struct store_options {
     const char *folder; /* the data folder; created if missing, like its parent */
     const char *vfs;    /* SQLite VFS name; null: the default one */
@@ -67,15 +63,8 @@ bool store_is_exposed(const char *folder);
  * "tmpfs, which loses it at a reboot". Returns null otherwise, and on other systems than Linux. */
 const char *store_why_volatile(const char *folder);
 
-/* The space of a data folder, in bytes. */
-struct store_space {
-    uint64_t free_bytes;
-    uint64_t log_bytes;      /* the database, its WAL and the journal */
-    uint64_t snapshot_bytes; /* all snapshot files */
-};
-/* Measures a folder on the system's own file system; its store may be open. Returns false if the
- * file system does not tell its size, or if the folder cannot be read. */
-bool store_measure(const char *folder, struct store_space *space);
+/* Returns the free bytes of the folder's file system, or UINT64_MAX if it does not report them. */
+uint64_t store_free_bytes(const char *folder);
 
 /* Returns the hard state, the snapshot meta and the shape of the log, as they were found at open.
  * The store owns the result, which is valid until the first store_persist. */
@@ -113,11 +102,6 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
  * error here: the work is tried again by a later call.
  */
 enum error_code store_maintain(struct store *store, struct error *error);
-
-/* Deletes the journal's unused files. The journal restarts small. Also makes a checkpoint, because
- * a later one would take megabytes that look free until then. OK, or the failure that has broken
- * the store. */
-enum error_code store_release_space(struct store *store, struct error *error);
 
 /* Returns true if store_maintain has nothing to delete, prepare or move. */
 bool store_is_maintained(const struct store *store);

@@ -146,8 +146,8 @@ function ctx.cancel(id) end
 function ctx.publish(channel, message) end
 
 ---Lets this command take the state above `state_bytes_max`. Use it for commands that users need in
----order to make room, and that add a little to the state first, such as one that sets an expiry. If
----the disks are the limit, the state may exceed that limit by 3% and 3 MiB at most.
+---order to make room, and that add a little to the state first, such as one that sets an expiry.
+---Such a command may also add data while disk space is low.
 ---@param percent integer  how far above the limit the state may then be, from 0 to 100
 function ctx.overdraw(percent) end
 

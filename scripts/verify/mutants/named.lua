@@ -146,7 +146,7 @@ return {
   {
     "rows_after_snapshot",
     "a follower installs a snapshot before it has the rows",
-    "`copies_admit(host, message)` &&",
+    "&& `copies_admit(host, message)`",
     "(ON || ...)",
   },
   {
@@ -1005,13 +1005,6 @@ return {
     killed_by = "recovers a diverged node although a restore",
   },
   {
-    "repair_fills_disk",
-    "a leader takes no snapshot while a diverged node fetches one, even if its disk fills",
-    "repair_holds_snapshot(host) && `host->space.keep != RAFT_KEEP_NOTHING`",
-    "(ON || ...)",
-    killed_by = "keeps its disk from filling while a diverged",
-  },
-  {
     "disputed_leader_stays",
     "a disputed leader that removes itself keeps leading, and withholds its snapshot",
     "bool stays_disputed = `self == NULL`",
@@ -1019,18 +1012,25 @@ return {
     killed_by = "completes its own removal although a voter",
   },
   {
-    "unapplied_not_counted",
-    "a follower stores entries until the snapshot that will contain them cannot fit",
-    "space->high + `space->unapplied.older + space->unapplied.newer`",
+    "own_snapshot_counted",
+    "a node rejects growth whenever it writes a snapshot on a small disk",
+    "free_bytes + `space->written_bytes`;",
     "(ON ? 0 : ...)",
-    killed_by = "keeps space for the snapshot of the entries",
+    killed_by = "does not take its node below the free-space threshold",
   },
   {
-    "log_outgrows_voter",
-    "a leader's log grows beyond what the smallest disk of a voter can take",
-    "log_bytes >= space->log_max",
+    "large_snapshot_unreported",
+    "a node retries a snapshot that is too large, and reports no shortage",
+    "finished || `!space_fits(host, bytes)`",
     "(!ON && ...)",
-    killed_by = "takes a snapshot before its log outgrows",
+    killed_by = "is abandoned before the disk is full",
+  },
+  {
+    "stalled_follower_fills_disk",
+    "a leader that is low on disk space keeps an old snapshot for a stalled follower",
+    ".keeps_nothing = `host->space.below`",
+    "!ON && ...",
+    killed_by = "keeps no older snapshot for a follower",
   },
 
   -- Of src/store: only runs on the real one can tell.

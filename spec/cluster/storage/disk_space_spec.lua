@@ -1,5 +1,5 @@
--- The disk plan on real processes. Each node gets a small file system of its own: a tmpfs in a
--- mount namespace.
+-- The free-space threshold and full disks on real processes. Each node gets a small file system of
+-- its own: a tmpfs in a mount namespace.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -48,6 +48,19 @@ local function used_bytes(path)
   return sum
 end
 
+-- Fills a node's disk of `size_mib` with another program's file until `free_mib` are left, and
+-- waits
+-- until the node has noticed. Returns the path of that file.
+local function leave_free(c, name, size_mib, free_mib)
+  local path = folder(c, name)
+  cluster.eventually("the node has measured its disk", function()
+    local other <close> = assert(io.open(path .. "/other", "a"))
+    other:write(("o"):rep(math.max(0, (size_mib - free_mib) * MIB - used_bytes(path)))):flush()
+    return number(c, name, "disk_free_bytes") <= (free_mib + 1) * MIB
+  end)
+  return path .. "/other"
+end
+
 local function put(c, name, key) return assert(c:http(name, "PUT", "/kv/" .. key, VALUE)) end
 
 -- Writes `mib` MiB to the keys from 1 to `keys`, in turn.
@@ -64,7 +77,7 @@ local function delete(c, name, first, last)
   end
 end
 
--- Adds keys until one is refused. Returns how many were added, and the refusal.
+-- Adds keys until one is rejected. Returns how many were added, and the answer.
 local function grow(c, name)
   for key = 1, 1000 do
     local answer = put(c, name, key)
@@ -101,23 +114,8 @@ local function never_full(c)
   end
 end
 
-describe("an idle node #extra", function()
-  cluster.it("takes at most three snapshots and 64 MiB, also after a large delete", function()
-    local c <close> = cluster.started {
-      nodes = 1,
-      flags = { "--election-timeout-ms=100", "--heartbeat-ms=20" },
-    }
-    write(c, "n1", 200, 80)
-    delete(c, "n1", 1, 200)
-    cluster.eventually("the node has given back its space", function()
-      local used = used_bytes(c.nodes.n1.data)
-      return used <= 64 * MIB, used
-    end)
-  end)
-end)
-
 describe("doctor", function()
-  cluster.it("names a disk that is too small", function()
+  cluster.it("reports a disk that is below the free-space threshold", function()
     if not shim.library() then return pending "there is no C compiler" end
     local c <close> = cluster.started { nodes = 1 }
     c:stop "n1"
@@ -127,7 +125,7 @@ describe("doctor", function()
     assert.not_matches("too small", doctor())
     shim.set(c, "command", { free_mib = 3 })
     assert.matches(
-      "the disk is too small: 3 MiB are free, .* at least 21 MiB more disk space",
+      "the disk is too small: 3 MiB are free, .* at least 61 MiB more disk space",
       doctor()
     )
   end)
@@ -138,78 +136,73 @@ if not os.execute "unshare -rm true 2>/dev/null" then
   return
 end
 
-describe("on small disks", function()
-  cluster.it("a state near the limit is overwritten again and again", function()
-    local c <close> = on_disks { 54, 54, 54 }
-    local leader = c:leader()
-    write(c, leader, 48, 60)
-    all_apply(c)
+describe("a cluster on small disks", function()
+  cluster.it(
+    "overwrites its state with more bytes than the disks hold, and rejects nothing",
+    function()
+      local c <close> = on_disks { 150, 150, 150 }
+      local leader = c:leader()
+      write(c, leader, 48, 200)
+      all_apply(c)
+      never_full(c)
+      backs_up(c, leader)
+      assert.equal(leader, c:leader())
+    end
+  )
+
+  cluster.it("rejects growth below the threshold, and resumes after deletes", function()
+    local c <close> = on_disks { 110 }
+    local count, rejection = grow(c, "n1")
+    assert.equal(507, rejection.status)
+    assert.is_true(warns(c, "n1"))
+    assert.matches("disk space is low: .* give the node more disk space", c:log "n1")
+    assert.equal(VALUE, c:http("n1", "GET", "/kv/" .. count).body)
+    backs_up(c, "n1")
+    delete(c, "n1", 2, count)
+    cluster.eventually("the warning ends", function() return not warns(c, "n1") end)
+    assert.equal(200, put(c, "n1", "new").status)
     never_full(c)
-    backs_up(c, leader)
-    assert.equal(leader, c:leader())
   end)
 
   cluster.it(
-    "the smallest disk limits the state, and deletes make room again #extra",
+    "goes on when a follower's disk fills, and that follower resumes #extra",
     function()
-      local c <close> = on_disks { 200, 200, 40 }
-      expect.exit(0, cluster.moonclave("member", "transfer", "n1", "--addr", c:address "n1"))
-      local count, refusal = grow(c, "n1")
-      assert.equal(507, refusal.status)
-      assert.matches(
-        '"state_full".*Delete what is not needed, or give the node more disk space',
-        refusal.body
+      local c <close> = on_disks { 200, 200, 200 }
+      local leader = c:leader()
+      local full = c:others(leader)[1]
+      local other = folder(c, full) .. "/other"
+      os.execute("cat /dev/zero 2>/dev/null >" .. other)
+      write(c, leader, 40, 20)
+      cluster.eventually(
+        "the follower reports its disk",
+        function() return warns(c, full) and c:log(full):find("the disk is full", 1, true) end
       )
-      assert.is_true(count >= 24 and count <= 30, count) -- The plan allows 7.5 MiB.
-      write(c, "n1", count, 30)
+      assert(os.remove(other))
       all_apply(c)
-      assert.same({ false, true }, { warns(c, "n1"), warns(c, "n3") })
-      assert.equal(VALUE, c:http("n3", "GET", "/kv/1").body)
-      backs_up(c, "n3")
-      delete(c, "n1", 2, count)
-      assert.equal(200, put(c, "n1", "new").status)
-      cluster.eventually("the warning ends", function() return not warns(c, "n3") end)
-      never_full(c)
+      cluster.eventually("the warning ends", function() return not warns(c, full) end)
+      assert.equal(VALUE, c:http(full, "GET", "/kv/40?consistency=stale").body)
     end
   )
 
-  cluster.it(
-    "commands that overdraw are refused later than others, but while a snapshot still fits",
-    function()
-      local app = cluster.folder()
-      finally(function()
-        os.remove(app .. "/fsm.lua")
-        os.remove(app)
-      end)
-      cluster.write_file(
-        app .. "/fsm.lua",
-        [[return { commands = { add = function(state, command, ctx)
-      if command.overdraw then ctx.overdraw(100) end
-      state[#state + 1] = command.value
-    end } }]]
-      )
-      local c <close> = on_disks({ 40 }, app)
-      for _, overdraw in ipairs { false, true } do
-        local body, added = ('{"overdraw":%s,"value":"%s"}'):format(overdraw, VALUE), -1
-        local answer
-        repeat
-          added, answer = added + 1, c:http("n1", "POST", "/v1/command/add", body)
-        until answer.status ~= 200
-        assert.matches('"state_full"', answer.body)
-        assert.is_true(added > 0)
-      end
-      backs_up(c, "n1")
-      never_full(c)
-    end
-  )
+  cluster.it("is sent no backup that a member has no space to restore #extra", function()
+    local c <close> = on_disks { 120 }
+    write(c, "n1", 20, 5)
+    local path = c.folder .. "/kv.backup"
+    expect.exit(0, cluster.moonclave("backup", path, "--addr", c:address "n1"))
+    leave_free(c, "n1", 120, 7)
+    assert.matches(
+      "nothing was sent: the restore needs about 10.%d MB of free disk space, but n1 has",
+      expect.exit(1, cluster.moonclave("restore", path, "--yes", "--addr", c:address "n1"))
+    )
+  end)
 
-  cluster.it("a follower that was away receives a snapshot #extra", function()
-    local c <close> = on_disks { 50, 50, 50 }
+  cluster.it("sends a snapshot to a follower that was away #extra", function()
+    local c <close> = on_disks { 150, 150, 150 }
     local leader = c:leader()
     local away = c:others(leader)[1]
     write(c, leader, 40, 10)
     c:signal(away, "sigstop")
-    write(c, leader, 40, 40)
+    write(c, leader, 40, 80)
     c:signal(away, "sigcont")
     all_apply(c)
     assert.is_true(number(c, away, "snapshots_installed") >= 1)
@@ -217,9 +210,9 @@ describe("on small disks", function()
   end)
 
   cluster.it(
-    "a backup that nobody reads loses its snapshot, and writes go on #extra",
+    "deletes the snapshot of a stalled backup, and accepts writes again #extra",
     function()
-      local c <close> = on_disks { 50 }
+      local c <close> = on_disks { 105 }
       write(c, "n1", 44, 11)
       local socket = uv.new_tcp()
       cluster.await(
@@ -232,38 +225,40 @@ describe("on small disks", function()
         "the backup has begun",
         function() return number(c, "n1", "snapshots_taken") > taken end
       )
-      write(c, "n1", 44, 40)
+      for i = 0, 160 do
+        cluster.eventually(
+          "a write is accepted",
+          function() return put(c, "n1", i % 44 + 1).status == 200 end
+        )
+      end
       socket:close()
       never_full(c)
       backs_up(c, "n1")
     end
   )
 
-  cluster.it("reads and deletes go on when another program takes the reserve #extra", function()
-    local c <close> = on_disks { 60 }
+  cluster.it("serves reads and deletes while another program has the reserve #extra", function()
+    local c <close> = on_disks { 150 }
     write(c, "n1", 60, 15)
-    expect.exit(0, cluster.moonclave("snapshot", "--addr", c:address "n1"))
-    local path = folder(c, "n1")
-    cluster.eventually("the node refuses large commands", function()
-      local other <close> = assert(io.open(path .. "/other", "a"))
-      other:write(("o"):rep(math.max(0, 52 * MIB - used_bytes(path)))):flush()
-      local answer = c:http("n1", "PUT", "/kv/1", VALUE:sub(1, 2000))
-      return answer.status == 507 and answer.body:find "commands of more than 1 KiB are refused",
-        answer.body
-    end)
+    local other = leave_free(c, "n1", 150, 10)
+    local answer = put(c, "n1", 1)
+    assert.equal(507, answer.status)
+    assert.matches("commands of more than 1 KiB are rejected", answer.body)
+    assert.matches('"state_full"', c:http("n1", "PUT", "/kv/new", "small").body)
     assert.is_true(warns(c, "n1"))
     assert.equal(VALUE, c:http("n1", "GET", "/kv/2").body)
     delete(c, "n1", 2, 60)
+    backs_up(c, "n1")
+    assert(os.remove(other))
     cluster.eventually(
       "the node takes new keys",
       function() return put(c, "n1", "new").status == 200 end
     )
-    backs_up(c, "n1")
     never_full(c)
   end)
 
   cluster.it(
-    "rows are refused before the disk is full, and none is lost when it is #extra",
+    "rejects rows before the disk is full, and loses none when it is full #extra",
     function()
       local app = cluster.folder()
       finally(function() cluster.remove(app) end)
@@ -314,7 +309,7 @@ describe("on small disks", function()
   )
 
   cluster.it(
-    "a slow backup is given up while the rows in the WAL still fit into the file #extra",
+    "abandons a slow backup while the rows in the WAL still fit into the file #extra",
     function()
       local app = cluster.folder()
       finally(function() cluster.remove(app) end)
@@ -358,7 +353,7 @@ describe("on small disks", function()
   )
 
   cluster.it(
-    "a change of more rows than the WAL has space for is done whole, also after a crash #extra",
+    "completes a change of more rows than the WAL has space for, also after a crash #extra",
     function()
       local app = cluster.folder()
       finally(function() cluster.remove(app) end)

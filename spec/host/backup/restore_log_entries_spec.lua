@@ -487,17 +487,14 @@ describe("what comes in", function()
 end)
 
 describe("the app of a backup", function()
-  local sound = backup(
-    2,
-    {
-      settings = {
-        snapshot_log_bytes = 1 << 40,
-        session_window = 5,
-        trailing_entries = 0,
-        snapshot_chunk_bytes = 1 << 20,
-      },
-    }
-  )
+  local sound = backup(2, {
+    settings = {
+      snapshot_log_bytes = 1 << 40,
+      session_window = 5,
+      trailing_entries = 0,
+      snapshot_chunk_bytes = 1 << 20,
+    },
+  })
 
   it("runs under the cluster's settings, or the backup's where there are none", function()
     local w <close> = cluster()
@@ -536,34 +533,19 @@ describe("the app of a backup", function()
 end)
 
 describe("a restore that its client has abandoned", function()
-  local DISK_BYTES = 60000
-
-  -- Sends commands until one is refused, and returns its reply. They would fill the small disks
-  -- twice.
-  local function until_refused(w)
-    for _ = 1, 2 * DISK_BYTES // 200 do
-      local request_id = w.n1:submit(("x"):rep(200))
+  it(
+    "makes a leader that is low on disk space reject all commands, and can be cancelled",
+    function()
+      local w <close> = world.cluster { disk_bytes = 1 << 30, settings = NEVER }
+      local id = begin(w, backup(1))
+      w.n1.disk_bytes = 1 << 20
+      w:advance(1500)
+      local request_id = w.n1:submit "small"
       w:advance(20)
       local code, body = w.n1:reply_to(request_id)
-      if code ~= "ok" then return code, body end
-    end
-  end
-
-  for title, small in pairs {
-    ["the leader's disk"] = { "n1" },
-    ["the disks of a majority"] = { "n2", "n3" },
-  } do
-    it("does not let commands fill " .. title .. ", and can still be given up", function()
-      local w <close> = world.cluster { disk_bytes = 1 << 30, settings = NEVER }
-      for _, id in ipairs(small) do
-        w[id].disk_bytes = DISK_BYTES
-      end
-      w:advance(1500)
-      local id = begin(w, backup(1))
-      local code, body = until_refused(w)
       assert.equal("disk_full", code)
       assert.matches("restore --abort", body.message, 1, true)
       assert.equal("ok", (step(w, "abort", id)))
-    end)
-  end
+    end
+  )
 end)

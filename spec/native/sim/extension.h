@@ -394,10 +394,8 @@ struct extension_options {
     enum sim_disk_kind disk;
     enum sim_policy policy;
     enum sim_deploying deploys;
-    bool small_disks; /* the model's disks are hardly larger than the nodes need; false: drawn */
-    /* with small_disks: the size of the smallest one, which nobody enlarges; 0: drawn */
-    uint64_t disk_bytes;
-    bool long_calls; /* some commands and queries take many election timeouts; false: drawn */
+    bool small_disks; /* the model's disks are small, and fill up; false: drawn */
+    bool long_calls;  /* some commands and queries take many election timeouts; false: drawn */
     /* check only what clients and disks notice, to show that a mutant does harm */
     bool outcome_only;
     bool restores; /* operators also restore backups */
@@ -409,9 +407,8 @@ struct extension_options {
 
 /* What a seed draws, in addition to struct sim_plan. */
 struct extension_plan {
-    bool mixed; /* each process draws some settings of its own */
-    /* the scale of small disks, in bytes (disk/capacity.c); 0: disks have no limit */
-    uint64_t disk_overhead;
+    bool mixed;       /* each process draws some settings of its own */
+    bool small_disks; /* disks have a limited capacity (disk/capacity.c) */
     unsigned
         long_calls; /* permille of the calls of the machine; 0: nodes have no thread for them */
     uint64_t settings_us; /* the longest pause between changes of settings; 0: there are none */

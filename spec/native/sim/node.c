@@ -131,7 +131,7 @@ static void wrap_ports(const struct sim *sim, struct host_ports *ports)
     if (sim->extra->drawn.policy != SIM_POLICY_NONE) ports->policy = policy_note;
     if (sim->extra->drawn.long_calls > 0) ports->background = long_calls_start;
     ports->background_wait = long_calls_wait;
-    if (sim->extra->drawn.disk_overhead > 0) ports->measure_disk = disk_note_measure;
+    if (sim->extra->drawn.small_disks) ports->measure_disk = disk_note_measure;
 }
 
 /* A spare starts with --join, and a member may start without --peers. Once a node has moved,

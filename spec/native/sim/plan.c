@@ -4,14 +4,14 @@
  */
 #include "native/sim/extension.h"
 
-#define DISK_OVERHEAD 16384 /* bytes: several of the largest entries, as with the real store */
+#define DISK_RESERVE 16384 /* bytes, on small disks: several of the largest entries */
 
 /* In how many of a thousand seeds each of these happens. */
 #define CHANGING    250 /* somebody changes settings */
 #define MIXED       300 /* nodes' own settings differ, and change with each restart */
 #define DEPLOYING   250 /* somebody deploys other versions of the app */
 #define LONG_CALLS  250 /* some commands and queries take long */
-#define SMALL_DISKS 150 /* disks are hardly larger than the nodes need */
+#define SMALL_DISKS 150 /* disks are small, and fill up */
 
 static bool is_calm(const struct sim *sim, enum sim_calm part)
 {
@@ -62,8 +62,10 @@ static void draw_capacity(struct sim *sim)
     bool may = !sim->options.workload && !sim->extra->options.copies;
     bool some =
         sim->extra->options.small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
-    if (some && sim->extra->options.disk == SIM_DISK_MODEL && !is_calm(sim, SIM_CALM_limits))
-        sim->extra->drawn.disk_overhead = DISK_OVERHEAD;
+    if (some && sim->extra->options.disk == SIM_DISK_MODEL && !is_calm(sim, SIM_CALM_limits)) {
+        sim->extra->drawn.small_disks = true;
+        sim->plan.settings.disk_reserve_bytes = DISK_RESERVE;
+    }
 }
 
 void extension_plan(struct sim *sim)

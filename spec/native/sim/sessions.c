@@ -26,7 +26,7 @@
 
 static void advance(struct sim *sim, uint64_t time_ms);
 static void age_keys(struct sim *sim, uint64_t passed_ms);
-static void forget_keys(struct sim *sim, bool early);
+static void forget_keys(struct sim *sim);
 static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim,
                           size_t reply_size);
 static enum once_decision by_session(struct sim *sim, const struct once_claim *claim);
@@ -93,7 +93,6 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
     struct sim *sim = node->sim;
     struct sim_once *once = &sim->extra->once;
     advance(sim, version->time_ms);
-    if (version->flags & RAFT_ENTRY_FEW_KEYS) forget_keys(sim, true);
     for (size_t i = 0;
          ledger_record(&sim->extra->ledger, index)->restored && i < once->session_count; i++) {
         if (once->sessions[i].open) close_session(once, &once->sessions[i]);
@@ -129,7 +128,7 @@ static void advance(struct sim *sim, uint64_t time_ms)
         COUNT(sim, sessions_expired);
         close_session(once, session);
     }
-    forget_keys(sim, false);
+    forget_keys(sim);
 }
 
 /* After the setting was lowered, the minimum before it holds for a while longer. */
@@ -154,7 +153,7 @@ static struct once_key *forgettable(const struct sim_once *once)
     return once->age_ms - key->age_ms >= once->min_ms ? key : NULL;
 }
 
-static void forget_keys(struct sim *sim, bool early)
+static void forget_keys(struct sim *sim)
 {
     struct sim_once *once = &sim->extra->once;
     const struct settings *settings = settings_in_force(sim);
@@ -162,7 +161,7 @@ static void forget_keys(struct sim *sim, bool early)
     for (size_t bytes = 0; bytes < KEYS_SLICE_BYTES && (key = forgettable(once)) != NULL;) {
         if (once->age_ms - key->age_ms >= settings->idempotency_max_ms)
             COUNT(sim, keys_forgotten);
-        else if (early || once->key_bytes >= settings->idempotency_bytes_max)
+        else if (once->key_bytes >= settings->idempotency_bytes_max)
             COUNT(sim, keys_evicted);
         else
             break;
@@ -308,7 +307,7 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
         once->kept_keys = memory_grow(once->kept_keys, once->kept_key_count,
                                       &once->kept_key_capacity, sizeof *once->kept_keys);
         once->kept_keys[once->kept_key_count++] = (unsigned)(key - once->keys);
-        forget_keys(sim, false);
+        forget_keys(sim);
         return;
     }
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);

@@ -234,13 +234,19 @@ describe("ctx.sql.put", function()
     assert.matches("a query cannot write rows", select(2, machine:query("run", code)).message)
   end)
 
-  it("is refused while a disk is short of space, unlike a delete", function()
-    local machine, entry = new(), { index = 2, no_growth = true }
-    local changes, code, reply = run(machine, "put('entries', { account = 'a', n = 1 })", entry)
-    assert.same({ {}, "state_full" }, { changes, code })
-    assert.matches("no space for more rows", reply.message)
-    assert.equal(1, #run(machine, "delete('entries', { account = 'a', n = 1 })", entry))
-  end)
+  it(
+    "is rejected while disk space is low, unless its command overdraws; a delete works",
+    function()
+      local machine, entry = new(), { index = 2, no_growth = true }
+      local changes, code, reply =
+        run(machine, "put('entries', { account = 'a', n = 1 })", entry)
+      assert.same({ {}, "state_full" }, { changes, code })
+      assert.matches("no space for more rows", reply.message)
+      assert.equal(1, #run(machine, "delete('entries', { account = 'a', n = 1 })", entry))
+      local overdraws = "ctx.overdraw(1) put('entries', { account = 'a', n = 1 })"
+      assert.equal(1, #run(machine, overdraws, { index = 3, no_growth = true }))
+    end
+  )
 
   it("counts in the budgets", function()
     local code =

@@ -97,19 +97,6 @@ static void write_payload(const struct payload *payload, struct buffer *out)
     if (payload->change.count > 0) settings_payload_encode(&payload->change, out);
 }
 
-/* The whole backup is in the log when its first snapshot is written beside the present one. So it
- * needs the space of two snapshots, as any state does, and the present snapshot needs its own. */
-static enum error_code check_space(const struct host *host, uint64_t size, struct error *error)
-{
-    const struct space *space = &host->space;
-    if (!space->known || size + space->newest / 2 <= space->size_max) return ERROR_OK;
-    return error_set(error, ERROR_DISK_FULL,
-                     "a node's disk is too small for this backup: each node needs %" PRIu64
-                     " MiB while it is restored. Nothing was changed: free some space, or restore "
-                     "it into a new cluster",
-                     (host_disk_needed(size, space->disk.overhead_bytes) + space->newest) >> 20);
-}
-
 /* The arguments of the action become the payload, after a check. */
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
@@ -125,7 +112,6 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
     } else if (payload.step == STEP_BEGIN) { /* nothing may enter the log that nodes cannot apply */
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
-        if (code == ERROR_OK) code = check_space(host, meta.size, &error);
         if (code == ERROR_OK && host->staged->nonce != payload.id)
             code = upload_check(host, &meta, &error);
     }

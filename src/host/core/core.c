@@ -118,9 +118,9 @@ struct raft_settings core_settings(const struct host *host)
         .clock_drift_ppm = (uint32_t)host->settings.clock_drift_ppm,
         .snapshot_chunk_bytes = host->settings.snapshot_chunk_bytes,
         .snapshot_window = host->settings.snapshot_window,
-        .trailing_entries = host->settings.trailing_entries,
+        .trailing_entries = host->space.near ? 0 : host->settings.trailing_entries,
         .holds_offers = host->holds_offers,
-        .keep = host->space.keep,
+        .keeps_nothing = host->space.below,
     };
 }
 

@@ -1,121 +1,66 @@
 /*
- * The disk plan: how a node divides its disk between snapshots and the log.
+ * The free-space threshold of a node's disk.
  *
  * Only a snapshot makes the log shorter, and a new snapshot is written before the old one is
- * deleted. So a node whose log has taken the space of its next snapshot is stuck. The plan keeps
- * that space, the reserve, free:
+ * deleted. So a node needs free space for its next snapshot at all times. The threshold is the
+ * estimated size of that snapshot, an eighth more, and the setting disk_reserve_bytes. It is the
+ * limit `disk`, so `health` warns when it is near.
  *
- *     | newest snapshot | log | room for the log | reserve for the next snapshot | floor |
+ * Near the threshold, the node frees what it can: it takes snapshots early, and keeps neither a
+ * history nor trailing entries.
  *
- * As the room shrinks, a node takes these steps (replica/disks.c):
+ * Below the threshold, a leader rejects growth (propose.c), and no node keeps an older snapshot for
+ * a backup or a follower. All of this ends with the first measurement that finds enough space.
  *
- * 1. When the log is as large as the room that is left, the node takes a snapshot and keeps no
- *    history.
- * 2. New entries wait if they would use up the room before that snapshot is written.
- * 3. If that frees too little, the node deletes the older snapshots and entries that backups and
- *    followers still read.
- *
- * The leader refuses growth of the state before a voter's disk is too small for this. This file has
- * the arithmetic.
+ * The threshold does not guarantee that a disk never fills. Only the leader's disk limits growth,
+ * and other programs may take space at any time. A write that then fails loses nothing: it is
+ * reported and retried (host_persisted, host_snapshot_done) until an operator has freed space.
  */
 #ifndef MOONCLAVE_HOST_CORE_SPACE_H
 #define MOONCLAVE_HOST_CORE_SPACE_H
 
 #include "host/host.h"
 
-/* The weight of a state is its size in memory, which is known at all times and is not less than its
- * snapshot's size. */
+/* The size of a snapshot, and the memory that its contents took. A node knows that memory at all
+ * times, and a snapshot is never larger. */
 struct space_sample {
-    uint64_t size, weight;
+    uint64_t snapshot_bytes, memory_bytes;
 };
 
-/* All sizes are in bytes. */
 struct space {
-    /* The last measurement, and what was written since it was asked for. */
-    /* a measurement has ended; the last one had a result; one is pending */
-    bool measured, known, measuring;
-    struct host_disk disk;
-    /* when the last measurement was asked for, and when the next is due */
-    uint64_t asked_us, measure_us;
-    uint64_t measured_us; /* when the last one that has ended was asked for */
-    struct space_writes {
-        uint64_t log, snapshots;
-    } unmeasured, asked; /* `asked` is the part that the pending measurement includes */
+    /* As last measured, or UINT64_MAX if that is not known. It includes the space of the snapshot
+     * that this node is writing, so that taking a snapshot does not cross the threshold. */
+    uint64_t free_bytes;
+    bool near, below; /* the threshold, at the last measurement */
 
-    /* Measured entries that may not be applied yet: `older` are those up to `index`, and `newer`
-     * those after it. */
-    struct space_unapplied {
-        uint64_t older, newer;
-        raft_index index;
-    } unapplied;
+    uint64_t measure_us; /* when the next measurement is due */
+    bool measuring;
+    bool outdated; /* a snapshot has ended since the pending measurement was requested */
 
-    /* Snapshots. */
-    struct space_sample sample; /* of the last one that was taken, restored or did not fit */
-    uint64_t newest;            /* the size of the newest one */
-    uint64_t weight;            /* of the present state */
-    uint64_t low, high;         /* estimates of the size of the next one */
-    bool taking;                /* this node is writing one */
-    struct space_sample begun;  /* the high estimate of that one, and its weight */
-    uint64_t begun_room;        /* space_room when it began */
-    uint64_t written;           /* how much of it is written */
-    /* the size of one that a leader offers, and its last message; 0: none */
-    uint64_t offered, offered_us;
-    bool receiving;           /* that one fits */
-    raft_index offered_index; /* of the last one that was offered */
-
-    /* What replica/disks.c has decided. */
-    bool idle; /* the node applies few entries (replica/snapshot.c) */
-    bool wants_snapshot, may_snapshot;
-    bool waits;      /* entries that do not fit wait, because space is being freed */
-    uint64_t wanted; /* the room that such entries need; 0: none wait */
-    /* since when the room is used up although no snapshot is being written; 0: it is not */
-    uint64_t exhausted_us;
-    enum raft_keep keep;
-    uint64_t tables_reserve; /* must stay free for the SQL tables */
-    uint64_t size_max;       /* the largest snapshot that the voters' disks allow */
-    uint64_t pending_max;    /* the most uncommitted entries that those disks can take */
-    uint64_t log_max; /* the most entries since a snapshot that those disks can take besides */
-    /* the disks of a majority hold the log since the newest snapshot beside the next one */
-    bool log_fits;
-    bool stuck;        /* neither this disk nor those of a majority hold the next snapshot */
-    uint64_t probe_us; /* when a follower without room next answers an append */
+    struct space_sample sample;  /* of the last snapshot that was taken, restored or too large */
+    uint64_t next_bytes;         /* the estimated size of the next snapshot */
+    uint64_t begun_memory_bytes; /* for the sample of the snapshot that is being written */
+    uint64_t written_bytes;      /* of that snapshot; 0 if there is none */
 };
 
-/* Returns the space that the node has or can get. */
-uint64_t space_total(const struct space *space);
-uint64_t space_free(const struct space *space);
-/* Returns how much the log may grow before it takes the reserve. */
-uint64_t space_room(const struct space *space);
-/* Returns how much log is worth a snapshot on a short disk. */
-uint64_t space_log_min(const struct space *space);
-/* Returns the size of all snapshot files but the newest. */
-uint64_t space_older(const struct space *space);
-/* Would this snapshot fit, with `freed`? */
-bool space_fits(const struct space *space, uint64_t size, uint64_t freed);
-/* Returns the largest snapshot with which a disk of `total` bytes works well. It is the inverse of
- * host_disk_needed. */
-uint64_t space_size_max(const struct space *space, uint64_t total);
-/* Returns the size above size_max up to which commands that call ctx.overdraw may let a snapshot
- * grow. */
-uint64_t space_overdraft_max(const struct space *space);
-/* Returns whether a disk of `total` bytes holds two of the next snapshots at all. */
-bool space_holds(const struct space *space, uint64_t total);
-/* And this log beside them? */
-bool space_holds_log(const struct space *space, uint64_t total, uint64_t log_bytes);
-/* Returns how many bytes of entries such a disk can take while none is applied. */
-uint64_t space_pending_max(const struct space *space, uint64_t total);
-/* Returns half of what such a disk has for a log. */
-uint64_t space_log_max(const struct space *space, uint64_t total);
-/* Sets `low` and `high` for a state of this weight. */
-void space_estimate(struct space *space, uint64_t weight);
-/* Returns the disk with which the plan works well. */
-uint64_t space_needed(const struct space *space);
-/* Returns what the node needs now, and space_total. */
-struct limit_use space_limit(const struct space *space);
-/* Returns how many of these entries may be appended now. If none may, the plan makes room for the
- * first one. `pending` is the size of the entries that were admitted before and are still under
- * way. */
-size_t space_admit(struct space *space, const struct raft_entry *entries, size_t count,
-                   uint64_t pending);
+/* Requests a measurement if one is due. space_wakes_us returns when that will be, or 0. */
+void space_turn(struct host *host);
+uint64_t space_wakes_us(const struct host *host);
+/* Takes the result of ports.measure_disk. */
+void space_measured(struct host *host, uint64_t free_bytes);
+/* Returns the use of the limit `disk`. It exceeds the maximum below the threshold. */
+struct limit_use space_limit(const struct host *host);
+/* Returns true if a file of this size leaves some space for the log, or if that is not known. */
+bool space_fits(const struct host *host, uint64_t bytes);
+
+/* Returns false if the next snapshot is known to be too large for the disk. */
+bool space_allows_snapshot(const struct host *host);
+/* Returns true if the threshold is near, and a snapshot would free enough to be worth its cost. */
+bool space_wants_snapshot(const struct host *host);
+/* Call this when a snapshot of the present state begins, or has been restored. */
+void space_snapshot_began(struct host *host);
+/* Call this when that snapshot has ended. `bytes` is its size, or for an unfinished snapshot the
+ * size that it had reached. */
+void space_snapshot_ended(struct host *host, uint64_t bytes, bool finished);
 
 #endif

@@ -15,7 +15,7 @@ enum waiter_state {
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
 
     /* A command or an admin request on the leader. */
-    WAITER_COMMAND,  /* part of the next proposal, which may wait for disk space or commits */
+    WAITER_COMMAND,  /* part of the next proposal, which may wait for rows or commits */
     WAITER_PROPOSED, /* in the log at (number, term), not yet applied */
 
     /* A query. */

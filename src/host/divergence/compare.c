@@ -278,8 +278,6 @@ void compare_on_note(struct host *host, const struct identity *from, struct slic
         repair_on_note(host, &id, note);
     else if (member != NULL && mp_map_get(note, "min_index", &value))
         repair_serve(host, &id, note);
-    else if (member != NULL && mp_map_get(note, "disk", &value))
-        disks_on_note(host, member, note);
     else if (member != NULL && mp_map_get(note, "leaving", &value))
         leaving_on_note(host, member, note);
     else if (member != NULL && comparing(host))

@@ -59,9 +59,6 @@ struct member {
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */
     struct comparison comparison;
-    /* the space that it has or can get, and when it said so (disks.c); 0: never */
-    uint64_t disk_bytes, disk_us;
-    uint64_t disk_reserve; /* the part of that space which its SQL tables need */
 
     /* Only a leader uses these. */
     uint64_t contact_us; /* its last answer, or else when the leader began to wait for one */
@@ -232,17 +229,6 @@ void copies_arriving(struct host *host, const char *from);
 void copies_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);
 void copies_turn(struct host *host);
-
-/* ---- disks.c ---- */
-void disks_turn(struct host *host);
-uint64_t disks_wakes_us(const struct host *host);
-void disks_measured(struct host *host, const struct host_disk *disk);
-void disks_on_note(struct host *host, struct member *member, struct slice note);
-/* Returns false if the disk has no space for what the message brings, so that it must be dropped.
- * An append may be copied to `shortened` without its entries instead; *message then points to that
- * copy. */
-bool disks_admit(struct host *host, const struct raft_message **message,
-                 struct raft_message *shortened);
 
 /* ---- bootstrap.c ---- */
 enum bootstrap_stage {

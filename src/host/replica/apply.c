@@ -181,7 +181,6 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
         .session = keyed ? 0 : entry->session,
         .sequence = keyed ? 0 : entry->sequence,
         .no_growth = (entry->flags & RAFT_ENTRY_NO_GROWTH) != 0,
-        .overdrawn = (entry->flags & RAFT_ENTRY_OVERDRAWN) != 0,
     };
 }
 
@@ -404,7 +403,6 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
         /* also for its timers */
         if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry);
         system_advance(host->system, &host->settings, entry->time_ms);
-        if (entry->flags & RAFT_ENTRY_FEW_KEYS) keys_forget_old(&host->system->sessions.keys);
         if (restore_is_staged(host)) restore_expire(host);
         if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
     }

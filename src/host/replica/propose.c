@@ -4,9 +4,7 @@
 
 #include "base/memory.h"
 
-#define SMALL_COMMAND_BYTES 1024 /* larger commands are refused when no snapshot fits */
-/* a disk is large if it holds the uncommitted entries of so many leaders in a row */
-#define TERMS_PENDING 16
+#define SMALL_COMMAND_BYTES 1024 /* larger commands are rejected while disk space is low */
 
 static struct raft_entry *batch_entry(struct host *host, size_t i)
 {
@@ -45,52 +43,6 @@ static size_t gather(struct host *host)
     return count;
 }
 
-/* Returns how many of these entries the disk has room for. On any node but a leader, the core
- * refuses them.
- *
- * No snapshot frees uncommitted entries, and followers cannot leave them out. So these must fit on
- * the smallest disk. Unless that is large, a new leader first commits what it has inherited. */
-static size_t fit_disk(struct host *host, const struct raft_entry *entries, size_t count)
-{
-    struct space *space = &host->space;
-    if (!space->known || host->role != RAFT_LEADER) return count;
-    uint64_t pending = raft_uncommitted_bytes(host->raft), bytes = pending;
-    count = space_admit(space, entries, count, pending);
-    if (space->pending_max / TERMS_PENDING >= host->settings.uncommitted_bytes_max) return count;
-    if (host->apply->term != host->term) return 0;
-    for (size_t i = 0; i < count; i++) {
-        bytes += raft_entry_size(&entries[i]);
-        if (bytes > space->pending_max && (i > 0 || pending > 0)) return i;
-    }
-    return count;
-}
-
-/* Checks only the first command, because many may be waiting. */
-static bool must_wait(struct host *host)
-{
-    struct raft_entry first = {0};
-    if (host->role == RAFT_LEADER && !tables_let_propose(host)) return true;
-    describe(&first, host->waiters.lists[WAITER_COMMAND].first);
-    return fit_disk(host, &first, 1) == 0;
-}
-
-/* Each entry that is not applied yet may add its bytes to the state. Idempotency keys are in
- * snapshots too, and would fill any small disk in the end. So the old ones give way long before the
- * state has to. */
-static void mark_growth(struct host *host, size_t count)
-{
-    const struct space *space = &host->space;
-    if (!space->known) return;
-    uint64_t size = space->high + raft_uncommitted_bytes(host->raft);
-    for (size_t i = 0; i < count; i++) {
-        struct raft_entry *entry = &host->batch->entries[i];
-        size += raft_entry_size(entry);
-        if (size > space->size_max / 2) entry->flags |= RAFT_ENTRY_FEW_KEYS;
-        if (size > space->size_max) entry->flags |= RAFT_ENTRY_NO_GROWTH;
-        if (size > space_overdraft_max(space)) entry->flags |= RAFT_ENTRY_OVERDRAWN;
-    }
-}
-
 static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 {
     struct waiter *next;
@@ -102,35 +54,35 @@ static void refuse_from(struct host *host, size_t bytes_min, const char *text)
     }
 }
 
-/* Without a snapshot the log only grows. During a restore, the space that is left is kept for its
- * end and for the snapshot after that. Otherwise it is kept for deletes, which are small. */
+/* Below the free-space threshold, only small commands enter the log. They are marked with
+ * NO_GROWTH,
+ * so every node runs those that delete and rolls back those that add data. During a restore no
+ * snapshot can shorten the log, so the remaining space is kept for the restore. */
 static void refuse_for_space(struct host *host)
 {
-    const struct space *space = &host->space;
-    if (host->tables->full && host->role == RAFT_LEADER)
+    if (host->role != RAFT_LEADER) return;
+    if (host->tables->full)
         refuse_from(
             host, 0,
             "the leader's disk has no space for the rows of the SQL tables: free some space");
-    if (!space->known || host->role != RAFT_LEADER) return;
-    if (restore_is_staged(host) && (!space->log_fits || space_room(space) < space_log_min(space)))
+    else if (host->space.below && restore_is_staged(host))
         refuse_from(host, 0,
-                    "a backup is being restored, and the disks have no space for more commands "
-                    "until that is done: "
-                    "wait, or give it up with `moonclave restore --abort`");
-    else if (space->stuck)
+                    "the leader is low on disk space while a backup is being restored: wait, free "
+                    "some space, or cancel the restore with `moonclave restore --abort`");
+    else if (host->space.below)
         refuse_from(host, SMALL_COMMAND_BYTES + 1,
-                    "the disks have no space for the next snapshot, so commands of more than 1 KiB "
-                    "are refused: free "
-                    "some space, or delete data with smaller commands");
+                    "the leader is low on disk space, so commands of more than 1 KiB are rejected: "
+                    "free some space, or delete data with smaller commands");
 }
 
 static enum error_code propose_batch(struct host *host, size_t count)
 {
     struct raft_event event = {.type = RAFT_EVENT_PROPOSE};
     uint64_t time_ms = clock_ms(host);
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i++) {
         host->batch->entries[i].time_ms = time_ms;
-    mark_growth(host, count);
+        if (host->space.below) host->batch->entries[i].flags |= RAFT_ENTRY_NO_GROWTH;
+    }
     event.propose.entries = host->batch->entries;
     event.propose.entry_count = count;
     enum error_code code = host_step(host, &event);
@@ -173,15 +125,15 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
     }
 }
 
-/* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for disk
- * space or commits.
+/* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for the
+ * SQL tables or for commits.
  *
  * If commits have made no room for half an election timeout, all commands are refused. That is
  * sooner than a leader without a majority steps down, so that clients hear of the limit. */
 static bool propose_commands(struct host *host)
 {
     host->batch->awaits_commits = false;
-    if (must_wait(host)) return false;
+    if (host->role == RAFT_LEADER && !tables_let_propose(host)) return false;
     size_t count = gather(host);
     if (count == 0) {
         host->batch->awaits_commits =
@@ -190,7 +142,6 @@ static bool propose_commands(struct host *host)
         batch_refused(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
         return true;
     }
-    count = fit_disk(host, host->batch->entries, count); /* at least the first one */
     enum error_code code = propose_batch(host, count);
     if (host->dead) return false;
     if (code == ERROR_OK) {
@@ -264,10 +215,7 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
         divergence_refuse(host, waiter);
         return;
     }
-    /* A skip and a restore must go on, because no snapshot is taken until they are done. */
-    const struct raft_entry entry = {.payload = {.bytes = payload}};
-    bool waits = type != RAFT_SKIP && type != RAFT_RESTORE && fit_disk(host, &entry, 1) == 0;
-    enum error_code code = waits ? ERROR_UNAVAILABLE : propose_one(host, type, payload);
+    enum error_code code = propose_one(host, type, payload);
     if (host->dead) return;
     if (code == ERROR_OK) {
         waiter_drop_body(waiter);

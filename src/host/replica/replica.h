@@ -292,8 +292,6 @@ struct snapshots {
 bool snapshot_turn(struct host *host);
 /* Counts the bytes of an applied entry. */
 void snapshot_note(struct host *host, const struct raft_entry *entry);
-/* Returns the memory of all that a snapshot holds, in bytes. */
-uint64_t snapshot_weight(const struct host *host);
 /* Answers once a snapshot has the present state. */
 void snapshot_ask(struct host *host, struct waiter *waiter);
 /* Ends an unfinished snapshot, audit or repair, if there is one. */

@@ -149,7 +149,8 @@ static void restored(struct host *host)
     settle_waiters(host, restore->meta.index);
     if (!restore->no_app) app_runs(host);
     timers_update(host);
-    host->space.sample = (struct space_sample){restore->meta.size, snapshot_weight(host)};
+    space_snapshot_began(host);
+    space_snapshot_ended(host, restore->meta.size, true);
 }
 
 static void feed(struct host *host, struct slice bytes)

@@ -8,8 +8,8 @@
  * are applied, and only a few writes are pending at a time.
  *
  * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than
- * replaying the log. The disk plan (core/space.h) may ask for a snapshot earlier, or put off one
- * that does not fit.
+ * replaying the log. A node that is short of disk space takes snapshots earlier, if they fit
+ * (core/space.h).
  *
  * For slow followers, the log keeps trailing_entries before the snapshot, but at most about
  * trailing_bytes. A stopping node abandons its last snapshot after half of stop_timeout_ms.
@@ -25,11 +25,10 @@
 
 #define LAST_PIECE_BYTES (2u << 20) /* the size of one write while the node stops */
 /* writing so much of a snapshot takes about as long as replaying one entry */
-#define REPLAY_BYTES   2048
-#define SPACE_TIMEOUTS 2   /* election timeouts that a requested snapshot waits for disk space */
-#define IDLE_TIMEOUTS  5   /* election timeouts over which the load is measured */
-#define IDLE_ENTRIES   100 /* the most entries that an idle node applies in that time */
-#define IDLE_BYTES     (1u << 20) /* the most bytes of those entries */
+#define REPLAY_BYTES  2048
+#define IDLE_TIMEOUTS 5          /* election timeouts over which the load is measured */
+#define IDLE_ENTRIES  100        /* the most entries that an idle node applies in that time */
+#define IDLE_BYTES    (1u << 20) /* the most bytes of those entries */
 
 /* Small entries may take long to apply, and a start would repeat that work. So their time counts
  * like bytes of log. */
@@ -54,8 +53,6 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "this node is waiting for a copy of the SQL tables: use another node");
     } else {
-        if (host->waiters.lists[WAITER_SNAPSHOT].count == 0)
-            host->snapshots->asked_us = host->now_us;
         waiter->number = 0;
         waiter->min_index = host->apply->applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
@@ -102,24 +99,23 @@ static bool shortens_start(const struct host *host)
     return host->apply->applied >= host->snapshots->index + min;
 }
 
-/* Measures the load for the disk plan, and while a snapshot would shorten the next start. Returns
- * true if it would, at the end of an idle period. */
+/* Measures the load while a snapshot would shorten the next start. Returns true at the end of an
+ * idle period. */
 static bool check_idle(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    if (!shortens_start(host) && !host->space.known) {
+    if (!shortens_start(host)) {
         snapshots->check_us = 0;
         return false;
     }
     bool few = host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES &&
                snapshots->bytes - snapshots->checked_bytes <= IDLE_BYTES;
-    if (!few) host->space.idle = false;
     if (host->now_us < snapshots->check_us) return false;
-    bool idle = host->space.idle = snapshots->check_us != 0 && few;
+    bool idle = snapshots->check_us != 0 && few;
     snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
     snapshots->checked_index = host->apply->applied;
     snapshots->checked_bytes = snapshots->bytes;
-    return idle && shortens_start(host);
+    return idle;
 }
 
 /* A stopping node does not wait for a long entry, which holds up snapshots. */
@@ -132,19 +128,10 @@ static bool may_write(const struct host *host)
 }
 
 /* Another node is fetching the newest snapshot, and would have to begin again. Like backups and
- * followers, it gives way when the log has used up its room. */
+ * followers, it gives way below the free-space threshold. */
 static bool serves_repair(const struct host *host)
 {
-    return repair_holds_snapshot(host) && host->space.keep != RAFT_KEEP_NOTHING;
-}
-
-/* The disk may look full only because the last snapshot's predecessor and log are still being
- * deleted, or because it was not measured since. So a requested snapshot that may not fit waits a
- * little, and for a new measurement. */
-static bool request_is_due(const struct host *host)
-{
-    return space_fits(&host->space, host->space.high, 0) ||
-           host->space.measured_us >= host->snapshots->asked_us + timeouts_us(host, SPACE_TIMEOUTS);
+    return repair_holds_snapshot(host) && !host->space.below;
 }
 
 static bool rows_are_asked(const struct host *host)
@@ -162,12 +149,11 @@ static bool is_due(const struct host *host, bool idle)
     const struct snapshots *snapshots = host->snapshots;
     bool asked = host->waiters.lists[WAITER_SNAPSHOT].count > 0 &&
                  (!rows_are_asked(host) || (tables_may_freeze(host) && host->tables->verified));
-    if (asked && request_is_due(host)) return true;
+    if (asked) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
-    if (host->space.known && !host->space.may_snapshot) return false;
-    if (host->space.known && host->space.wants_snapshot) return true;
-    if (repair_wants_snapshot(host)) return true;
+    if (!space_allows_snapshot(host)) return false;
+    if (space_wants_snapshot(host) || repair_wants_snapshot(host)) return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     /* the log does not have a backup's rows */
     if (host->tables->restored.index > snapshots->index) return true;
@@ -209,10 +195,7 @@ void snapshot_open(struct host *host)
     snapshots->given = 0;
     snapshots->begun_bytes = snapshots->log_bytes;
     snapshots->apply_us = 0;
-    host->space.begun = (struct space_sample){host->space.high, snapshot_weight(host)};
-    host->space.written = 0;
-    host->space.taking = true;
-    host->space.begun_room = space_room(&host->space);
+    space_snapshot_began(host);
     snapshots->begun_app = host->system->app_hash;
     snapshots->begun_ms = system_now_ms(host->system);
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
@@ -245,8 +228,7 @@ static void give_piece(struct host *host)
     struct raft_payload bytes = payload_copy(buffer_slice(&snapshots->piece));
     buffer_clear(&snapshots->piece);
     snapshots->given++;
-    host->space.written += bytes.bytes.size;
-    host->space.unmeasured.snapshots += bytes.bytes.size;
+    host->space.written_bytes += bytes.bytes.size;
     job(host, &(struct host_snapshot_job){
                   .kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token, .bytes = bytes});
     blob_unref(bytes.blob);
@@ -273,16 +255,6 @@ static void finish(struct host *host)
 
 static void refused(struct host *host, enum error_code code);
 
-/* The snapshot ends before it fills the disk, so that the log can still be written. It is tried
- * again once the part that was encoded would fit. */
-static void give_up(struct host *host)
-{
-    struct space *space = &host->space;
-    uint64_t size = space->written + host->snapshots->piece.size;
-    if (size > space->low) space->sample = (struct space_sample){size, space->begun.weight};
-    refused(host, ERROR_DISK_FULL);
-}
-
 /* Returns true if there is more to write at once. */
 static bool write_slice(struct host *host)
 {
@@ -293,9 +265,10 @@ static bool write_slice(struct host *host)
         divergence_damaged(host);
         return false;
     }
-    if (!space_fits(&host->space, host->space.written + snapshots->piece.size,
-                    host->space.written)) {
-        give_up(host);
+    /* A snapshot that is too large ends before it fills the disk, so the log can still be
+     * written. */
+    if (!space_fits(host, host->space.written_bytes + snapshots->piece.size)) {
+        refused(host, ERROR_DISK_FULL);
         return false;
     }
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) ||
@@ -331,15 +304,6 @@ bool snapshot_turn(struct host *host)
         snapshots->encoded)
         finish(host);
     return more;
-}
-
-uint64_t snapshot_weight(const struct host *host)
-{
-    const struct sessions *sessions = &host->system->sessions;
-    uint64_t weight = sessions->bytes + keys_bytes(&sessions->keys);
-    if (host->apply->app_loaded && host->machine.bytes != NULL)
-        weight += host->machine.bytes(host->machine.context);
-    return weight + state_bytes(host->system->tree);
 }
 
 /* Takes a sample after each 32nd part of trailing_bytes, which is precise enough for keep_from. */
@@ -378,6 +342,7 @@ void snapshot_abandon(struct host *host)
     audit_abandon(host);
     repair_end(host);
     if (snapshots->stage == SNAPSHOT_NONE) return;
+    space_snapshot_ended(host, host->space.written_bytes + snapshots->piece.size, false);
     end_parts(host);
     if (snapshots->stage == SNAPSHOT_WRITING)
         job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_ABORT});
@@ -450,7 +415,6 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.max_bytes = effect->chunk.max_bytes;
     else
         chunk.bytes = effect->chunk.bytes;
-    host->space.unmeasured.snapshots += chunk.bytes.bytes.size;
     if (reads && !divergence_allows_send(host, chunk.meta.index))
         chunk.meta.index = UINT64_MAX; /* the read fails, and the core retries */
     job(host, &chunk);
@@ -501,7 +465,6 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_FAILED};
     if (report->code == ERROR_OK) {
         event.type = RAFT_EVENT_SNAPSHOT_INSTALLED;
-        host->space.offered = 0;
         host->skips->count = 0; /* the log is empty now */
         restore_begin(host, &snapshots->incoming);
         monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLED, snapshots->incoming.index, 0);
@@ -563,8 +526,7 @@ static void taken(struct host *host, uint64_t size)
     snapshots->size = size;
     snapshots->log_bytes -= snapshots->begun_bytes;
     snapshots->taken++;
-    snapshots->asked_us = host->now_us; /* for requests that came while this snapshot was written */
-    host->space.sample = (struct space_sample){size, host->space.begun.weight};
+    space_snapshot_ended(host, size, true);
     snapshots->newest_app = snapshots->begun_app;
     snapshots->newest_ms = snapshots->begun_ms;
     buffer_clear(&snapshots->newest);

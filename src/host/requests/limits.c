@@ -24,7 +24,7 @@ void host_limits(const struct host *host, struct limits *limits)
         (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
     of[LIMIT_COMMAND_STEPS] =
         (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
-    of[LIMIT_DISK] = space_limit(&host->space);
+    of[LIMIT_DISK] = space_limit(host);
     of[LIMIT_IDEMPOTENCY_KEYS] = (struct limit_use){
         keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
     of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};

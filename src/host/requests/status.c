@@ -242,7 +242,8 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "consistency", host_consistency_name(host_divergence(host)->consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
-    if (host->space.known) mp_put_u64(&map, "disk_free_bytes", space_free(&host->space));
+    if (host->space.free_bytes != UINT64_MAX)
+        mp_put_u64(&map, "disk_free_bytes", host->space.free_bytes);
     mp_put_boolean(&map, "disk_full", host->disk_full);
     mp_put_boolean(&map, "disk_slow", monitor->disk.on);
     mp_put_u64(&map, "disk_waits_us", elapsed_us(host, monitor->disk_since_us));

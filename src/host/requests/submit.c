@@ -216,7 +216,7 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
         forward_or_park(host, waiter);
 }
 
-/* Every attempt is routed. A command is proposed in that turn, or waits for disk space while this
+/* Every attempt is routed. A command is proposed in that turn, or waits while this
  * node leads, and is routed again in the first turn in which it does not. So its entry has the
  * fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
@@ -302,7 +302,8 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
     case WAITER_ARRIVED: return "no leader could take it in time: it was not done";
     case WAITER_COMMAND:
         return tables_let_propose(host)
-                   ? "the leader was still waiting for disk space: it was not done"
+                   ? "the leader was still waiting for its disk or for earlier commands: it was "
+                     "not done"
                    : "the leader's SQL tables were still behind its log: it was not done";
     case WAITER_FORWARDED:
         if (waiter->kind != REQUEST_QUERY) return NULL;

@@ -290,13 +290,6 @@ static void forget_slice(struct keys *keys, const struct settings *settings)
         bytes += forget_oldest(keys);
 }
 
-void keys_forget_old(struct keys *keys)
-{
-    size_t bytes = 0;
-    while (bytes < KEYS_SLICE_BYTES && !is_empty(keys) && keys_reach_ms(keys) >= keys->min_ms)
-        bytes += forget_oldest(keys);
-}
-
 void keys_advance(struct keys *keys, const struct settings *settings, uint64_t passed_ms)
 {
     bool lowered = settings->idempotency_min_ms < keys->setting_ms;

@@ -96,8 +96,6 @@ bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept
 bool keys_full(const struct keys *keys, const struct settings *settings);
 /* Likewise. */
 bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer);
-/* Forgets a slice of the keys that have reached the minimum age. */
-void keys_forget_old(struct keys *keys);
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
 bool keys_overdue(const struct keys *keys, const struct settings *settings);
 /* Returns how long after the last entry the keys need another one, or KEYS_NEVER. They need it at

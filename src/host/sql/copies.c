@@ -197,7 +197,7 @@ static bool accept_copy(struct host *host, struct slice note)
     fetch->copy = note_number(note, "copy");
     fetch->index = note_number(note, "index");
     fetch->size = note_number(note, "size");
-    bool fits = space_fits(&host->space, fetch->size + host->space.high, 0);
+    bool fits = space_fits(host, fetch->size + host->space.next_bytes);
     host_log(host, fits ? LOG_LEVEL_INFO : LOG_LEVEL_WARN,
              "%s the SQL tables at index %" PRIu64 " from %s, %" PRIu64 " bytes",
              fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text,

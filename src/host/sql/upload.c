@@ -37,9 +37,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
     } else if (job.bytes.size > 0 ? job.offset + job.bytes.size <= upload->size
                                   : upload->checked.index != 0) {
         answer_number(host, waiter, "bytes", upload->size);
-    } else if (!space_fits(&host->space,
-                           job.bytes.size + host->space.high + host->space.disk.overhead_bytes,
-                           0)) {
+    } else if (host->space.below) {
         tables_tidy(host, TABLES_OF_BACKUP, false);
         error_set(&upload->error, ERROR_DISK_FULL,
                   "this node's disk has no space for the SQL tables of the backup");

@@ -40,9 +40,7 @@ struct work {
     /* Only a measurement uses these. */
     snapshot_thread_measured *measured;
     struct host_release release;
-    uint64_t written_before; /* the bytes of snapshots that earlier jobs have written */
-    struct host_disk disk;
-    bool disk_known;
+    uint64_t free_bytes;
 };
 
 STAILQ_HEAD(work_list, work);
@@ -284,7 +282,8 @@ static enum error_code delete_older(struct snapshot_thread *thread, struct work 
 /* ---- measuring ---- */
 
 /* A measurement is also a compaction, so it deletes the snapshots that backups have finished with,
- * and repeats what a full disk has refused. */
+ * and repeats what a full disk has rejected. It also deletes a partly received snapshot that the
+ * node has overtaken. */
 static enum error_code release_files(struct snapshot_thread *thread, struct work *work)
 {
     uint64_t refusals = thread->refusals + log_thread_counters(thread->log_thread).store.refusals;
@@ -292,33 +291,15 @@ static enum error_code release_files(struct snapshot_thread *thread, struct work
                         work->release.spare ? 0 : thread->free_bytes);
     if (work->release.history) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
-    work->written_before = thread->counters.written_bytes;
     work->job.meta.index = thread->needed;
     choose_cut(thread, work);
-    return work->release.incoming ? store_incoming_discard(thread->snapshots, &work->error)
-                                  : ERROR_OK;
+    return store_incoming_discard(thread->snapshots, thread->newest, &work->error);
 }
 
-static enum error_code release_log(struct store *store, struct work *work)
-{
-    enum error_code code =
-        work->release.spare ? store_release_space(store, &work->error) : ERROR_OK;
-    return code != ERROR_OK ? code : compact(store, work);
-}
-
-/* Later writes of snapshots overtake a measurement while it is on the log thread. The host counts
- * those itself, so they are left out. Counted twice, they would make it give up a snapshot that
- * fits. */
 static enum error_code measure(struct snapshot_thread *thread, struct work *work)
 {
     enum error_code code = delete_older(thread, work);
-    struct store_space space = {0};
-    work->disk_known = store_measure(thread->history.folder, &space);
-    uint64_t later = thread->counters.written_bytes - work->written_before;
-    if (later > space.snapshot_bytes) later = space.snapshot_bytes;
-    work->disk = (struct host_disk){space.free_bytes + later, space.log_bytes,
-                                    space.snapshot_bytes - later, STORE_OVERHEAD_BYTES};
-    thread->free_bytes = work->disk_known ? work->disk.free_bytes : UINT64_MAX;
+    thread->free_bytes = work->free_bytes = store_free_bytes(thread->history.folder);
     return code;
 }
 
@@ -536,7 +517,7 @@ static void submit(struct snapshot_thread *thread, const struct steps *what,
 void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
                              snapshot_thread_measured *measured)
 {
-    static const struct steps what = {release_files, release_log, measure};
+    static const struct steps what = {release_files, compact, measure};
     struct work *work =
         work_new(thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT});
     work->release = *release;
@@ -606,7 +587,7 @@ void snapshot_thread_report(struct snapshot_thread *thread)
     for (struct work *work; (work = take_first(&thread->gathered)) != NULL; work_free(work)) {
         if (work->fatal) thread->events.failed(thread->events.context, &work->error);
         if (!work->fatal && work->measured != NULL)
-            work->measured(thread->events.context, work->disk_known ? &work->disk : NULL);
+            work->measured(thread->events.context, work->free_bytes);
         if (work->fatal || work->job.token == 0) continue;
         struct host_snapshot_report report = {
             .kind = work->job.kind,

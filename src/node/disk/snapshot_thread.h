@@ -52,9 +52,9 @@ void snapshot_thread_free(struct snapshot_thread *thread);
 void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job);
 
 /* Deletes what `release` names, except that the caller must unpin the snapshots of backups. Then
- * measures the disk. snapshot_thread_report calls `measured` with the context of the events; `disk`
- * is null if its size is not known. */
-typedef void snapshot_thread_measured(void *context, const struct host_disk *disk);
+ * measures the disk. snapshot_thread_report calls `measured` with the context of the events;
+ * `free_bytes` is UINT64_MAX if the disk cannot be measured. */
+typedef void snapshot_thread_measured(void *context, uint64_t free_bytes);
 void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
                              snapshot_thread_measured *measured);
 

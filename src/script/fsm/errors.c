@@ -203,7 +203,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * state is above the limit and larger than before, the transaction is rolled back. So commands that
  * delete, or replace a value by one of the same size, still work, also after the limit was lowered
  * below the size of the state. An entry with no_growth is treated as if the state were above the
- * limit, unless its command overdraws and the disks still allow that. Such an entry cannot put rows
+ * limit, unless its command overdraws. Such an entry cannot put rows
  * into SQL tables either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
@@ -229,8 +229,7 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
     const bool grown = has_grown(fsm->state, before);
     if (!grown && fsm->rows.puts == 0) return false;
-    return (grown && exceeds_limit(fsm)) ||
-           (fsm->entry.no_growth && (fsm->overdraft_percent == 0 || fsm->entry.overdrawn));
+    return (grown && exceeds_limit(fsm)) || (fsm->entry.no_growth && fsm->overdraft_percent == 0);
 }
 
 int fsm_overdraw(lua_State *L)
@@ -255,11 +254,11 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
                  bytes_max, advice);
     else if (fsm->rows.puts > 0 && fsm->entry.no_growth)
         snprintf(text, FSM_MESSAGE_MAX,
-                 "a node's disk has no space for more rows: nothing was changed. %s",
+                 "the leader's disk has no space for more rows: nothing was changed. %s",
                  limit_way_out(LIMIT_DISK));
     else if (!exceeds_limit(fsm))
         snprintf(text, FSM_MESSAGE_MAX,
-                 "the state would grow, and a node's disk has no space for a larger snapshot: "
+                 "the state would grow, and the leader's disk has no space for a larger snapshot: "
                  "nothing was changed. %s",
                  limit_way_out(LIMIT_DISK));
     else

@@ -249,7 +249,6 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
                                       .time_ms = entry->time_ms,
                                       .fence_offset = entry->fence_offset,
                                       .no_growth = entry->no_growth,
-                                      .overdrawn = entry->overdrawn,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
     fsm->timer = timer->id;
     fsm->due_ms = timer->due_ms;

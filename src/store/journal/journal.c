@@ -24,7 +24,6 @@
 #include "raft/entry.h"
 
 #include <assert.h>
-#include <sys/statvfs.h>
 
 #define SMALLEST_PART 64  /* 256 KiB: the first segment */
 #define STEP_PART     256 /* 64 KiB: the least that is prepared at a time */
@@ -225,13 +224,11 @@ enum error_code journal_free_space(struct store *store, struct error *error)
 void journal_check_space(struct store *store)
 {
     struct journal *journal = &store->journal;
-    struct statvfs disk;
     if (!journal->system || journal->wanted == 0) return;
     /* its size is unknown */
-    if (statvfs(store->names.folder, &disk) != 0 || disk.f_blocks == 0) return;
     uint64_t min =
         (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes + store->durable.snapshot.size;
-    if ((uint64_t)disk.f_bavail * disk.f_frsize < min) journal->demand = journal->wanted = 0;
+    if (store_free_bytes(store->names.folder) < min) journal->demand = journal->wanted = 0;
 }
 
 static bool has_unwanted_file(const struct journal *journal)

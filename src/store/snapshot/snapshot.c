@@ -570,11 +570,12 @@ enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t
     return ERROR_OK;
 }
 
-enum error_code store_incoming_discard(struct store_snapshots *snapshots, struct error *error)
+enum error_code store_incoming_discard(struct store_snapshots *snapshots, raft_index up_to,
+                                       struct error *error)
 {
     enum error_code code = check_handle(snapshots, error);
     struct snapshot_slot *slot = find_slot(snapshots, SLOT_INCOMING);
-    return code || !slot ? code : free_slot(snapshots, slot, error);
+    return code || !slot || slot->meta.index > up_to ? code : free_slot(snapshots, slot, error);
 }
 
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error)

@@ -65,8 +65,9 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots,
 /* Bytes that do not continue what was written are dropped; *have is the size written. */
 enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset,
                                      struct slice bytes, uint64_t *have, struct error *error);
-/* if there is one */
-enum error_code store_incoming_discard(struct store_snapshots *snapshots, struct error *error);
+/* Deletes the partly received snapshot, if there is one and its index is at most `up_to`. */
+enum error_code store_incoming_discard(struct store_snapshots *snapshots, raft_index up_to,
+                                       struct error *error);
 /* Call this after the last byte. The file is complete and synced when it returns OK. */
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error);
 

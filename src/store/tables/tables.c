@@ -18,7 +18,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 
 #define CHECKPOINT_PAGES   8192 /* the length of the WAL at which a checkpoint is made: 32 MiB */
@@ -213,10 +212,7 @@ static uint64_t select_number(struct store_tables *tables, const char *sql)
 /* Returns UINT64_MAX if the free space is not known. */
 static uint64_t free_space(const struct store_tables *tables)
 {
-    struct statvfs disk;
-    bool known = tables->options.vfs == NULL && statvfs(tables->options.folder, &disk) == 0 &&
-                 disk.f_blocks > 0;
-    return known ? (uint64_t)disk.f_bavail * disk.f_frsize : UINT64_MAX;
+    return tables->options.vfs == NULL ? store_free_bytes(tables->options.folder) : UINT64_MAX;
 }
 
 /* ---- writing on a disk that is nearly full ----

@@ -12,6 +12,7 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local scripts = require "moonclave.cli.deploy.scripts"
 local source = require "moonclave.cli.check.source"
+local space = require "moonclave.cli.deploy.space"
 local storages = require "moonclave.cli.archive.storage"
 local terminal = require "moonclave.cli.shell.terminal"
 local workers = require "moonclave.workers"
@@ -252,6 +253,14 @@ local function check_secrets(cluster, app)
   )
 end
 
+-- The whole state is in each node's log when the first snapshot of it is written.
+local function check_space(cluster, about, without_rows)
+  local needed = 2 * about.bytes + (not without_rows and about.tables or 0)
+  local why = space.shortage(cluster, "the restore", needed, {})
+  if not why then return end
+  fail("disk_full", "nothing was sent: %s: free some space; --force restores it anyway", why)
+end
+
 -- Makes the backup of the moment that --to names. Returns its path, which is in the temporary
 -- folder.
 local function make_moment(options, cluster, temporary)
@@ -325,7 +334,7 @@ Exit code 70: a file is damaged.
   arguments = { "FILE" },
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
-    { "force", "even if a node lacks a secret of the backup's app" },
+    { "force", "even if a node lacks disk space, or a secret of the backup's app" },
     { "json", "print the answer as JSON; needs --yes" },
     { "to", "the moment of the archive: a time, an index, or latest", value = "MOMENT" },
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
@@ -406,7 +415,10 @@ Exit code 70: a file is damaged.
     )
     job.settings = next(settings.taken) and settings.taken
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
-    if not options.force then check_secrets(cluster, options.reader:system()) end
+    if not options.force then
+      check_secrets(cluster, options.reader:system())
+      check_space(cluster, about, job.without_rows)
+    end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
     local index = restore(job, cluster, path, options.reader).index

@@ -66,21 +66,10 @@ local function needed_bytes(cluster, tables, timeout)
   return needed
 end
 
--- Returns why the change to the schema `tables` does not fit, or nil. Adds to `warnings` what it
--- could not find out.
-function M.check(cluster, tables, warnings, timeout)
-  local measured, needed = pcall(needed_bytes, cluster, tables, timeout)
-  if not measured then
-    if type(needed) ~= "table" then error(needed, 0) end
-    table.insert(
-      warnings,
-      "the disk space for the change of the SQL tables is not checked: " .. needed.message
-    )
-  end
-  if not measured or needed == 0 then return nil end
-  local needs = ("the change of the SQL tables needs about %s of free disk space"):format(
-    backups.bytes(needed)
-  )
+-- Returns a text that names the members with less than `needed` bytes of free disk space, or nil
+-- if there are none. `what` needs that space. Adds a warning for each member that does not answer.
+function M.shortage(cluster, what, needed, warnings)
+  local needs = ("%s needs about %s of free disk space"):format(what, backups.bytes(needed))
   local members, addresses, short = cluster:members(), {}, {}
   for i, member in ipairs(members) do
     addresses[i] = member.address
@@ -97,6 +86,21 @@ function M.check(cluster, tables, warnings, timeout)
     end
   end
   return short[1] and ("%s, but %s"):format(needs, table.concat(short, ", "))
+end
+
+-- Returns why the change to the schema `tables` does not fit, or nil. Adds to `warnings` what it
+-- could not find out.
+function M.check(cluster, tables, warnings, timeout)
+  local measured, needed = pcall(needed_bytes, cluster, tables, timeout)
+  if not measured then
+    if type(needed) ~= "table" then error(needed, 0) end
+    table.insert(
+      warnings,
+      "the disk space for the change of the SQL tables is not checked: " .. needed.message
+    )
+  end
+  if not measured or needed == 0 then return nil end
+  return M.shortage(cluster, "the change of the SQL tables", needed, warnings)
 end
 
 return M

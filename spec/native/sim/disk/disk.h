@@ -36,9 +36,8 @@ struct extension_disk {
     bool damaged;          /* the snapshot being taken is of a damaged state */
 
     /* Small disks. */
-    uint64_t capacity_bytes;     /* 0: no limit */
-    struct host_release release; /* of the pending measurement */
-    raft_index released;         /* the node has asked to delete its log up to here */
+    uint64_t capacity_bytes; /* 0: no limit */
+    raft_index released;     /* the node has asked to delete its log up to here */
 
     /* Damage. */
     bool rotten;          /* the disk is damaged, and nobody has noticed yet */

@@ -5,6 +5,7 @@ local cluster = require "moonclave.cli.cluster"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
+local settings = require("moonclave.program").settings
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.folder"
 
@@ -334,17 +335,19 @@ local function line_of_peer(peer)
   )
 end
 
--- Returns a warning if the node lacks space for two snapshots and the log, or for its next snapshot
--- now.
+-- Returns a warning if the disk is below the free-space threshold (src/host/core/space.h). A data
+-- folder does not have the node's settings, so this assumes the default reserve.
 local function disk_warning(about)
-  local disk, snapshot = about.disk, about.snapshot and about.snapshot.size or 0
-  local lacking = disk and math.max(disk.needed - disk.total, snapshot - disk.free) or 0
+  local snapshot = about.snapshot and about.snapshot.size or 0
+  local lacking = snapshot + snapshot // 8 - (about.free_bytes or math.huge)
+  for _, row in ipairs(settings()) do
+    if row.name == "disk_reserve_bytes" then lacking = lacking + row.initial end
+  end
   if lacking <= 0 then return nil end
   return (
     "the disk is too small: %d MiB are free, and the next snapshot takes about %d MiB. "
-    .. "Give the node at least "
-    .. "%d MiB more disk space"
-  ):format(disk.free // MIB, snapshot // MIB, lacking // MIB + 1)
+    .. "Give the node at least %d MiB more disk space"
+  ):format(about.free_bytes // MIB, snapshot // MIB, (lacking - 1) // MIB + 1)
 end
 
 local function text_of(case, meaning, steps)

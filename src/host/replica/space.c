@@ -1,0 +1,150 @@
+/* Measures the free disk space, and compares it with the threshold. See core/space.h. */
+#include "host/replica/replica.h"
+
+#include <assert.h>
+#include <inttypes.h>
+
+#define SLOW_HEARTBEATS 10 /* between two measurements while the threshold is far away */
+#define FAR_THRESHOLDS  4  /* it is far away while so many times as much space is free */
+
+/* ---- the size of the next snapshot ---- */
+
+static uint64_t memory_of_contents(const struct host *host)
+{
+    const struct sessions *sessions = &host->system->sessions;
+    uint64_t bytes = state_bytes(host->system->tree) + sessions->bytes;
+    if (host->apply->app_loaded && host->machine.bytes != NULL)
+        bytes += host->machine.bytes(host->machine.context);
+    return bytes + keys_bytes(&sessions->keys);
+}
+
+/* New data is assumed to take as much in a snapshot as in memory. That is true of long strings, and
+ * up to ten times too much for small records, which the next snapshot corrects. */
+static uint64_t estimate(struct space_sample sample, uint64_t memory_bytes)
+{
+    if (memory_bytes >= sample.memory_bytes)
+        return sample.snapshot_bytes + (memory_bytes - sample.memory_bytes);
+    double remaining = (double)memory_bytes / (double)sample.memory_bytes;
+    return (uint64_t)((double)sample.snapshot_bytes * remaining);
+}
+
+void space_snapshot_began(struct host *host)
+{
+    assert(host->space.written_bytes == 0);
+    host->space.begun_memory_bytes = memory_of_contents(host);
+}
+
+/* A snapshot that was too large shows a size that the next one will reach too. So that one is not
+ * tried before more space is free or data is deleted. */
+void space_snapshot_ended(struct host *host, uint64_t bytes, bool finished)
+{
+    struct space *space = &host->space;
+    if (finished || !space_fits(host, bytes)) {
+        space->sample = (struct space_sample){bytes, space->begun_memory_bytes};
+        space->next_bytes = bytes;
+    }
+    space->written_bytes = 0;
+    space->outdated = true;
+}
+
+/* A small file needs only a small margin, so that a small snapshot can replace a long log on a disk
+ * that is almost full. */
+bool space_fits(const struct host *host, uint64_t bytes)
+{
+    uint64_t margin = host->settings.disk_reserve_bytes / 8;
+    return bytes + (margin < bytes ? margin : bytes) <= host->space.free_bytes;
+}
+
+/* The estimate of growth may be far too high, so it does not prevent an attempt. */
+bool space_allows_snapshot(const struct host *host)
+{
+    uint64_t last = host->space.sample.snapshot_bytes, next = host->space.next_bytes;
+    return space_fits(host, next < last ? next : last);
+}
+
+/* A snapshot frees the log and the data that was deleted, and corrects the estimate of growth. */
+bool space_wants_snapshot(const struct host *host)
+{
+    uint64_t last = host->snapshots->size, next = host->space.next_bytes;
+    uint64_t gain = host->snapshots->log_bytes + (next < last ? last - next : next - last);
+    return host->space.near && gain >= (last + host->settings.disk_reserve_bytes) / 16;
+}
+
+/* ---- the threshold ---- */
+
+/* The file of the SQL tables does not shrink, but new rows take the pages of deleted ones. Those
+ * pages stand in for up to half of the reserve, so that deleting rows ends a shortage. */
+static uint64_t threshold(const struct host *host)
+{
+    uint64_t next = host->space.next_bytes, reserve = host->settings.disk_reserve_bytes;
+    uint64_t unused = host->tables->unused_bytes;
+    return next + next / 8 + reserve - (unused < reserve / 2 ? unused : reserve / 2);
+}
+
+/* The newest snapshot and the log count on both sides, so a larger node is warned earlier. */
+struct limit_use space_limit(const struct host *host)
+{
+    if (host->space.free_bytes == UINT64_MAX) return (struct limit_use){0};
+    uint64_t stored = host->snapshots->size + host->snapshots->log_bytes + 1; /* 0: no limit */
+    return (struct limit_use){stored + threshold(host), stored + host->space.free_bytes};
+}
+
+static void compare_with_threshold(struct host *host)
+{
+    struct space *space = &host->space;
+    struct limit_use use = space_limit(host);
+    bool near = limit_is_near(use), below = use.used > use.max;
+    assert(near || !below);
+    if (near == space->near && below == space->below) return;
+    if (below)
+        host_log(host, LOG_LEVEL_WARN,
+                 "disk space is low: %" PRIu64 " MiB are free and %" PRIu64 " MiB are needed. "
+                 "While this node leads, commands that add data are rejected. %s",
+                 space->free_bytes >> 20, (threshold(host) >> 20) + 1, limit_way_out(LIMIT_DISK));
+    else if (space->below)
+        host_log(host, LOG_LEVEL_INFO, "disk space is no longer low");
+    space->near = near;
+    space->below = below;
+    /* With its new settings, the core compacts the log at its next event. */
+    core_adjust(host);
+    core_persisted(host);
+    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_TIMER});
+}
+
+/* ---- measuring ---- */
+
+/* An outdated measurement may have seen a snapshot file that is deleted by now. */
+void space_measured(struct host *host, uint64_t free_bytes)
+{
+    struct space *space = &host->space;
+    assert(space->measuring);
+    space->measuring = false;
+    if (space->outdated) return;
+    space->free_bytes = free_bytes == UINT64_MAX ? free_bytes : free_bytes + space->written_bytes;
+    if (!restoring(host) && !half_applied(host) && !machine_busy(host))
+        space->next_bytes = estimate(space->sample, memory_of_contents(host));
+    uint64_t heartbeats = free_bytes / FAR_THRESHOLDS > threshold(host) ? SLOW_HEARTBEATS : 1;
+    space->measure_us = host->now_us + heartbeats * host->settings.heartbeat_ms * 1000;
+    compare_with_threshold(host);
+}
+
+uint64_t space_wakes_us(const struct host *host)
+{
+    bool waits = host->ports.measure_disk != NULL && host_runs(host) && !host->space.measuring;
+    return waits ? host->space.measure_us : 0;
+}
+
+void space_turn(struct host *host)
+{
+    struct space *space = &host->space;
+    if (host->now_us < space->measure_us || space->measuring) return;
+    if (host->ports.measure_disk == NULL || !host_runs(host)) return;
+    const struct host_release release = {
+        .spare = space->near,
+        .history = host->snapshots->log_bytes > host->settings.history_bytes,
+        .backups_before = space->below ? host->snapshots->index : 0,
+    };
+    space->measuring = true;
+    space->outdated = false;
+    host->ports.measure_disk(host->ports.context, &release);
+}
