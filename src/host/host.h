@@ -206,10 +206,9 @@ struct host_ports {
     void (*timer)(void *context, uint64_t at_us);
     /* Answers a request. It is called exactly once for each host_submit that is not cancelled. */
     void (*reply)(void *context, uint64_t request_id, const struct reply *reply);
-    /* Returns how many bytes of large results can be sent now to that peer, or with null to this
-     * node's clients. With 0, queries with such results wait (requests/large.c). May be null: they
-     * never wait. */
-    size_t (*result_space)(void *context, const struct raft_id *peer);
+    /* Returns true if so much is queued for this node that the queries which it has forwarded must
+     * wait. May be null: they never wait. */
+    bool (*peer_is_behind)(void *context, const struct raft_id *peer);
     /* Role, term or leader has changed. */
     void (*role)(void *context, enum raft_role role, raft_term term, const struct raft_id *leader);
     /* The app has loaded, for the first time or in another version. */
@@ -372,14 +371,9 @@ void host_cancel(struct host *host, uint64_t request_id);
  * the leader. Other requests are not affected, and an unknown request id is ignored. */
 void host_client_ended(struct host *host, uint64_t request_id);
 
-#define HOST_LARGE_RESULT_BYTES 65536 /* a result is large from this size on */
-
-/* The memory that the host holds for clients, in bytes. */
-struct host_memory {
-    size_t request_bytes; /* the bodies of the waiting requests */
-    size_t other_bytes;   /* their bookkeeping, and the results of live queries */
-};
-struct host_memory host_memory(const struct host *host);
+/* Returns the memory that the host holds for clients: their waiting requests, and the results of
+ * live queries. */
+size_t host_client_bytes(const struct host *host);
 
 /* ---- the membership policy ---- */
 /* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/policy.c). The

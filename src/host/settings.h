@@ -50,7 +50,7 @@
     X(stop_delay_ms,           0, 0, 600000, "ms", NODE, true, "after SIGTERM the node fails /readyz but serves for this long, and then until the cluster keeps its majority without it; 0: it stops at once") \
     X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
     X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are refused") \
-    X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, "memory for the requests and unsent answers of all clients; when it is short, large ones wait and stalled clients are closed. By default at most an eighth of the node's memory") \
+    X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, "memory for the requests and unsent answers of all clients; one connection may hold an eighth of it, and one user a quarter. By default at most an eighth of the node's memory") \
     X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "maximum number of client connections; above this only operators' requests are served") \
     X(user_stream_ms,          60000, 100, 86400000, "ms", NODE, true, "a user's live query ends after this long, and its client connects again; so signing out ends it") \
     X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, "maximum number of live queries and streams that one user of the app has on this node") \

@@ -12,7 +12,6 @@ struct net_turn_times {
     uint64_t end_us, slept_us; /* the end of the last turn, and the total time slept until then */
     uint64_t window_us;        /* when the current window began */
     uint64_t longest_us, before_us; /* in this window and the previous one */
-    uint64_t served_us; /* the sum of all turns, of which a long one counts only in part */
 };
 
 struct net {
@@ -27,11 +26,10 @@ struct net {
     TAILQ_HEAD(, deferred) deferred;
     struct net_counters counters;
     struct net_turn_times turn_times;
-    struct net_usage usage;
+    size_t held_bytes;               /* see net_held_bytes */
     LIST_HEAD(, net_stream) holders; /* the clients' streams that hold more than a few bytes */
     /* its owner may have appended output since it was counted; null: none */
     struct net_stream *appending;
-    bool frugal;
     bool again;          /* net_request_turn */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
     uint8_t *scratch;    /* input memory for all streams that have no unconsumed input */
@@ -48,11 +46,13 @@ struct piece {
 /* What usage.c knows about a stream. */
 struct stream_usage {
     enum net_tracking tracking;
-    size_t counted, charged; /* its parts of net->usage */
-    bool excused;
+    size_t counted; /* its part of net->held_bytes */
+    size_t charged; /* the sum of net_stream_charge */
+    uint64_t account;
+    bool awaits_input;
     bool holds; /* it is in net->holders */
     LIST_ENTRY(net_stream) link;
-    uint64_t progress_ms; /* of its last progress, on the clock of stalls */
+    uint64_t progress_ms; /* the net_turn_ms of its last progress */
     size_t moved;         /* bytes sent or received since then */
     size_t flight_left;   /* unsent bytes of `flight` when they were last looked at */
 };
@@ -115,8 +115,7 @@ size_t backlog_share(const struct net_stream *stream);
 
 void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
 void usage_moved(struct net_stream *stream, size_t bytes); /* so many bytes were sent or received */
-/* notes how much of `flight` the system has taken */
-void usage_note_flight(struct net_stream *stream);
+void usage_restart_stall(struct net_stream *stream);       /* the stream has made progress */
 
 /* Writes the "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);

@@ -13,8 +13,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
-#define WINDOW_US     UINT64_C(10000000) /* the longest turn is reported for one or two of these */
-#define SERVED_US_MAX 10000              /* of one turn counts towards the stall of a stream */
+#define WINDOW_US UINT64_C(10000000) /* the longest turn is reported for one or two of these */
 
 static void woken(uv_async_t *async)
 {
@@ -44,7 +43,6 @@ static void measure(struct net *net)
         times->longest_us = 0;
         times->window_us = now_us;
     }
-    times->served_us += busy_us < SERVED_US_MAX ? busy_us : SERVED_US_MAX;
     if (!first && busy_us > times->longest_us) times->longest_us = busy_us;
 }
 

@@ -180,43 +180,34 @@ void net_stream_send_shared(struct net_stream *stream, struct net_shared *shared
 
 enum net_tracking {
     NET_UNTRACKED, /* the default: the stream's owner bounds its memory */
-    NET_COUNTED,   /* the stream's memory counts in net_usage */
+    NET_COUNTED,   /* the stream's memory counts in net_held_bytes */
     NET_CLIENT,    /* it counts, and net_reclaim may close the stream */
 };
 
-/* In bytes. */
-struct net_usage {
-    /* by the tracked streams, including what is charged to them; shared output counts once */
-    size_t held;
-    size_t charged; /* the sum of net_stream_charge */
-};
-
-/* Which streams net_reclaim closes. */
-struct net_reclaim {
-    size_t bytes;        /* it stops when it has freed so many */
-    uint64_t stalled_ms; /* it spares streams that have made progress within this time */
-    bool only_charged;   /* it considers only the bytes of net_stream_charge */
-    /* it spares the stalled streams that hold little, if together they hold at most so many */
-    size_t spared_bytes;
-};
+/* net_account_bytes and net_reclaim ignore a stream that holds fewer bytes than this. */
+#define NET_HOLDER_BYTES 4096
 
 void net_stream_track(struct net_stream *stream, enum net_tracking tracking);
-/* Sets how many bytes the owner holds or has reserved for this stream, which cover its unconsumed
- * input. An `excused` stream waits for its owner, so it does not count as stalled unless it has
- * unsent output. */
-void net_stream_charge(struct net_stream *stream, size_t bytes, bool excused);
+/* Adds to the bytes that the owner holds for this stream outside its buffers, or subtracts from
+ * them. Does nothing if the stream is null. */
+void net_stream_charge(struct net_stream *stream, int64_t bytes);
+/* Says whether the owner is waiting for the other side to send more. Otherwise the stream counts as
+ * stalled only if the other side does not read its output. */
+void net_stream_await_input(struct net_stream *stream, bool awaits);
+/* Groups streams for net_account_bytes, by any number. The account is initially 0. */
+void net_stream_set_account(struct net_stream *stream, uint64_t account);
 /* Makes the stream keep even its large buffers for the next messages, until net_stream_trim. */
 void net_stream_keep_buffers(struct net_stream *stream);
-/* frees the empty buffers that it keeps for later use */
+/* Frees the empty buffers that the stream keeps for later use. */
 void net_stream_trim(struct net_stream *stream);
-struct net_usage net_usage(struct net *net);
-/* While the loop is frugal, a client's stream reads small pieces, unless memory is reserved for its
- * input. */
-void net_set_frugal(struct net *net, bool frugal);
-/* Closes clients' streams, also finishing ones, beginning with those that have held most for the
- * longest time without progress. Progress is to send or receive a 32nd of the bytes held. Calls
- * their `closed`, and returns their number. */
-size_t net_reclaim(struct net *net, const struct net_reclaim *rule);
+/* Returns the memory of all tracked streams, with their charges. Shared output counts once. */
+size_t net_held_bytes(struct net *net);
+/* Returns the memory of the clients' streams of one account. It walks over all streams that hold
+ * NET_HOLDER_BYTES. */
+size_t net_account_bytes(const struct net *net, uint64_t account);
+/* Closes the streams of clients, also finishing ones, that have stalled for `stalled_ms` or hold
+ * more than `bytes_max`. Calls their `closed` events, and returns their number. */
+size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max);
 
 /* ---- listeners ---- */
 

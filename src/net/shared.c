@@ -22,7 +22,7 @@ struct net_shared *net_shared_new(struct net *net, struct buffer *bytes)
     struct net_shared *shared = memory_alloc(sizeof *shared);
     *shared = (struct net_shared){net, 1, *bytes};
     *bytes = (struct buffer){0};
-    net->usage.held += shared->bytes.size;
+    net->held_bytes += shared->bytes.size;
     return shared;
 }
 
@@ -34,7 +34,7 @@ struct slice net_shared_bytes(const struct net_shared *shared)
 void net_shared_unref(struct net_shared *shared)
 {
     if (shared == NULL || --shared->references > 0) return;
-    shared->net->usage.held -= shared->bytes.size;
+    shared->net->held_bytes -= shared->bytes.size;
     buffer_deinit(&shared->bytes);
     memory_free(shared);
 }

@@ -17,7 +17,6 @@
 
 #define KEEP_CAPACITY_MAX (64 * 1024) /* larger buffers are freed when they are empty */
 #define READ_MORE         (64 * 1024)
-#define FRUGAL_READ       (16 * 1024)
 #define KEEPALIVE_SECONDS 60
 #define LINGER_MS         2000
 #define FINISH_MS_MAX     30000
@@ -99,7 +98,6 @@ void net_stream_close(struct net_stream *stream)
     stream->closing = true;
     dirty_remove(stream);
     backlog_clear(stream);
-    net_stream_charge(stream, 0, false);
     usage_count(stream);
     if (stream->net->appending == stream) stream->net->appending = NULL;
     if (stream->finishing) TAILQ_REMOVE(&stream->net->finishing, stream, in_finishing);
@@ -137,7 +135,8 @@ void net_stream_finish(struct net_stream *stream)
     TAILQ_INSERT_TAIL(&stream->net->finishing, stream, in_finishing);
     net_stream_bind(stream, &finishing_events, stream);
     net_stream_consume(stream, net_stream_input(stream).size);
-    net_stream_charge(stream, 0, false);
+    stream->usage.charged = 0;
+    stream->usage.awaits_input = false;
     net_stream_set_ack_timeout(stream, FINISH_MS_MAX);
     net_stream_resume(stream);
     net_stream_output(stream);
@@ -237,9 +236,6 @@ static void alloc_input(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
         memory->base = (char *)stream->rest.data + stream->rest.size;
         memory->len = stream->rest.capacity - stream->rest.size;
     }
-    bool reserved = stream->usage.charged > stream->rest.size + 2 * FRUGAL_READ;
-    if (stream->net->frugal && stream->usage.tracking == NET_CLIENT && !reserved)
-        memory->len = FRUGAL_READ;
 }
 
 /* Copies what the owner left in the scratch memory. */
@@ -447,7 +443,6 @@ static void written(uv_write_t *write, int status)
     stream->net->counters.write_bytes += stream->flight.size - stream->flight_start;
     stream->flight_start = 0;
     stream->active_ms = net_turn_ms(stream->net);
-    usage_note_flight(stream);
     trim(stream, &stream->flight);
     usage_count(stream);
     if (net_stream_queued(stream) > 0 || stream->finishing)
@@ -469,6 +464,7 @@ static void write_later(struct net_stream *stream, size_t done)
     int status = uv_write(&stream->write, (uv_stream_t *)&stream->tcp, &bytes, 1, written);
     count_write(stream, 0);
     stream->usage.flight_left = bytes.len;
+    usage_restart_stall(stream);
     if (status != 0) stream_fail(stream, uv_strerror(status));
 }
 

@@ -1,38 +1,28 @@
 /*
- * The memory that streams hold, and the closing of those that hold much and make no progress. See
- * net.h.
+ * Counts the memory that streams hold, and closes the streams of clients that hold too much of it.
+ * See net.h.
  *
  * A stream is counted again whenever its buffers change. Owners append to the output without a
  * call, so the stream that was last asked for its output is counted when the next one is asked, or
  * when the total is read.
  *
- * A stall is measured on a clock that leaves out most of a long turn, because no client can make
- * progress while the loop does not serve it.
+ * A stream has stalled if it waits for the other side to read or to send, and has not moved a
+ * PROGRESS_SHARE-th of its bytes for some time. So a client cannot keep a large buffer alive by
+ * sending a byte now and then.
  */
 #include "net/internal.h"
 
-#include "base/memory.h"
-
 #include <netinet/tcp.h>
-#include <stdlib.h>
 
-#define HOLDER_BYTES 4096         /* a stream that holds less is never closed for its memory */
-#define LITTLE_BYTES (256 * 1024) /* see net_reclaim.spared_bytes */
-/* a stream makes progress when it has moved its bytes divided by this */
 #define PROGRESS_SHARE 32
-/* of unsent output in the system, which also counts as a container's memory */
+/* Limits the unsent output in the kernel, which also counts as the memory of a container. */
 #define SYSTEM_BYTES_MAX (256 * 1024)
 
 /* ---- counting ---- */
 
-static uint64_t stall_clock_ms(const struct net *net)
+void usage_restart_stall(struct net_stream *stream)
 {
-    return (uv_metrics_idle_time(net->loop) / 1000 + net->turn_times.served_us) / 1000;
-}
-
-static void restart_stall(struct net_stream *stream)
-{
-    stream->usage.progress_ms = stall_clock_ms(stream->net);
+    stream->usage.progress_ms = net_turn_ms(stream->net);
     stream->usage.moved = 0;
 }
 
@@ -41,12 +31,10 @@ static size_t unused_bytes(const struct buffer *buffer)
     return buffer->size == 0 ? buffer->capacity : 0;
 }
 
-/* Returns the bytes that the stream needs for itself, without those that it shares. */
-static size_t own_bytes(const struct net_stream *stream)
+/* Returns the bytes that the stream needs, including the whole of its shared output. */
+static size_t needed_bytes(const struct net_stream *stream)
 {
-    size_t input =
-        stream->rest.size > stream->usage.charged ? stream->rest.size : stream->usage.charged;
-    return input + net_stream_queued(stream) - stream->backlog_shared;
+    return stream->rest.size + stream->usage.charged + net_stream_queued(stream);
 }
 
 void usage_count(struct net_stream *stream)
@@ -54,18 +42,18 @@ void usage_count(struct net_stream *stream)
     struct stream_usage *usage = &stream->usage;
     struct net *net = stream->net;
     if (usage->tracking == NET_UNTRACKED) return;
-    size_t own = stream->closing ? 0 : own_bytes(stream), counted = own;
-    if (!stream->closing)
-        counted += unused_bytes(&stream->rest) + unused_bytes(&stream->plain) +
-                   unused_bytes(&stream->output) + unused_bytes(&stream->flight);
-    net->usage.held += counted - usage->counted;
+    size_t needed = needed_bytes(stream);
+    size_t counted = needed - stream->backlog_shared + unused_bytes(&stream->rest) +
+                     unused_bytes(&stream->plain) + unused_bytes(&stream->output) +
+                     unused_bytes(&stream->flight);
+    if (stream->closing) needed = counted = 0;
+    net->held_bytes += counted - usage->counted;
     usage->counted = counted;
-    bool holds = usage->tracking == NET_CLIENT && !stream->closing &&
-                 own + stream->backlog_shared >= HOLDER_BYTES;
+    bool holds = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES;
     if (holds == usage->holds) return;
     usage->holds = holds;
     if (holds) {
-        restart_stall(stream);
+        usage_restart_stall(stream);
         LIST_INSERT_HEAD(&net->holders, stream, usage.link);
     } else {
         LIST_REMOVE(stream, usage.link);
@@ -76,16 +64,7 @@ void usage_moved(struct net_stream *stream, size_t bytes)
 {
     if (!stream->usage.holds) return;
     stream->usage.moved += bytes;
-    if (stream->usage.moved >= (own_bytes(stream) + stream->backlog_shared) / PROGRESS_SHARE)
-        restart_stall(stream);
-}
-
-void usage_note_flight(struct net_stream *stream)
-{
-    size_t left =
-        stream->writing ? uv_stream_get_write_queue_size((const uv_stream_t *)&stream->tcp) : 0;
-    if (left < stream->usage.flight_left) usage_moved(stream, stream->usage.flight_left - left);
-    stream->usage.flight_left = left;
+    if (stream->usage.moved >= needed_bytes(stream) / PROGRESS_SHARE) usage_restart_stall(stream);
 }
 
 void net_stream_track(struct net_stream *stream, enum net_tracking tracking)
@@ -99,29 +78,41 @@ void net_stream_track(struct net_stream *stream, enum net_tracking tracking)
 #endif
 }
 
-void net_stream_charge(struct net_stream *stream, size_t bytes, bool excused)
+void net_stream_charge(struct net_stream *stream, int64_t bytes)
 {
-    struct stream_usage *usage = &stream->usage;
-    if (stream->closing) bytes = 0;
-    if (usage->excused && !excused && usage->holds && net_stream_queued(stream) == 0)
-        restart_stall(stream);
-    usage->excused = excused;
-    if (bytes == usage->charged) return;
-    stream->net->usage.charged += bytes - usage->charged;
-    usage->charged = bytes;
+    if (stream == NULL || bytes == 0) return;
+    stream->usage.charged += (size_t)bytes;
     usage_count(stream);
 }
 
-struct net_usage net_usage(struct net *net)
+void net_stream_await_input(struct net_stream *stream, bool awaits)
 {
-    if (net->appending != NULL) usage_count(net->appending);
-    return net->usage;
+    if (awaits && !stream->usage.awaits_input && stream->usage.holds) usage_restart_stall(stream);
+    stream->usage.awaits_input = awaits;
 }
 
-void net_set_frugal(struct net *net, bool frugal)
+void net_stream_set_account(struct net_stream *stream, uint64_t account)
 {
-    net->frugal = frugal;
+    stream->usage.account = account;
 }
+
+size_t net_held_bytes(struct net *net)
+{
+    if (net->appending != NULL) usage_count(net->appending);
+    return net->held_bytes;
+}
+
+size_t net_account_bytes(const struct net *net, uint64_t account)
+{
+    size_t bytes = 0;
+    const struct net_stream *stream;
+    LIST_FOREACH (stream, &net->holders, usage.link) {
+        if (stream->usage.account == account) bytes += needed_bytes(stream);
+    }
+    return bytes;
+}
+
+/* ---- freeing memory ---- */
 
 void net_stream_keep_buffers(struct net_stream *stream)
 {
@@ -137,58 +128,31 @@ void net_stream_trim(struct net_stream *stream)
     usage_count(stream);
 }
 
-/* ---- closing stalled streams ---- */
-
-struct candidate {
-    struct net_stream *stream;
-    size_t bytes;
-    uint64_t harm; /* its bytes, times the milliseconds for which it has stalled */
-};
-
-static int most_harmful_first(const void *a, const void *b)
+/* libuv reports only the end of a write, so the progress of a long one is looked up here. */
+static bool has_stalled(struct net_stream *stream, uint64_t stalled_ms)
 {
-    uint64_t first = ((const struct candidate *)a)->harm,
-             second = ((const struct candidate *)b)->harm;
-    return (first < second) - (first > second);
+    struct stream_usage *usage = &stream->usage;
+    size_t left = uv_stream_get_write_queue_size((const uv_stream_t *)&stream->tcp);
+    if (left < usage->flight_left) usage_moved(stream, usage->flight_left - left);
+    usage->flight_left = left;
+    return (stream->writing || usage->awaits_input) &&
+           net_turn_ms(stream->net) - usage->progress_ms >= stalled_ms;
 }
 
-/* The result has no harm if the rule spares the stream. */
-static struct candidate assess(struct net_stream *stream, const struct net_reclaim *rule,
-                               uint64_t now_ms)
+/* The streams are collected first, because a `closed` event may change the list of holders. */
+size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max)
 {
-    usage_note_flight(stream);
-    size_t bytes =
-        rule->only_charged ? stream->usage.charged : own_bytes(stream) + backlog_share(stream);
-    uint64_t stalled_ms = now_ms - stream->usage.progress_ms;
-    if (stream->usage.excused && net_stream_queued(stream) == 0) stalled_ms = 0;
-    if (stalled_ms < rule->stalled_ms || (rule->only_charged && bytes < HOLDER_BYTES)) bytes = 0;
-    return (struct candidate){stream, bytes, bytes * (stalled_ms + 1)};
-}
-
-size_t net_reclaim(struct net *net, const struct net_reclaim *rule)
-{
-    struct candidate *candidates = NULL;
-    size_t count = 0, capacity = 0, closed = 0, little_bytes = 0;
-    const struct net_usage before = net_usage(net);
-    uint64_t now_ms = stall_clock_ms(net);
-    struct net_stream *stream;
-    LIST_FOREACH (stream, &net->holders, usage.link) {
-        candidates = memory_grow(candidates, count, &capacity, sizeof *candidates);
-        candidates[count] = assess(stream, rule, now_ms);
-        if (candidates[count].bytes <= LITTLE_BYTES) little_bytes += candidates[count].bytes;
-        count += candidates[count].harm > 0;
+    LIST_HEAD(, net_stream) chosen = {NULL};
+    size_t closed = 0;
+    for (struct net_stream *stream = LIST_FIRST(&net->holders), *next; stream != NULL;
+         stream = next) {
+        next = LIST_NEXT(stream, usage.link);
+        size_t bytes = needed_bytes(stream) - stream->backlog_shared + backlog_share(stream);
+        if (bytes <= bytes_max && !has_stalled(stream, stalled_ms)) continue;
+        LIST_REMOVE(stream, usage.link);
+        LIST_INSERT_HEAD(&chosen, stream, usage.link);
     }
-    if (count > 0) qsort(candidates, count, sizeof *candidates, most_harmful_first);
-    for (size_t i = 0; i < count; i++) {
-        const struct net_usage now = net_usage(net);
-        if (rule->only_charged ? now.charged + rule->bytes <= before.charged
-                               : now.held + rule->bytes <= before.held)
-            break;
-        if (candidates[i].bytes <= LITTLE_BYTES && little_bytes <= rule->spared_bytes) continue;
-        if (candidates[i].stream->closing) continue; /* its memory lasts until the loop goes on */
-        stream_fail(candidates[i].stream, "it held memory and made no progress");
-        closed++;
-    }
-    memory_free(candidates);
+    for (; !LIST_EMPTY(&chosen); closed++)
+        stream_fail(LIST_FIRST(&chosen), "it held memory that other clients need");
     return closed;
 }

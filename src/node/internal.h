@@ -179,8 +179,7 @@ void peers_send_clock_request(void *node, const struct raft_id *to);
 void peers_send_state_note(void *node, const struct raft_id *to, struct slice note);
 /* Queues a frame for another node. Returns false if the frame was certainly not sent. */
 bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_frame *frame);
-/* Returns how many more bytes of large results may be queued for that node. */
-size_t peers_result_space(struct node *node, const struct raft_id *to);
+bool peers_is_behind(void *node, const struct raft_id *id); /* for host_ports.peer_is_behind */
 bool peers_connected(void *node, const struct raft_id *id); /* can frames be sent to that node? */
 void peers_trim(struct node *node); /* frees the empty buffers of the connections to other nodes */
 void peers_resend_hello(struct node *node); /* this node's hello has changed */

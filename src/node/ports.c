@@ -131,12 +131,6 @@ void ports_stopped(void *context)
     net_request_turn(node->net);
 }
 
-static size_t result_space(void *context, const struct raft_id *peer)
-{
-    struct node *node = context;
-    return peer != NULL ? peers_result_space(node, peer) : server_memory_free(node->server);
-}
-
 static void set_settings(void *context, const struct settings *settings)
 {
     ((struct node *)context)->options->settings = *settings;
@@ -178,7 +172,7 @@ struct host_ports ports_for_host(struct node *node)
         .reply = reply,
         .role = role,
         .loaded = loaded,
-        .result_space = result_space,
+        .peer_is_behind = peers_is_behind,
         .settings = set_settings,
         .policy = policy_ask,
         .stopped = ports_stopped,

@@ -42,7 +42,7 @@ struct request {
      * may */
     uint64_t term;
     struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
-    bool prompt; /* QUERY, LIVE: the host does not delay it to save memory or time */
+    bool prompt;                  /* LIVE: its minimum interval applies only after a slow run */
 };
 
 /* Makes the body [name, arguments] in the buffer the call of this user. Does nothing if `user` is

@@ -25,7 +25,7 @@ static bool matches(const struct shared_answer *answer, enum answer_format forma
 struct net_shared *answers_share(struct server *server, enum answer_format format,
                                  struct slice value)
 {
-    if (value.size < HOST_LARGE_RESULT_BYTES) return NULL;
+    if (value.size < LARGE_RESULT_BYTES) return NULL;
     struct budget *budget = &server->budget;
     struct shared_answer *oldest = &budget->answers[0];
     for (struct shared_answer *at = budget->answers; at < budget->answers + SHARED_ANSWERS; at++) {
@@ -36,7 +36,7 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
         if (at->used_ms < oldest->used_ms) oldest = at;
     }
     /* While memory is short, only the newest answer is remembered. */
-    if (budget->is_short) answers_forget(server, UINT64_MAX);
+    if (budget->is_near) answers_forget(server, UINT64_MAX);
     forget(budget, oldest);
     struct buffer encoded = {0};
     if (format == ANSWER_BYTES) {

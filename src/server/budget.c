@@ -1,88 +1,98 @@
-/*
- * See budget.h.
- *
- * A large request is read only with a reservation for all of it. So every upload that the node
- * reads can finish, and one that does not go on is the client's fault. The others wait in the
- * buffers of their senders.
- */
+/* The limits on the memory of clients. budget.h has their rules. */
 #include "protocol/http/json.h"
 #include "server/connections.h"
 
-#define TICK_MS       50
-#define STALL_MS      500   /* without progress, while another client needs the memory */
-#define LONG_STALL_MS 5000  /* without progress, while more than half of the budget is used */
-#define WAIT_MS_MAX   30000 /* for a reservation */
-#define REMEMBER_MS   1000  /* for how long a large answer is remembered */
-#define TRIM_MS       1000
-#define MESSAGE_HEAD  4096 /* what a request has besides its command */
-
-#define BYTES_PER_JSON_VALUE 8 /* a body may have one value for so many bytes of entry_bytes_max \
-                                */
-
-/* The budget in eighths. */
-enum {
-    CONNECTION_EIGHTHS = 1, /* for one connection */
-    REQUESTS_EIGHTHS = 2,   /* for requests, from their first byte until their answer */
-    PARKED_EIGHTHS = 2,     /* for the first bytes of the requests that wait for a reservation */
-    JSON_EIGHTHS = 4,       /* for decoding one body, which is over within a call */
-    SHORT_EIGHTHS = 4,      /* above this, memory is short */
-    FULL_EIGHTHS = 7,       /* above this, large requests and large results wait */
-};
-
-static size_t eighths(const struct server *server, unsigned count)
-{
-    return server->settings->client_memory_max / 8 * count;
-}
-
-static size_t above(size_t bytes, size_t limit)
-{
-    return bytes > limit ? bytes - limit : 0;
-}
+#define TICK_MS     100
+#define STALL_MS    1000 /* a client that makes no progress for this long has stalled */
+#define REMEMBER_MS 1000 /* for how long a large answer is remembered */
+#define BYTES_PER_JSON_VALUE \
+    8 /* a body may have one value for so many bytes of entry_bytes_max \
+       */
 
 /* ---- what is used ---- */
 
-/* Returns the bytes of the complete requests that wait for the host or for a worker. */
-static size_t submitted_bytes(const struct server *server)
+size_t budget_used(const struct server *server)
 {
-    return host_memory(server->host).request_bytes + server->api.held_bytes(server->api.context);
+    return net_held_bytes(server->net) + server->budget.answer_bytes +
+           host_client_bytes(server->host) + server->api.held_bytes(server->api.context);
 }
 
-size_t server_memory_used(const struct server *server)
+size_t budget_connection_max(const struct server *server)
 {
-    return net_usage(server->net).held + server->budget.answer_bytes + submitted_bytes(server) +
-           host_memory(server->host).other_bytes;
+    return server->settings->client_memory_max / 8;
 }
 
-size_t server_memory_free(const struct server *server)
+size_t budget_pause_bytes(const struct server *server)
 {
-    return above(eighths(server, FULL_EIGHTHS), server_memory_used(server));
+    return server->budget.is_near ? SMALL_REQUEST_BYTES : budget_connection_max(server);
 }
 
-/* Returns by how much the budget is exceeded. One result may always be sent, whatever its size. */
-static size_t excess_bytes(const struct server *server)
+void budget_keep(struct connection *connection, size_t bytes, bool awaits_input)
 {
-    return above(server_memory_used(server),
-                 server->settings->client_memory_max + server->settings->block_bytes_max);
+    net_stream_charge(connection->stream, (int64_t)(bytes - connection->kept_bytes));
+    net_stream_await_input(connection->stream, awaits_input);
+    connection->kept_bytes = bytes;
 }
 
-size_t budget_unsent_max(const struct server *server)
+/* ---- the three limits ---- */
+
+/* `what` is a clause that says which limit is exceeded. */
+static enum error_code reject(const char *what, struct error *error)
 {
-    return server->budget.is_full ? HOST_LARGE_RESULT_BYTES : eighths(server, CONNECTION_EIGHTHS);
+    return error_set(error, ERROR_OVERLOADED, "%s. %s", what, limit_way_out(LIMIT_CLIENT_MEMORY));
 }
 
-bool budget_has_enough_requests(const struct connection *connection)
+/* The `own` bytes of the request that is checked do not count against it. */
+static enum error_code check_total(struct server *server, size_t own, struct error *error)
+{
+    size_t max = server->settings->client_memory_max + own;
+    if (budget_used(server) > max) answers_forget(server, UINT64_MAX);
+    if (budget_used(server) <= max) return ERROR_OK;
+    return reject("the clients of this node hold all of client_memory_max, so it accepts no large "
+                  "request and sends no large result now",
+                  error);
+}
+
+/* The total is compared first, because it is much cheaper to get than the sum of one user. */
+enum error_code budget_check_user(struct connection *connection, struct error *error)
 {
     const struct server *server = connection->server;
-    size_t bytes = connection->pending.bytes;
-    return bytes > SMALL_REQUEST_BYTES &&
-           (bytes > eighths(server, CONNECTION_EIGHTHS) ||
-            host_memory(server->host).request_bytes > eighths(server, REQUESTS_EIGHTHS));
+    const struct access *access = &connection->principal.access;
+    uint64_t user = access->role == ROLE_USER ? access_owner(access) : 0;
+    size_t max = server->settings->client_memory_max / 4;
+    net_stream_set_account(connection->stream, user);
+    if (user == 0 || net_held_bytes(server->net) <= max ||
+        net_account_bytes(server->net, user) <= max)
+        return ERROR_OK;
+    return reject("the connections of this user hold more than a quarter of client_memory_max",
+                  error);
 }
 
-bool budget_drops_subscriber(struct server *server, size_t unsent)
+enum error_code budget_check_request(struct connection *connection, size_t arrived,
+                                     struct error *error)
 {
-    return unsent > eighths(server, CONNECTION_EIGHTHS) ||
-           (unsent > HOST_LARGE_RESULT_BYTES && excess_bytes(server) > 0);
+    if (arrived <= SMALL_REQUEST_BYTES || connection->principal.local) return ERROR_OK;
+    return check_total(connection->server, arrived, error);
+}
+
+static enum error_code check_connection(const struct connection *connection, struct error *error)
+{
+    if (net_stream_queued(connection->stream) <= budget_connection_max(connection->server))
+        return ERROR_OK;
+    return reject("the answers that this connection has not read take more than an eighth of "
+                  "client_memory_max",
+                  error);
+}
+
+const struct reply *budget_check_result(struct connection *connection, const struct reply *reply)
+{
+    struct error error;
+    if (reply->body.size < LARGE_RESULT_BYTES ||
+        (check_connection(connection, &error) == ERROR_OK &&
+         budget_check_user(connection, &error) == ERROR_OK &&
+         check_total(connection->server, 0, &error) == ERROR_OK))
+        return reply;
+    return server_error(connection->server, error.code, error.text);
 }
 
 enum error_code budget_check_json(const struct server *server, struct slice json,
@@ -90,11 +100,11 @@ enum error_code budget_check_json(const struct server *server, struct slice json
 {
     if (json.size <= SMALL_REQUEST_BYTES) return ERROR_OK;
     struct json_cost cost = json_decoding_cost(json);
-    if (cost.bytes > eighths(server, JSON_EIGHTHS))
+    if (cost.bytes > server->settings->client_memory_max / 2)
         return error_set(error, ERROR_TOO_LARGE,
                          "the body has too many JSON values for this node's memory. %s",
                          limit_way_out(LIMIT_CLIENT_MEMORY));
-    /* A body is decoded in one turn of the event loop, and the time for that grows with its
+    /* A body is decoded in one event loop iteration, and the time for that grows with its
      * values. */
     size_t max = server->settings->entry_bytes_max / BYTES_PER_JSON_VALUE;
     if (max < SMALL_REQUEST_BYTES) max = SMALL_REQUEST_BYTES;
@@ -105,238 +115,53 @@ enum error_code budget_check_json(const struct server *server, struct slice json
                      max);
 }
 
-size_t budget_for_request(const struct server *server, size_t arrived, size_t bytes_max)
+/* ---- closing clients ---- */
+
+/* Closes the clients that have stalled, and those that hold more than `bytes_max`. */
+static void close_clients(struct server *server, size_t bytes_max)
 {
-    size_t command = server->settings->entry_bytes_max + MESSAGE_HEAD;
-    if (arrived <= SMALL_REQUEST_BYTES) return 0;
-    return arrived <= command && command < bytes_max ? command : bytes_max;
-}
-
-/* ---- reservations ---- */
-
-static void set_short(struct server *server, bool is_short)
-{
-    server->budget.is_short = is_short;
-    net_set_frugal(server->net, is_short);
-}
-
-static void charge(struct connection *connection, bool excused)
-{
-    const struct claim *claim = &connection->claim;
-    if (connection->stream == NULL) return;
-    net_stream_charge(connection->stream, claim->granted + claim->kept + claim->live,
-                      excused || claim->wanted > 0);
-}
-
-static void set_granted(struct connection *connection, size_t bytes)
-{
-    connection->server->budget.grants += (size_t)((bytes > 0) - (connection->claim.granted > 0));
-    connection->claim.granted = bytes;
-}
-
-static void stop_waiting(struct connection *connection)
-{
-    struct budget *budget = &connection->server->budget;
-    if (connection->claim.wanted == 0) return;
-    TAILQ_REMOVE(&budget->waiting, connection, claim.link);
-    budget->parked -= connection->claim.parked;
-    connection->claim.wanted = 0;
-}
-
-/* A connection that waits has no reservation, so that two of them never wait for each other. */
-static void begin_waiting(struct connection *connection, size_t needed)
-{
-    struct server *server = connection->server;
-    struct claim *claim = &connection->claim;
-    if (claim->wanted == 0) {
-        claim->since_ms = net_turn_ms(server->net);
-        claim->parked = claim->granted + claim->kept + net_stream_input(connection->stream).size;
-        server->budget.parked += claim->parked;
-        TAILQ_INSERT_TAIL(&server->budget.waiting, connection, claim.link);
-    }
-    claim->wanted = needed;
-    set_granted(connection, 0);
-    set_short(server, true);
-}
-
-/* Returns how many bytes of requests must end before so many more fit. */
-static size_t requests_excess(const struct server *server, size_t more)
-{
-    return above(net_usage(server->net).charged + submitted_bytes(server) + more,
-                 eighths(server, REQUESTS_EIGHTHS));
-}
-
-/* One reservation is always possible, whatever its size, unless the node is behind or the budget is
- * exceeded. */
-static bool fits(const struct server *server, size_t bytes)
-{
-    if (requests_excess(server, bytes) == 0 && bytes <= server_memory_free(server)) return true;
-    return server->budget.grants == 0 &&
-           submitted_bytes(server) <= eighths(server, REQUESTS_EIGHTHS) &&
-           server_memory_used(server) <= server->settings->client_memory_max;
-}
-
-bool budget_claim(struct connection *connection, size_t kept, size_t needed, bool excused)
-{
-    struct server *server = connection->server;
-    struct claim *claim = &connection->claim;
-    claim->kept = kept;
-    bool granted = needed <= claim->granted || connection->principal.local ||
-                   (TAILQ_EMPTY(&server->budget.waiting) && fits(server, needed - claim->granted));
-    if (granted) {
-        stop_waiting(connection);
-        set_granted(connection, needed);
-    } else {
-        begin_waiting(connection, needed);
-    }
-    charge(connection, excused);
-    return granted;
-}
-
-void budget_release(struct connection *connection)
-{
-    if (connection->claim.granted == 0 && connection->claim.wanted == 0) return;
-    stop_waiting(connection);
-    set_granted(connection, 0);
-    charge(connection, false);
-}
-
-void budget_add_live(struct connection *connection, int64_t bytes)
-{
-    connection->claim.live += (size_t)bytes;
-    charge(connection, false);
-}
-
-/* Returns the waiting connection to serve next: one with the highest role. The oldest of them takes
- * turns with the smallest and newest, so that no request starves, and none has to wait for a whole
- * flood that came before it. */
-static struct connection *next_in_turn(const struct budget *budget)
-{
-    struct connection *best = TAILQ_FIRST(&budget->waiting), *at;
-    TAILQ_FOREACH (at, &budget->waiting, claim.link) {
-        enum role role = at->principal.access.role, best_role = best->principal.access.role;
-        if (role > best_role ||
-            (role == best_role && !budget->oldest_next && at->claim.wanted <= best->claim.wanted))
-            best = at;
-    }
-    return best;
-}
-
-static void grant_waiting(struct server *server)
-{
-    struct budget *budget = &server->budget;
-    for (struct connection *next;
-         (next = next_in_turn(budget)) != NULL && fits(server, next->claim.wanted);) {
-        set_granted(next, next->claim.wanted);
-        stop_waiting(next);
-        charge(next, false);
-        connection_wake(next);
-        budget->oldest_next = !budget->oldest_next;
-    }
-}
-
-/* Returns the waiting connection to refuse first: of those with the lowest role, the one that wants
- * most. */
-static struct connection *last_in_turn(const struct budget *budget)
-{
-    struct connection *worst = TAILQ_FIRST(&budget->waiting), *at;
-    TAILQ_FOREACH (at, &budget->waiting, claim.link) {
-        enum role role = at->principal.access.role, worst_role = worst->principal.access.role;
-        if (role < worst_role || (role == worst_role && at->claim.wanted > worst->claim.wanted))
-            worst = at;
-    }
-    return worst;
-}
-
-static void refuse_waiting(struct server *server)
-{
-    struct budget *budget = &server->budget;
-    for (struct connection *oldest; (oldest = TAILQ_FIRST(&budget->waiting)) != NULL;) {
-        bool overdue = net_turn_ms(server->net) - oldest->claim.since_ms > WAIT_MS_MAX;
-        bool crowded = budget->parked > eighths(server, PARKED_EIGHTHS) &&
-                       TAILQ_NEXT(oldest, claim.link) != NULL;
-        if (!overdue && !crowded) return;
-        struct connection *refused = overdue ? oldest : last_in_turn(budget);
-        struct error error;
-        error_set(&error, ERROR_OVERLOADED, "this node has no memory for another large request. %s",
-                  limit_way_out(LIMIT_CLIENT_MEMORY));
-        stop_waiting(refused);
-        refused->type->refuse(refused, &error);
-    }
-}
-
-/* ---- closing stalled connections ---- */
-
-static void reclaim(struct server *server, struct net_reclaim rule)
-{
-    size_t closed = rule.bytes > 0 ? net_reclaim(server->net, &rule) : 0;
-    if (closed == 0) return;
+    size_t closed = net_reclaim(server->net, STALL_MS, bytes_max);
     server->metrics.clients_closed += closed;
-    net_request_turn(server->net); /* results that wait in the host may fit now */
-    if (net_may_log(server->net, &server->budget.log_gate, NULL))
-        log_write(
-            LOG_LEVEL_WARN, "net",
-            "closed %zu of the clients that held memory and made no progress (client_memory_max)",
-            closed);
+    if (closed > 0 && net_may_log(server->net, &server->budget.log_gate, NULL))
+        log_write(LOG_LEVEL_WARN, "net",
+                  "memory for clients is short: closed %zu connections that had stopped reading or "
+                  "sending, or held the most. %s",
+                  closed, limit_way_out(LIMIT_CLIENT_MEMORY));
 }
-
-static void trim_connections(struct server *server)
-{
-    struct connection *at;
-    server->budget.trimmed_ms = net_turn_ms(server->net);
-    LIST_FOREACH (at, &server->connections.all, link)
-        net_stream_trim(at->stream);
-}
-
-static void close_stalled(struct server *server)
-{
-    struct budget *budget = &server->budget;
-    const struct connection *next = next_in_turn(budget);
-    budget->checked_ms = net_turn_ms(server->net);
-    if (budget->checked_ms - budget->trimmed_ms >= TRIM_MS) trim_connections(server);
-    size_t wanted = next != NULL ? next->claim.wanted : 0;
-    bool needed = server_memory_free(server) <= wanted;
-    /* A subscriber that is merely idle also holds a little memory without progress. Closing it
-     * would not help. */
-    size_t spared = wanted <= eighths(server, 1) ? eighths(server, 1) / 2 : 0;
-    if (wanted > 0 && requests_excess(server, wanted) > 0)
-        reclaim(server, (struct net_reclaim){eighths(server, REQUESTS_EIGHTHS), STALL_MS,
-                                             .only_charged = true, spared});
-    size_t excess = above(server_memory_used(server), eighths(server, SHORT_EIGHTHS));
-    reclaim(server, (struct net_reclaim){excess, needed ? STALL_MS : LONG_STALL_MS,
-                                         .only_charged = false, spared});
-}
-
-/* ---- a turn ---- */
 
 static void tick(uv_timer_t *timer)
 {
-    (void)timer; /* every turn ends with budget_turn */
+    (void)timer; /* every iteration of the event loop ends with budget_turn */
 }
 
 void budget_turn(struct server *server)
 {
     struct budget *budget = &server->budget;
+    const struct settings *settings = server->settings;
     uint64_t now_ms = net_turn_ms(server->net);
+    bool remembers = answers_forget(server, now_ms - (budget->is_near ? TICK_MS : REMEMBER_MS));
     budget->turn_bytes = 0;
-    bool remembers =
-        answers_forget(server, above(now_ms, budget->is_short ? TICK_MS : REMEMBER_MS));
-    set_short(server, !TAILQ_EMPTY(&budget->waiting) ||
-                          server_memory_used(server) > eighths(server, SHORT_EIGHTHS));
-    budget->is_full = budget->is_short && server_memory_free(server) == 0;
-    if (budget->is_short) {
-        if (now_ms - budget->checked_ms >= TICK_MS) close_stalled(server);
-        reclaim(server, (struct net_reclaim){.bytes = excess_bytes(server)});
-        grant_waiting(server);
-        refuse_waiting(server);
-    }
-    if ((budget->is_short || remembers) && !uv_is_active((uv_handle_t *)&budget->timer))
+    budget->is_near =
+        limit_is_near((struct limit_use){budget_used(server), settings->client_memory_max});
+    if ((budget->is_near || remembers) && !uv_is_active((uv_handle_t *)&budget->timer))
         uv_timer_start(&budget->timer, tick, TICK_MS, 0);
+    if (!budget->is_near) return;
+    if (now_ms - budget->checked_ms >= TICK_MS) {
+        struct connection *at;
+        LIST_FOREACH (at, &server->connections.all, link)
+            net_stream_trim(at->stream);
+        close_clients(server, SIZE_MAX);
+        budget->checked_ms = now_ms;
+    }
+    /* The margin is for the one result that may exceed the limit, which is larger as JSON. */
+    size_t held_max = settings->client_memory_max + 2 * settings->block_bytes_max;
+    for (size_t each = held_max; each >= NET_HOLDER_BYTES && net_held_bytes(server->net) > held_max;
+         each /= 2)
+        close_clients(server, each);
 }
 
 void budget_open(struct server *server)
 {
-    TAILQ_INIT(&server->budget.waiting);
     uv_timer_init(server->options.loop, &server->budget.timer);
 }
 

@@ -1,32 +1,33 @@
 /*
- * The budget for the memory that clients make this node hold (client_memory_max). README.md has its
- * rules.
+ * Limits the memory that clients make this node hold: the buffers of their streams, what each
+ * protocol keeps for a connection, the requests that wait in the host or for a worker, and the
+ * results of live queries. There are three limits:
  *
- * It counts the buffers of clients' and workers' streams, what each protocol keeps for a
- * connection, the requests that wait in the host or for a worker, and the results of live queries.
+ *   one connection   an eighth of client_memory_max. The connection is not read while its waiting
+ *                    requests or unsent answers exceed this, and gets no large result of a query
+ *   one user         a quarter of it. The user's further requests are rejected
+ *   all clients      client_memory_max. Large requests and large results of queries are rejected
+ *
+ * A rejection is OVERLOADED, which is definite: a rejected request was not done, and a query has no
+ * effect. The result of a command is never replaced by a rejection. A limit applies to the memory
+ * that is held already, so a single request or result passes whatever its size.
+ *
+ * Stalled clients must not make the node reject others. So they are closed as soon as the total is
+ * near its limit. Results of commands, updates of live queries and published messages cannot be
+ * rejected. If those push the total far beyond the limit, the largest holders are closed, too.
+ *
+ * The queues to other nodes are not counted here: peer_queue_bytes_max bounds each of them.
  */
 #ifndef MOONCLAVE_SERVER_BUDGET_H
 #define MOONCLAVE_SERVER_BUDGET_H
 
 #include "server/server.h"
 
-/* a request up to this size is read without a reservation */
-#define SMALL_REQUEST_BYTES (32 * 1024)
-/* how many large answers are remembered, to share them with later clients */
-#define SHARED_ANSWERS 4
+#define SMALL_REQUEST_BYTES (32 * 1024) /* a request above this size is large */
+#define LARGE_RESULT_BYTES  (64 * 1024) /* a result is large from this size on */
+#define SHARED_ANSWERS      4           /* how many large answers are remembered for sharing */
 
 struct connection;
-
-/* A connection's part of the budget. Initially zero. */
-struct claim {
-    size_t granted; /* bytes that are reserved for the connection */
-    size_t wanted;  /* the larger reservation for which it waits; 0: it does not wait */
-    size_t kept;    /* bytes that its protocol keeps besides */
-    size_t live;    /* bytes of its live queries */
-    size_t parked;  /* while it waits: the bytes that it holds meanwhile */
-    uint64_t since_ms;
-    TAILQ_ENTRY(connection) link;
-};
 
 enum answer_format { ANSWER_BYTES, ANSWER_JSON };
 
@@ -38,17 +39,12 @@ struct shared_answer {
 };
 
 struct budget {
-    TAILQ_HEAD(, connection) waiting; /* for a reservation, in order of arrival */
-    size_t parked;                    /* the sum of their claim.parked */
-    size_t grants;                    /* connections that have a reservation */
-    bool oldest_next;                 /* whose turn it is among those that wait */
-    bool is_short;                    /* more than half is used, or a connection waits */
-    bool is_full;                     /* nothing is free for large requests and results */
-    size_t turn_bytes;                /* of the large HTTP bodies that this turn has served */
-    uint64_t checked_ms, trimmed_ms;
+    bool is_near; /* the total was near its limit at the end of the last event loop iteration */
+    size_t turn_bytes;   /* of the large HTTP bodies that this iteration has served */
+    uint64_t checked_ms; /* when stalled clients were last looked for */
     struct shared_answer answers[SHARED_ANSWERS];
     size_t answer_bytes; /* of their values */
-    uv_timer_t timer;    /* causes turns while memory is short, or answers are remembered */
+    uv_timer_t timer;    /* wakes the loop while `is_near`, or while answers are remembered */
     struct log_gate log_gate;
 };
 
@@ -56,30 +52,31 @@ struct budget {
 
 void budget_open(struct server *server);
 void budget_close(struct server *server);
-/* Closes stalled connections and grants reservations. It must not be called from within the
- * host. */
+/* Closes clients if their memory is needed. Call it after each event loop iteration, and never from
+ * within the host. */
 void budget_turn(struct server *server);
 
-/* Reports what the protocol holds for the connection: `kept` bytes, and a reservation of `needed`
- * bytes, which may be 0, for a large message that is still to come. `excused` means that the node,
- * not the client, is the cause of any delay. Returns false if the connection must wait for the
- * reservation. It is woken or refused later. */
-bool budget_claim(struct connection *connection, size_t kept, size_t needed, bool excused);
-/* Ends the reservation, or the wait for one. */
-void budget_release(struct connection *connection);
-/* Adds to the bytes that the connection's live queries hold, or subtracts from them. */
-void budget_add_live(struct connection *connection, int64_t bytes);
-/* Returns the reservation for a request of unknown size, of which `arrived` bytes are here. */
-size_t budget_for_request(const struct server *server, size_t arrived, size_t bytes_max);
-/* Returns how many bytes of unsent answers a connection may have and still be read. */
-size_t budget_unsent_max(const struct server *server);
-/* Must the connection wait for answers to its requests before it may send more? */
-bool budget_has_enough_requests(const struct connection *connection);
-/* Checks that a body of JSON can be decoded within the budget, and in a short turn. TOO_LARGE. */
+size_t budget_used(const struct server *server);           /* returns the bytes of all clients */
+size_t budget_connection_max(const struct server *server); /* returns the limit of a connection */
+/* Returns how many bytes of waiting requests, or of unsent answers, a connection may have and still
+ * be read. That is its limit, or much less while the total is near its own. */
+size_t budget_pause_bytes(const struct server *server);
+/* Reports how many bytes the protocol keeps for the connection, besides the stream's buffers. With
+ * `awaits_input`, the connection counts as stalled if the client sends nothing. */
+void budget_keep(struct connection *connection, size_t bytes, bool awaits_input);
+
+/* Checks the limit of the connection's user, if it has one. OVERLOADED. */
+enum error_code budget_check_user(struct connection *connection, struct error *error);
+/* Checks that the rest of a request may be read, of which `arrived` bytes are here. OVERLOADED: the
+ * caller sends the error and ends the connection. */
+enum error_code budget_check_request(struct connection *connection, size_t arrived,
+                                     struct error *error);
+/* Returns the reply to a query, or an OVERLOADED from server_error if the reply is large and one of
+ * the three limits is exceeded. It may be called from within the host. */
+const struct reply *budget_check_result(struct connection *connection, const struct reply *reply);
+/* Checks that a body of JSON can be decoded in half of the memory, and quickly. TOO_LARGE. */
 enum error_code budget_check_json(const struct server *server, struct slice json,
                                   struct error *error);
-/* Must a subscriber with so many unsent bytes be dropped instead of getting another message? */
-bool budget_drops_subscriber(struct server *server, size_t unsent);
 
 /* ---- answers.c ---- */
 

@@ -156,7 +156,6 @@ void *connection_new(struct server *server, const struct connection_type *type,
 void connection_deinit(struct connection *connection)
 {
     struct server *server = connection->server;
-    budget_release(connection);
     server->connections.reserved -= connection->reserved;
     net_stream_close(connection->stream);
     connection->stream = NULL;
@@ -201,7 +200,7 @@ void connection_broken(void *context, const char *why)
 bool connection_is_backlogged(struct connection *connection)
 {
     size_t max = connection_is_anonymous(connection) ? connection->type->anonymous_bytes_max
-                                                     : budget_unsent_max(connection->server);
+                                                     : budget_pause_bytes(connection->server);
     if (net_stream_queued(connection->stream) <= max) return false;
     net_stream_want_drained(connection->stream);
     return true;

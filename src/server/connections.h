@@ -17,8 +17,6 @@ struct connection_type {
     bool (*is_busy)(const void *connection);
     /* must call connection_deinit, and frees the connection now or later */
     void (*close)(void *connection);
-    /* Ends a connection that waits in budget_claim, and tells the client why if it can. */
-    void (*refuse)(void *connection, const struct error *error);
     /* Answers the message `id`. Null if the protocol has no live queries or long polls. */
     void (*reply)(void *connection, uint64_t id, const struct reply *reply);
 };
@@ -30,7 +28,7 @@ struct connection {
     LIST_ENTRY(connection) link;
     struct principal principal;
     struct pending_list pending;
-    struct claim claim;
+    size_t kept_bytes; /* as last given to budget_keep */
     struct deferred deferred;
     /* is deferred when the machine is no longer busy; null: nothing waits for that */
     struct deferred *after_machine;

@@ -54,7 +54,7 @@ static void live_free(void *context)
     for (struct live_query *live = context, *next; live != NULL; live = next) {
         next = live->next;
         net_cancel_deferred(live->connection->server->net, &live->deferred);
-        budget_add_live(live->connection, -(int64_t)live->query.body.size);
+        net_stream_charge(live->connection->stream, -(int64_t)live->query.body.size);
         memory_free(live);
     }
 }
@@ -149,7 +149,7 @@ static void make_event(struct live_event *event, struct slice reply)
     if (refused)
         buffer_append_text(&event->text,
                            "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
-    else if (value.size >= HOST_LARGE_RESULT_BYTES)
+    else if (value.size >= LARGE_RESULT_BYTES)
         event->value = value;
     else
         live_write_json(&event->text, "", value);
@@ -235,7 +235,7 @@ static struct live_query *live_new(struct connection *connection, uint64_t id,
     *live = (struct live_query){connection, id, *query, *how,
                                 .deferred = {.run = submit, .context = live}};
     live->query.body.data = memcpy(live + 1, query->body.data, query->body.size);
-    budget_add_live(connection, (int64_t)query->body.size);
+    net_stream_charge(connection->stream, (int64_t)query->body.size);
     if (!how->streams) return live;
     live->next = web_of(live)->source.context;
     web_of(live)->source = (struct web_source){wanted, live_free, live};

@@ -33,7 +33,8 @@
  * for that.)
  *
  * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers
- * exceed its share of the budget (budget.h). Nor is it read while its next request needs the roles
+ * exceed the limit of a connection (budget.h). Nor is it read while its next request needs the
+ * roles
  * of an api.lua that is loading.
  */
 #include "base/memory.h"
@@ -94,7 +95,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
     struct rpc_client *client = context;
     if (id != NO_ANSWER) {
         struct buffer *out = net_stream_output(client->base.stream);
-        if (reply->code == ERROR_OK && reply->body.size < HOST_LARGE_RESULT_BYTES) {
+        if (reply->code == ERROR_OK && reply->body.size < LARGE_RESULT_BYTES) {
             rpc_write_result(out, (uint32_t)id, reply->body);
         } else if (reply->code == ERROR_OK) {
             /* the result is the end of the message */
@@ -155,6 +156,7 @@ static void answered(const struct pending *pending, const struct reply *reply)
     struct rpc_client *client = pending->owner;
     histogram_observe(&client->base.server->metrics.rpc[pending->route],
                       net_now_us() - pending->began_us);
+    if (pending->route == METRICS_QUERY) reply = budget_check_result(&client->base, reply);
     send_reply(client, pending->id, reply);
 }
 
@@ -473,28 +475,12 @@ static void answer_incomplete(struct rpc_client *client, enum error_code code, c
                    why);
 }
 
-static void refuse(void *client, const struct error *error)
-{
-    answer_incomplete(client, error->code, error->text);
-    connection_finish(client);
-}
-
 /* The next answer, or the stream's `drained` event, resumes a client that must pause. */
 static bool must_pause(struct connection *connection)
 {
-    return connection->pending.count >= IN_FLIGHT_MAX || budget_has_enough_requests(connection) ||
+    return connection->pending.count >= IN_FLIGHT_MAX ||
+           connection->pending.bytes > budget_pause_bytes(connection->server) ||
            connection_is_backlogged(connection);
-}
-
-/* Reserves memory for a large message that has begun. Returns false if the client must wait for
- * it. */
-static bool reserve_input(struct rpc_client *client)
-{
-    struct connection *connection = &client->base;
-    const struct server *server = connection->server;
-    size_t arrived = client->paused ? 0 : net_stream_input(connection->stream).size;
-    size_t needed = budget_for_request(server, arrived, server->settings->frame_bytes_max);
-    return budget_claim(connection, 0, needed, client->paused && connection->pending.bytes > 0);
 }
 
 static bool waits_for_roles(const struct rpc_client *client, struct slice method)
@@ -525,11 +511,14 @@ static void pump(void *context)
         if (code == ERROR_OK && size > 0 && message.type == RPC_RESPONSE)
             code = error_set(&error, ERROR_BAD_REQUEST,
                              "rpc: a client sends requests, this is a response");
+        if (code == ERROR_OK && size == 0)
+            code = budget_check_request(connection, input.size, &error);
         if (code != ERROR_OK) {
             if (net_may_log(server->net, &server->bad_client, NULL))
                 log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s",
                           net_stream_name(connection->stream), error.text);
-            if (code == ERROR_TOO_LARGE) answer_incomplete(client, code, error.text);
+            if (code == ERROR_TOO_LARGE || code == ERROR_OVERLOADED)
+                answer_incomplete(client, code, error.text);
             connection_finish(connection);
             return;
         }
@@ -538,9 +527,10 @@ static void pump(void *context)
         if (serve(client, id, &message, &error) != ERROR_OK)
             send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
-        budget_release(connection);
     }
-    if (!reserve_input(client) || client->paused)
+    net_stream_await_input(connection->stream,
+                           !client->paused && net_stream_input(connection->stream).size > 0);
+    if (client->paused)
         net_stream_pause(connection->stream);
     else if (connection->ended && connection->pending.count == 0 &&
              !server->ports.backup_is_busy(client->backup) && !client->evaluating)
@@ -573,7 +563,6 @@ static const struct connection_type rpc_type = {
     .anonymous_bytes_max = ANONYMOUS_BYTES_MAX,
     .is_busy = is_busy,
     .close = close_client,
-    .refuse = refuse,
     .reply = send_reply,
 };
 

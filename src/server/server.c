@@ -167,7 +167,7 @@ void server_write_measurements(const struct server *server, struct mp_map *map)
 void server_limits(const struct server *server, struct limits *limits)
 {
     limits->of[LIMIT_CLIENT_MEMORY] =
-        (struct limit_use){server_memory_used(server), server->settings->client_memory_max};
+        (struct limit_use){budget_used(server), server->settings->client_memory_max};
     limits->of[LIMIT_CONNECTIONS] = (struct limit_use){
         server->metrics.clients - server->connections.reserved, server_clients_max(server)};
 }

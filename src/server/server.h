@@ -148,10 +148,6 @@ size_t server_clients_max(const struct server *server);
 /* Returns how many sockets the node may have, including reserved connections and those that are not
  * clients. */
 size_t server_sockets_max(const struct server *server);
-/* Return the bytes of client_memory_max that are used, and those that are free for large requests
- * and results. */
-size_t server_memory_used(const struct server *server);
-size_t server_memory_free(const struct server *server);
 
 /* ---- the app ---- */
 

@@ -1,5 +1,5 @@
--- The budget client_memory_max: clients that stall hold a bounded amount of memory, and the others
--- are still served.
+-- The three limits of client_memory_max: clients that stall hold a bounded amount of memory, and
+-- the others are still served.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local resp = require "support.resp"
@@ -14,9 +14,21 @@ function fsm.commands.write(state, args)
   state.writes = state.writes + 1
   return #(args.text or "")
 end
+function fsm.commands.fetch(state)
+  state.writes = state.writes + 1
+  return ("v"):rep(1 << 20) .. state.writes
+end
+function fsm.queries.writes(state) return state.writes end
 function fsm.queries.text(_, args) return ("v"):rep(tonumber(args.size)) .. (args.last or "") end
 function fsm.queries.newest(state) return ("v"):rep(1 << 20) .. state.writes .. "." end
 return fsm
+]]
+
+local API_WITH_USERS = [[
+return {
+  access = { text = "user" },
+  authenticate = function(request) return { id = request.headers.authorization } end,
+}
 ]]
 
 local node = {}
@@ -48,6 +60,24 @@ function node:closes_some()
     "stalled clients are closed",
     function() return self:metric "clients_closed_total" > 0 end
   )
+  cluster.eventually(
+    "the memory is no longer short",
+    function() return self:used() < 6 * MIB end
+  )
+end
+
+function node:logs(pattern)
+  cluster.eventually("the log says why", function() return self.c:log("n1"):find(pattern) end)
+end
+
+-- Sends the request until it is no longer rejected with 429, and returns the answer's body.
+function node:insist(method, path, body)
+  local answer
+  cluster.eventually("the request is accepted", function()
+    answer = self.c:http("n1", method, path, body)
+    return answer and answer.status ~= 429
+  end)
+  return answer.body
 end
 
 function node:write(size)
@@ -71,13 +101,14 @@ function node:serves_others()
   self:read(300000, "other")
 end
 
--- Runs `body` with n1 of a cluster, and with a crowd of raw connections. `options` may have `nodes`
--- and `budget`.
+-- Runs `body` with n1 of a cluster, and with a crowd of raw connections. `options` may have
+-- `nodes`, `budget` and `api`.
 local function scenario(title, body, options)
   options = options or {}
   cluster.it(title, function()
     cluster.in_folder(function(folder)
       cluster.write_file(folder .. "/fsm.lua", APP)
+      if options.api then cluster.write_file(folder .. "/api.lua", options.api) end
       local c <close> = cluster.started {
         nodes = options.nodes or 1,
         app = folder,
@@ -158,10 +189,119 @@ describe("readers that stall", function()
         crowd:open(request(self, i))
       end
       self:closes_some()
+      self:logs "stopped reading or sending.*config set client_memory_max"
       self:serves_others()
       self:grew_less(36 * MIB)
     end)
   end
+
+  scenario(
+    "are closed if results of commands pile up, and the commands stay done",
+    function(self, crowd)
+      for _ = 1, 60 do
+        crowd:open(self.http, "POST /v1/command/fetch HTTP/1.1\r\n\r\n")
+      end
+      cluster.eventually(
+        "all commands are done",
+        function() return self.c:http("n1", "GET", "/v1/query/writes").body == "60" end
+      )
+      self:closes_some()
+      self:grew_less(40 * MIB)
+    end
+  )
+end)
+
+describe("the memory limit", function()
+  scenario(
+    "of a connection rejects its large results until it has read the others",
+    function(self, crowd)
+      local calls = {}
+      for id = 1, 10 do
+        calls[id] = call(id, "text", { size = MIB, last = tostring(id) })
+      end
+      local reader = crowd:open(self.rpc, table.concat(calls))
+      self:serves_others()
+      reader:read_until "more than an eighth of client_memory_max"
+      reader.stream:write(call(11, "text", { size = 100000, last = "again" }))
+      assert.is_truthy(reader:read_until "vagain":find("vagain", 1, true))
+      assert.is_truthy(
+        reader.text:find "an eighth of client_memory_max.-config set client_memory_max"
+      )
+    end,
+    { budget = "16MiB" }
+  )
+
+  scenario(
+    "of a user rejects only that user, until the stalled connections end",
+    function(self, crowd)
+      local function status(user)
+        local answer = assert(
+          self.c:http(
+            "n1",
+            "GET",
+            "/v1/query/text?size=1",
+            nil,
+            { headers = { authorization = user } }
+          )
+        )
+        return answer.status, answer.body
+      end
+      for i = 1, 24 do
+        local request = get(("text?size=%d&last=%d"):format(MIB, i), "authorization: ann\r\n")
+        crowd:open(self.http, request):read_until "\r\n\r\n"
+      end
+      assert.matches(
+        "^HTTP/1.1 429.*user hold more than a quarter",
+        (crowd[24]:read_until "}}")
+      )
+      assert.equal(429, (status "ann"))
+      assert.equal(200, (status "bob"))
+      crowd:close()
+      cluster.eventually("the user is served again", function() return status "ann" == 200 end)
+    end,
+    { budget = "32MiB", api = API_WITH_USERS }
+  )
+
+  scenario(
+    "of all clients rejects large requests and results, but not small ones",
+    function(self, crowd)
+      -- Subscriptions fill the memory, because silent subscribers do not count as stalled.
+      local channel = ("c"):rep(20000)
+      for i = 1, 10 do
+        local subscriber = crowd:open(self.c.redis_port)
+        for j = 1, 45 do
+          subscriber.stream:write(("SUBSCRIBE %s%d.%d\r\n"):format(channel, i, j))
+          subscriber:read_until((":%d\r\n"):format(j))
+        end
+      end
+      local why = "hold all of client_memory_max.*config set client_memory_max"
+      local head = "POST /v1/command/write HTTP/1.1\r\ncontent-length: 200000\r\n\r\n"
+      local text = ("x"):rep(100000)
+      for _, row in ipairs {
+        { self.http, { head, text }, "^HTTP/1.1 429.*" },
+        {
+          self.rpc,
+          { "\x94\0\1\xa5write\x91\xdb" .. (">I4"):pack(200000), text },
+          "overloaded.*",
+        },
+        {
+          self.c.redis_port,
+          { "*3\r\n$5\r\nwrite\r\n$4\r\ntext\r\n$200000\r\n", text },
+          "^%-TRYAGAIN.*",
+        },
+        { self.http, get "text?size=100000", "^HTTP/1.1 429.*" },
+        { self.rpc, call(1, "text", { size = 100000 }), "overloaded.*" },
+        { self.c.redis_port, "text size 100000\r\n", "^%-TRYAGAIN.*" },
+      } do
+        assert.matches(row[3] .. why, (crowd:open(row[1], row[2]):read_until "--addr NODE"))
+      end
+      self:write(1)
+      self:read(1000, "small")
+      crowd:close()
+      cluster.eventually("the memory is free", function() return self:used() < MIB end)
+      self:serves_others()
+    end
+  )
 end)
 
 describe("uploads that stall", function()
@@ -199,36 +339,25 @@ describe("uploads that stall", function()
     for i = 1, 50 do
       subscriber:call("SUBSCRIBE", ("c"):rep(200) .. i)
     end
-    for _ = 1, 4 do
-      crowd:open(self.http, { "POST /a HTTP/1.1\r\ncontent-length: 900000\r\n\r\n", "x" })
+    for _ = 1, 6 do
+      crowd:open(self.http, { uploads.HTTP[2], text })
     end
     self:closes_some()
     assert.same({ "pong", "" }, subscriber:call "PING")
   end)
-
-  scenario("are told the way out when too many wait #extra", function(self, crowd)
-    for _ = 1, 300 do
-      crowd:open(self.http, { uploads.HTTP[2], text:sub(1, 100000) })
-    end
-    local at = 20 -- the few whose turn has come are closed without an answer
-    while crowd[at]:read_until "}}" == "" do
-      at = at + 1
-    end
-    assert.matches("^HTTP/1.1 429.*client_memory_max", crowd[at].text)
-    self:serves_others()
-  end)
 end)
 
 describe("clients that together need more than the budget", function()
-  scenario("are all served in turn, also through other nodes #extra", function(self)
+  scenario("are all served if they try again, also through other nodes #extra", function(self)
     local clients = {}
-    for i = 1, 12 do
-      clients[#clients + 1] = function() self:write(400000) end
-      clients[#clients + 1] = function() self:read(800000, tostring(i)) end
+    for i = 1, 18 do
       clients[#clients + 1] = function()
-        local client <close> = resp.connect(self.c.redis_port)
-        assert.equal(300000, client:call("write", "text", ("w"):rep(300000)))
-        assert.is_true(client:call("text", "size", 800000, "last", i) == ("v"):rep(800000) .. i)
+        local body = ('{"text":"%s"}'):format(("w"):rep(400000))
+        assert.equal("400000", self:insist("POST", "/v1/command/write", body))
+      end
+      clients[#clients + 1] = function()
+        local body = self:insist("GET", "/v1/query/text?size=800000&last=" .. i)
+        assert(body == '"' .. ("v"):rep(800000) .. i .. '"', body:sub(1, 300))
       end
     end
     if self.c:leader() == "n1" then

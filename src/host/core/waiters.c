@@ -222,7 +222,6 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter)
     heap_remove(waiters, waiter);
     assert(waiters->bytes >= waiter->size);
     waiters->bytes -= waiter->size;
-    waiter_expect(waiters, waiter, 0);
     list_remove(waiter);
     block_free(waiter, sizeof *waiter);
 }
@@ -241,12 +240,6 @@ void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_
     list_remove(waiter);
     waiter->state = state;
     list_append(list, waiter);
-}
-
-void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes)
-{
-    waiters->expected_bytes += bytes - waiter->expected_bytes;
-    waiter->expected_bytes = bytes;
 }
 
 void waiter_drop_body(struct waiter *waiter)

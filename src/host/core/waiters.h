@@ -22,7 +22,6 @@ enum waiter_state {
     WAITER_READING,   /* in the list of its read round; a stale query is in this state's list */
     WAITER_LONG,      /* queued for the background or running there; also the check of a deploy */
     WAITER_SELECTING, /* its SELECT has the token `number` */
-    WAITER_POSTPONED, /* a query that waits for memory for its large result */
     WAITER_WATCHING,  /* a live query, in the list of its view */
 
     WAITER_SNAPSHOT, /* waits for the snapshot at `number`; 0: the next one */
@@ -80,9 +79,7 @@ struct waiter {
     uint64_t live_min_ms;
     /* a reference; dropped once it is in the log, unless it may be sent again */
     struct raft_payload body;
-    size_t size;           /* counted against client_memory_max */
-    size_t result_bytes;   /* POSTPONED: the size of its last result */
-    size_t expected_bytes; /* its part of waiters->expected_bytes */
+    size_t size; /* counted against client_memory_max */
     /* ANSWERED: the error. PARKED: the error at the deadline. */
     enum error_code code;
     const char *message; /* of that error: a literal; null: the help text of the code */
@@ -104,7 +101,6 @@ struct waiters {
 
     uint64_t arrivals;
     size_t bytes;
-    size_t expected_bytes; /* of the results of the queries that were postponed and now run again */
 };
 
 void waiters_init(struct waiters *waiters);
@@ -121,8 +117,6 @@ void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
 /* May shorten its deadline. */
 void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us);
-/* Sets its expected_bytes. */
-void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes);
 void waiter_drop_body(struct waiter *waiter);
 /* Returns whether the request is in a session or under a key, and so is done once even if it is
  * proposed again. */

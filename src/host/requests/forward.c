@@ -115,7 +115,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
         waiter->uncertain = true;
         waiter->term = 0;
         park(host, waiter, retry_at(host));
-    } else if (!large_postpone(host, waiter, reply->body.size)) {
+    } else {
         answer(host, waiter, reply->code, reply->body);
     }
 }

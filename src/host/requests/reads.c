@@ -15,6 +15,8 @@
 
 #include <assert.h>
 
+#define PEER_PAUSE_US 5000 /* see reads_wait_for_peer */
+
 struct round {
     struct round *next;
     uint64_t context;
@@ -152,6 +154,14 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms
     }
 }
 
+bool reads_wait_for_peer(struct host *host, struct waiter *waiter)
+{
+    bool waits = waiter->remote && host->ports.peer_is_behind != NULL &&
+                 host->ports.peer_is_behind(host->ports.context, &waiter->peer);
+    if (waits) park(host, waiter, host->now_us + PEER_PAUSE_US);
+    return waits;
+}
+
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     /* a backup: this node has applied everything that it must contain */
@@ -163,6 +173,8 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
     else if (waiter->live)
         live_join(host, waiter, min_ms);
+    else if (reads_wait_for_peer(host, waiter))
+        return false;
     else if (host->apply->timers.due_ms <= min_ms)
         await_time(host, waiter, min_ms);
     else
@@ -181,7 +193,7 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
         selects_queue(host, waiter, buffer_slice(&host->apply->reply));
     else if (old && host->machine.saw(host->machine.context, MACHINE_TIME))
         await_time(host, waiter, min_ms);
-    else if (!large_postpone(host, waiter, host->apply->reply.size))
+    else
         answer(host, waiter, code, buffer_slice(&host->apply->reply));
 }
 

@@ -86,6 +86,10 @@ void reads_deinit(struct host *host);
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
 /* Ends a query that the machine has run. Its result is in apply->reply. */
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
+/* If the query was forwarded by a node that has yet to receive many earlier messages, makes it wait
+ * for a moment and returns true. Otherwise large results could fill the queue to that node, which
+ * would then drop the messages of Raft. */
+bool reads_wait_for_peer(struct host *host, struct waiter *waiter);
 
 /* ---- long.c ---- */
 /* The query has returned TIMEOUT. */
@@ -137,12 +141,6 @@ bool live_long_waits(const struct host *host);
 bool live_long_wanted(const struct host *host);
 bool live_turn(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
-
-/* ---- large.c ---- */
-/* Returns true if the request is a query whose result of this size cannot be sent now. It runs
- * again later. */
-bool large_postpone(struct host *host, struct waiter *waiter, size_t bytes);
-void large_resume(struct host *host); /* Routes the waiting queries again whose results fit now. */
 
 /* ---- submit.c ---- */
 /* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a

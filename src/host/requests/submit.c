@@ -36,6 +36,11 @@
 
 /* ---- admission ---- */
 
+size_t host_client_bytes(const struct host *host)
+{
+    return host->waiters.bytes + host->waiters.count * sizeof(struct waiter) + live_bytes(host);
+}
+
 /* Returns the limit that the request would exceed, or LIMITS_COUNT. Operators' requests are
  * accepted even when commands fill a limit, because then they are needed most. Live queries wait
  * for minutes, so they leave a part to others. */
@@ -337,9 +342,7 @@ static void expire(struct host *host, struct waiter *waiter)
     bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND ||
                      (state == WAITER_READING && waiter->consistency == CONSISTENCY_STALE) ||
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
-    if (state == WAITER_POSTPONED)
-        answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
-    else if (state == WAITER_COMMAND && host->batch->awaits_commits)
+    if (state == WAITER_COMMAND && host->batch->awaits_commits)
         answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
     else if (state == WAITER_SELECTING || waiter->deserted)
         selects_expire(host, waiter);
@@ -374,7 +377,6 @@ void submit_route(struct host *host)
     struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
     host->requests->arrivals_us = 0;
     wake_due(host);
-    large_resume(host);
     if (host->route_again) unpark_all(host);
     while (arrived->first != NULL && !host->dead)
         route(host, arrived->first);

@@ -179,7 +179,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     count(host, select, outcome->took_us, outcome->code);
     if (select->view != NULL)
         live_selected(host, select->view, outcome);
-    else if (waiter != NULL && !large_postpone(host, waiter, outcome->body.size))
+    else if (waiter != NULL && !reads_wait_for_peer(host, waiter))
         answer(host, waiter, outcome->code, buffer_slice(&outcome->body));
     select_free(host, select);
 }

@@ -39,12 +39,12 @@ static bool can_queue(struct outgoing *peer)
 }
 
 /* Results take only a part of the queue, so that they never make it drop the messages of Raft. */
-size_t peers_result_space(struct node *node, const struct raft_id *to)
+bool peers_is_behind(void *context, const struct raft_id *id)
 {
-    const struct outgoing *peer = peers_find(node->peers, to);
-    size_t max = node->options->settings.peer_queue_bytes_max / 8;
-    size_t queued = peer != NULL && peer->ready ? net_stream_queued(peer->stream) : 0;
-    return queued < max ? max - queued : 0;
+    const struct node *node = context;
+    const struct outgoing *peer = peers_find(node->peers, id);
+    return peer != NULL && peer->ready &&
+           net_stream_queued(peer->stream) > node->options->settings.peer_queue_bytes_max / 8;
 }
 
 bool peers_send_frame(void *context, const struct raft_id *to, const struct wire_frame *frame)

@@ -39,8 +39,6 @@ const struct http_request *http_head(const struct http_connection *connection);
 /* Returns the bytes of the head, and of the body, of the incomplete request. */
 size_t http_head_bytes(const struct http_connection *connection);
 size_t http_body_bytes(const struct http_connection *connection);
-/* Returns the Content-Length of the request whose body is incomplete, or 0 if there is none. */
-size_t http_body_announced(const struct http_connection *connection);
 /* Frees the large buffers of the last complete request, which is no longer valid then. */
 void http_release_request(struct http_connection *connection);
 /* Has the last feed completed a head that waits for HTTP_CONTINUE? Write it now. */

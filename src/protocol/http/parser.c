@@ -69,7 +69,6 @@ struct http_connection {
     size_t span_count;
     struct http_header headers[HEADERS_MAX];
     struct buffer body;
-    size_t announced; /* its Content-Length; 0: none */
     /* the bytes since the request began, or since its last byte of body, up to `mark` */
     size_t gap;
     const char *mark; /* in the bytes that are being fed */
@@ -275,7 +274,6 @@ static int on_head(http_parser *parser)
     if (has_length && parser->content_length > connection->limits.body_bytes_max)
         return body_too_large(connection);
     size_t length = has_length ? (size_t)parser->content_length : 0;
-    connection->announced = length;
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
     return 0;
 }
@@ -488,11 +486,6 @@ size_t http_head_bytes(const struct http_connection *connection)
 size_t http_body_bytes(const struct http_connection *connection)
 {
     return connection->body.size;
-}
-
-size_t http_body_announced(const struct http_connection *connection)
-{
-    return connection->progress == PROGRESS_BODY ? connection->announced : 0;
 }
 
 bool http_expects_continue(const struct http_connection *connection)

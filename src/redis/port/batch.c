@@ -78,7 +78,6 @@ static void submit(struct batch *batch, struct request request)
     const struct pending pending = {answered, .owner = batch};
     request.body = buffer_slice(&batch->redis->batches->body);
     request.provenance.owner = OWNER_NODE;
-    request.prompt = true; /* a batch has the calls of many clients */
     pending_submit(batch->redis->server, &batch->redis->batches->pending, pending, &request);
 }
 
@@ -189,18 +188,6 @@ void batches_add(struct redis_client *client)
 
 /* ---- answers ---- */
 
-/* A query has no effect. So if there is no memory for its large reply, its client reserves some and
- * asks again. */
-static bool postpones(struct redis_client *client, const struct reply *reply)
-{
-    if (reply->body.size < HOST_LARGE_RESULT_BYTES || client->writes ||
-        client->base.stream == NULL || client->base.claim.granted > 0 ||
-        server_memory_free(client->redis->server) > 0)
-        return false;
-    client->postponed = reply->body.size;
-    return true;
-}
-
 /* Gives each client its replies. A client that has made the batch end early goes on last, so that
  * it cannot hold up the others again. */
 static void distribute(struct queue *clients, struct slice result)
@@ -210,11 +197,9 @@ static void distribute(struct queue *clients, struct slice result)
     struct reply reply;
     for (struct redis_client *client;
          !mp_at_end(&replies) && (client = take_first(clients)) != NULL;) {
-        for (bool postponed = false; client->taken > 0 && batch_next_reply(&replies, &reply);
-             client->taken--) {
-            postponed = postponed || postpones(client, &reply);
-            if (!postponed) redis_answer(client, &reply);
-        }
+        bool only_reads = !client->writes && client->base.stream != NULL;
+        for (; client->taken > 0 && batch_next_reply(&replies, &reply); client->taken--)
+            redis_answer(client, only_reads ? budget_check_result(&client->base, &reply) : &reply);
         append(&served, client);
     }
     for (struct redis_client *client; (client = take_first(clients)) != NULL;)

@@ -22,7 +22,7 @@ struct resp_writer redis_writer(struct redis_client *client)
 void redis_send_string(struct redis_client *client, struct slice string)
 {
     const struct resp_writer out = redis_writer(client);
-    if (string.size < HOST_LARGE_RESULT_BYTES || client->announced != 0) {
+    if (string.size < LARGE_RESULT_BYTES || client->announced != 0) {
         resp_string(&out, string);
         return;
     }

@@ -145,7 +145,7 @@ static void send_reply(struct redis_client *client, const struct reply *reply)
     const struct resp_writer out = redis_writer(client);
     struct mp_reader reader = mp_reader_of(reply->body);
     struct slice string;
-    if (reply->body.size >= HOST_LARGE_RESULT_BYTES && reply->code == ERROR_OK &&
+    if (reply->body.size >= LARGE_RESULT_BYTES && reply->code == ERROR_OK &&
         mp_read_string(&reader, &string))
         redis_send_string(client, string);
     else
@@ -260,8 +260,6 @@ void redis_answer(struct redis_client *client, const struct reply *reply)
         answer_closed(client, reply);
         return;
     }
-    client->postponed = 0;
-    budget_release(&client->base);
     if (client->steps_done == client->steps.size || reply->code == ERROR_SHUTTING_DOWN) {
         end_wait(client);
         client->steps_done = client->steps.size;
@@ -324,8 +322,13 @@ static bool read_commands(struct redis_client *client)
         buffer_clear(&redis->reply);
         enum error_code code = resp_parse(&client->parser, net_stream_input(client->base.stream),
                                           redis_bytes_max(client), &redis->command, &used, &error);
-        if (code == ERROR_OK && used == 0) return true;
-        if (code != ERROR_OK) {
+        if (code == ERROR_OK && used == 0) {
+            code = budget_check_request(&client->base, net_stream_input(client->base.stream).size,
+                                        &error);
+            if (code == ERROR_OK) return true;
+            resp_failure(&call.out, code, slice_text(error.text));
+            client->quits = true;
+        } else if (code != ERROR_OK) {
             if (code == ERROR_TOO_LARGE && connection_is_anonymous(&client->base))
                 error_set(&error, code, "the command has more than %zu bytes: send AUTH first",
                           redis_bytes_max(client));
@@ -343,7 +346,6 @@ static bool read_commands(struct redis_client *client)
             redis->server->metrics.extension_commands++;
         }
         net_stream_consume(client->base.stream, used);
-        budget_release(&client->base);
         if (redis->reply.size == 0) continue;
         add_reply(client, buffer_slice(&redis->reply));
         if (until_us == 0) {
@@ -373,29 +375,12 @@ static size_t queue_bytes(const struct redis_queue *queue)
     return queue->requests.bytes.size + queue->databases.bytes.size + queue->own.bytes.size;
 }
 
-/* Reports what the connection holds, and reserves memory for a large command that has begun or for
- * a postponed reply. Returns false if the client must wait for that. */
-static bool claim_memory(struct redis_client *client, bool needs_input)
+/* Returns the memory that the connection holds besides the buffers of its stream. */
+static size_t kept_bytes(const struct redis_client *client)
 {
-    size_t input = net_stream_input(client->base.stream).size;
-    size_t needed =
-        needs_input ? budget_for_request(client->redis->server, input, redis_bytes_max(client)) : 0;
-    size_t kept = client->steps.size + queue_bytes(&client->queued) +
-                  queue_bytes(&client->executing) + client->watched.bytes.size +
-                  client->subscribed_bytes + client->held.size + client->listing.names.size;
-    if (client->wait != NULL) kept += client->wait->block.size;
-    bool waits_for_node = client->stage == REDIS_QUEUED || client->stage == REDIS_RESUMES;
-    return budget_claim(&client->base, needed > 0 ? kept : kept + input, needed + client->postponed,
-                        waits_for_node);
-}
-
-/* The error is the reply to the command that waits for memory. */
-static void refuse(void *context, const struct error *error)
-{
-    struct redis_client *client = context;
-    const struct resp_writer out = redis_writer(client);
-    resp_failure(&out, error->code, slice_text(error->text));
-    connection_finish(&client->base);
+    return client->steps.size + queue_bytes(&client->queued) + queue_bytes(&client->executing) +
+           client->watched.bytes.size + client->subscribed_bytes + client->held.size +
+           client->listing.names.size + (client->wait != NULL ? client->wait->block.size : 0);
 }
 
 /* Takes the connection as far as it can go now. */
@@ -422,14 +407,17 @@ static void pump(void *context)
         return;
     }
     bool reads_command = needs_input && client->stage == REDIS_READS;
-    bool granted = claim_memory(client, reads_command);
-    if (client->stage == REDIS_RESUMES && granted && !connection_is_backlogged(&client->base))
+    size_t input = net_stream_input(client->base.stream).size;
+    /* A subscriber may stay silent for ever. */
+    budget_keep(&client->base, kept_bytes(client),
+                reads_command && (input > 0 || client->subscriptions == 0));
+    if (client->stage == REDIS_RESUMES && !connection_is_backlogged(&client->base))
         batches_add(client);
     if (client->stage == REDIS_WAITS && client->base.pending.count == 0) submit_wait(client);
     size_t ahead = connection_is_anonymous(&client->base) ? REDIS_ANONYMOUS_BYTES_MAX : AHEAD_BYTES;
-    if (client->redis->server->budget.is_short && ahead > SMALL_REQUEST_BYTES)
+    if (client->redis->server->budget.is_near && ahead > SMALL_REQUEST_BYTES)
         ahead = SMALL_REQUEST_BYTES;
-    if (!granted || (!reads_command && net_stream_input(client->base.stream).size > ahead))
+    if (!reads_command && input > ahead)
         net_stream_pause(client->base.stream);
     else
         net_stream_resume(client->base.stream);
@@ -453,7 +441,6 @@ static void accept_client(void *context, struct net_stream *stream)
         .anonymous_bytes_max = REDIS_ANONYMOUS_BYTES_MAX,
         .is_busy = is_busy,
         .close = close_client,
-        .refuse = refuse,
     };
     struct redis_client *client = connection_new(redis->server, &type, stream, false);
     if (client == NULL) return;

@@ -56,8 +56,9 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
     if (!may_listen(client))
         disconnect(client, "its token is no longer valid, or lacks the role that the app asks for");
     size_t unread = net_stream_queued(client->base.stream) + client->held.size;
-    if (budget_drops_subscriber(client->redis->server, unread))
-        disconnect(client, "it does not read its messages (client_memory_max)");
+    if (unread > budget_connection_max(client->redis->server))
+        disconnect(client, "its unread messages take more than an eighth of client_memory_max. "
+                           "Make it read faster" OR_RAISE_ON_NODE(client_memory_max));
     if (client->dropped) return;
     const struct resp_writer out = redis_writer(client);
     resp_head(&out, RESP_PUSH, to->pattern ? 4 : 3);

@@ -100,9 +100,7 @@ struct redis_client {
     bool sealed;               /* no step may follow the last one */
     struct redis_client *next; /* in its lane or batch */
     uint32_t taken;            /* its calls in that batch */
-    /* the size of a reply for which there was no memory: its query is sent again; 0: none */
-    size_t postponed;
-    struct redis_wait *wait; /* null: it does not wait for a live query */
+    struct redis_wait *wait;   /* null: it does not wait for a live query */
     enum redis_awaited awaited;
     bool quits;    /* the connection ends after the last step */
     bool detached; /* it never had a connection, and only sends the call for an abandoned wait */

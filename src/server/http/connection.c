@@ -4,8 +4,7 @@
  * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes
  * of answers wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection
  * that completes no request, or takes no answer, for http_idle_ms is closed by a sweep over all
- * connections. A large body is read only when the budget (server/budget.h) has memory for all of
- * it.
+ * connections. A large body is rejected if the memory for clients is used up (server/budget.h).
  */
 #include "server/http/connection.h"
 
@@ -162,7 +161,8 @@ static bool take_request(struct web_connection *connection)
     }
     /* Decoding takes time, and many large bodies in one turn would delay the heartbeats of Raft. */
     struct budget *budget = &connection->base.server->budget;
-    if (budget->turn_bytes >= TURN_BYTES && connection->base.claim.granted > 0) {
+    if (budget->turn_bytes >= TURN_BYTES &&
+        http_body_bytes(connection->parser) + input.size > SMALL_REQUEST_BYTES) {
         connection_wake(connection);
         return false;
     }
@@ -178,10 +178,11 @@ static bool take_request(struct web_connection *connection)
         connection->busy = true;
         connection->began_us = net_now_us();
         if (request->body.size > SMALL_REQUEST_BYTES) budget->turn_bytes += request->body.size;
-        budget_release(&connection->base);
         connection->handler(connection, request);
         http_release_request(connection->parser);
-    } else if (!may_send_body(connection, &error)) {
+    } else if (!may_send_body(connection, &error) ||
+               budget_check_request(&connection->base, http_body_bytes(connection->parser),
+                                    &error) != ERROR_OK) {
         refuse(connection, error.code, &error);
         return false;
     } else if (http_expects_continue(connection->parser)) {
@@ -190,26 +191,6 @@ static bool take_request(struct web_connection *connection)
     /* The request may point into the input, which is therefore consumed last. */
     if (connection->base.stream != NULL) net_stream_consume(stream, consumed);
     return consumed > 0;
-}
-
-static void refuse_upload(void *connection, const struct error *error)
-{
-    refuse(connection, error->code, error);
-}
-
-/* Reserves memory for a large body that has begun. Returns false if the client must wait for it. */
-static bool reserve_body(struct web_connection *connection)
-{
-    const struct http_connection *parser = connection->parser;
-    const struct server *server = connection->base.server;
-    if (parser == NULL) return budget_claim(&connection->base, 0, 0, false);
-    size_t arrived = http_body_bytes(parser), needed = http_body_announced(parser);
-    if (needed == 0)
-        needed = budget_for_request(server, arrived, server->settings->http_body_bytes_max);
-    if (needed <= SMALL_REQUEST_BYTES) needed = 0;
-    if (needed > 0 && budget_claim(&connection->base, http_head_bytes(parser), needed, false))
-        return true;
-    return budget_claim(&connection->base, http_head_bytes(parser) + arrived, needed, false);
 }
 
 static void pump(void *context)
@@ -223,7 +204,11 @@ static void pump(void *context)
     struct net_stream *stream = connection->base.stream;
     release_memory(connection);
     if (stream == NULL) return;
-    if (!reserve_body(connection) || net_stream_input(stream).size > INPUT_AHEAD)
+    const struct http_connection *parser = connection->parser;
+    budget_keep(&connection->base,
+                parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0,
+                !connection->busy);
+    if (net_stream_input(stream).size > INPUT_AHEAD)
         net_stream_pause(stream);
     else
         net_stream_resume(stream);
@@ -261,7 +246,6 @@ static const struct connection_type web_type = {
     .uses_certificate = true,
     .is_busy = is_busy,
     .close = web_close,
-    .refuse = refuse_upload,
     .reply = reply_to_message,
 };
 
@@ -374,6 +358,7 @@ void web_send_error(struct web_connection *connection, int status, const char *a
 
 void web_reply(struct web_connection *connection, const struct reply *reply)
 {
+    if (connection->route == METRICS_QUERY) reply = budget_check_result(&connection->base, reply);
     if (reply->code == ERROR_OK)
         web_send(connection, &(struct http_response){
                                  .status = 200, .kind = HTTP_BODY_VALUE, .body = reply->body});

@@ -423,10 +423,11 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         server->api.serve(server->api.context, connection, &http, 0, true);
         return;
     }
-    if (code == ERROR_OK && admit(connection, &http, operation, &error) == ERROR_OK)
+    if (code == ERROR_OK) code = admit(connection, &http, operation, &error);
+    if (code == ERROR_OK &&
+        (server->users == NULL || budget_check_user(&connection->base, &error) == ERROR_OK))
         route(connection, &http, operation, rest);
-    /* the limit on clients, not on requests */
-    else if (error.code == ERROR_OVERLOADED && !live_is_stream(&http))
+    else if (code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on connections */
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
     else
         web_refuse(connection, &http, error.code, error.text);
