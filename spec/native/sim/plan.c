@@ -4,8 +4,6 @@
  */
 #include "native/sim/extension.h"
 
-#define DISK_RESERVE 16384 /* bytes, on small disks: several of the largest entries */
-
 /* In how many of a thousand seeds each of these happens. */
 #define CHANGING    250 /* somebody changes settings */
 #define MIXED       300 /* nodes' own settings differ, and change with each restart */
@@ -64,7 +62,7 @@ static void draw_capacity(struct sim *sim)
         sim->extra->options.small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
     if (some && sim->extra->options.disk == SIM_DISK_MODEL && !is_calm(sim, SIM_CALM_limits)) {
         sim->extra->drawn.small_disks = true;
-        sim->plan.settings.disk_reserve_bytes = DISK_RESERVE;
+        sim->plan.settings.disk_reserve_bytes = DRAW_ONE(sim, STREAM_CAPACITY, 4096, 4096, 16384);
     }
 }
 
