@@ -6,9 +6,9 @@
 #include "protocol/http/json.h"
 #include "server/connections.h"
 
-static void forget(struct budget *budget, struct shared_answer *answer)
+static void forget(struct client_memory *memory, struct shared_answer *answer)
 {
-    budget->answer_bytes -= answer->value.size;
+    memory->answer_bytes -= answer->value.size;
     net_shared_unref(answer->encoded);
     buffer_deinit(&answer->value);
     *answer = (struct shared_answer){0};
@@ -26,9 +26,9 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
                                  struct slice value)
 {
     if (value.size < LARGE_RESULT_BYTES) return NULL;
-    struct budget *budget = &server->budget;
-    struct shared_answer *oldest = &budget->answers[0];
-    for (struct shared_answer *at = budget->answers; at < budget->answers + SHARED_ANSWERS; at++) {
+    struct client_memory *memory = &server->client_memory;
+    struct shared_answer *oldest = &memory->answers[0];
+    for (struct shared_answer *at = memory->answers; at < memory->answers + SHARED_ANSWERS; at++) {
         if (matches(at, format, value)) {
             at->used_ms = net_turn_ms(server->net);
             return at->encoded;
@@ -36,14 +36,14 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
         if (at->used_ms < oldest->used_ms) oldest = at;
     }
     /* While memory is short, only the newest answer is remembered. */
-    if (budget->is_near) answers_forget(server, UINT64_MAX);
-    forget(budget, oldest);
+    if (memory->is_near) answers_forget(server, UINT64_MAX);
+    forget(memory, oldest);
     struct buffer encoded = {0};
     if (format == ANSWER_BYTES) {
         buffer_append_slice(&encoded, value);
     } else if (json_from_value(value, &encoded, NULL) == ERROR_OK) {
         buffer_append_slice(&oldest->value, value);
-        budget->answer_bytes += value.size;
+        memory->answer_bytes += value.size;
     } else {
         buffer_deinit(&encoded);
         return NULL;
@@ -64,10 +64,10 @@ void answers_send(struct connection *connection, struct slice bytes)
 
 bool answers_forget(struct server *server, uint64_t before_ms)
 {
-    struct budget *budget = &server->budget;
+    struct client_memory *memory = &server->client_memory;
     bool remain = false;
-    for (struct shared_answer *at = budget->answers; at < budget->answers + SHARED_ANSWERS; at++) {
-        if (at->encoded != NULL && at->used_ms < before_ms) forget(budget, at);
+    for (struct shared_answer *at = memory->answers; at < memory->answers + SHARED_ANSWERS; at++) {
+        if (at->encoded != NULL && at->used_ms < before_ms) forget(memory, at);
         remain |= at->encoded != NULL;
     }
     return remain;

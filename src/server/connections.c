@@ -199,8 +199,9 @@ void connection_broken(void *context, const char *why)
 
 bool connection_is_backlogged(struct connection *connection)
 {
-    size_t max = connection_is_anonymous(connection) ? connection->type->anonymous_bytes_max
-                                                     : budget_pause_bytes(connection->server);
+    size_t max = connection_is_anonymous(connection)
+                     ? connection->type->anonymous_bytes_max
+                     : client_memory_pause_bytes(connection->server);
     if (net_stream_queued(connection->stream) <= max) return false;
     net_stream_want_drained(connection->stream);
     return true;

@@ -28,7 +28,7 @@ struct connection {
     LIST_ENTRY(connection) link;
     struct principal principal;
     struct pending_list pending;
-    size_t kept_bytes; /* as last given to budget_keep */
+    size_t kept_bytes; /* as last given to client_memory_keep */
     struct deferred deferred;
     /* is deferred when the machine is no longer busy; null: nothing waits for that */
     struct deferred *after_machine;

@@ -13,7 +13,7 @@
 #include "script/api/api.h"
 #include "script/fsm/fsm.h"
 #include "server/auth.h"
-#include "server/budget.h"
+#include "server/client_memory.h"
 #include "server/events.h"
 #include "server/pending.h"
 #include "server/server.h"
@@ -86,7 +86,7 @@ struct server {
     struct buffer about, openapi;
     struct auth auth;
     struct events events;
-    struct budget budget;
+    struct client_memory client_memory;
     struct server_extension *extension; /* null: there is none, or it is closed */
     struct users *users;                /* null: no app has had api.authenticate */
     struct server_metrics metrics;

@@ -33,7 +33,8 @@
  * for that.)
  *
  * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers
- * exceed the limit of a connection (budget.h). Nor is it read while its next request needs the
+ * exceed the limit of a connection (client_memory.h). Nor is it read while its next request needs
+ * the
  * roles
  * of an api.lua that is loading.
  */
@@ -156,7 +157,7 @@ static void answered(const struct pending *pending, const struct reply *reply)
     struct rpc_client *client = pending->owner;
     histogram_observe(&client->base.server->metrics.rpc[pending->route],
                       net_now_us() - pending->began_us);
-    if (pending->route == METRICS_QUERY) reply = budget_check_result(&client->base, reply);
+    if (pending->route == METRICS_QUERY) reply = client_memory_check_result(&client->base, reply);
     send_reply(client, pending->id, reply);
 }
 
@@ -479,7 +480,7 @@ static void answer_incomplete(struct rpc_client *client, enum error_code code, c
 static bool must_pause(struct connection *connection)
 {
     return connection->pending.count >= IN_FLIGHT_MAX ||
-           connection->pending.bytes > budget_pause_bytes(connection->server) ||
+           connection->pending.bytes > client_memory_pause_bytes(connection->server) ||
            connection_is_backlogged(connection);
 }
 
@@ -512,7 +513,7 @@ static void pump(void *context)
             code = error_set(&error, ERROR_BAD_REQUEST,
                              "rpc: a client sends requests, this is a response");
         if (code == ERROR_OK && size == 0)
-            code = budget_check_request(connection, input.size, &error);
+            code = client_memory_check_request(connection, input.size, &error);
         if (code != ERROR_OK) {
             if (net_may_log(server->net, &server->bad_client, NULL))
                 log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s",

@@ -29,7 +29,7 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->events.ring_size = server->settings->events_max;
     server->events.ring = memory_zero(server->events.ring_size, sizeof *server->events.ring);
     subscribers_open(server);
-    budget_open(server);
+    client_memory_open(server);
     return server;
 }
 
@@ -72,7 +72,7 @@ void server_machine_idle(struct server *server)
 void server_turn(struct server *server, uint64_t leader_commit)
 {
     struct raft_status status;
-    budget_turn(server);
+    client_memory_poll(server);
     if (server->caught_up || !server->app.loaded || !host_ready(server->host)) return;
     raft_status(host_raft(server->host), &status);
     server->caught_up =
@@ -98,7 +98,7 @@ void server_close(struct server *server)
         at->type->close(at);
     if (server->extension != NULL) server->extension->close(server->extension);
     server->extension = NULL;
-    budget_close(server);
+    client_memory_close(server);
     net_cancel_deferred(server->net, &server->events.deferred);
     uv_close((uv_handle_t *)&server->events.timer, NULL);
     uv_close((uv_handle_t *)&server->auth_timer, NULL);
@@ -167,7 +167,7 @@ void server_write_measurements(const struct server *server, struct mp_map *map)
 void server_limits(const struct server *server, struct limits *limits)
 {
     limits->of[LIMIT_CLIENT_MEMORY] =
-        (struct limit_use){budget_used(server), server->settings->client_memory_max};
+        (struct limit_use){client_memory_used(server), server->settings->client_memory_max};
     limits->of[LIMIT_CONNECTIONS] = (struct limit_use){
         server->metrics.clients - server->connections.reserved, server_clients_max(server)};
 }

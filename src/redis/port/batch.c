@@ -199,7 +199,8 @@ static void distribute(struct queue *clients, struct slice result)
          !mp_at_end(&replies) && (client = take_first(clients)) != NULL;) {
         bool only_reads = !client->writes && client->base.stream != NULL;
         for (; client->taken > 0 && batch_next_reply(&replies, &reply); client->taken--)
-            redis_answer(client, only_reads ? budget_check_result(&client->base, &reply) : &reply);
+            redis_answer(client,
+                         only_reads ? client_memory_check_result(&client->base, &reply) : &reply);
         append(&served, client);
     }
     for (struct redis_client *client; (client = take_first(clients)) != NULL;)

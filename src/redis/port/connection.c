@@ -323,8 +323,8 @@ static bool read_commands(struct redis_client *client)
         enum error_code code = resp_parse(&client->parser, net_stream_input(client->base.stream),
                                           redis_bytes_max(client), &redis->command, &used, &error);
         if (code == ERROR_OK && used == 0) {
-            code = budget_check_request(&client->base, net_stream_input(client->base.stream).size,
-                                        &error);
+            code = client_memory_check_request(&client->base,
+                                               net_stream_input(client->base.stream).size, &error);
             if (code == ERROR_OK) return true;
             resp_failure(&call.out, code, slice_text(error.text));
             client->quits = true;
@@ -409,13 +409,13 @@ static void pump(void *context)
     bool reads_command = needs_input && client->stage == REDIS_READS;
     size_t input = net_stream_input(client->base.stream).size;
     /* A subscriber may stay silent for ever. */
-    budget_keep(&client->base, kept_bytes(client),
-                reads_command && (input > 0 || client->subscriptions == 0));
+    client_memory_keep(&client->base, kept_bytes(client),
+                       reads_command && (input > 0 || client->subscriptions == 0));
     if (client->stage == REDIS_RESUMES && !connection_is_backlogged(&client->base))
         batches_add(client);
     if (client->stage == REDIS_WAITS && client->base.pending.count == 0) submit_wait(client);
     size_t ahead = connection_is_anonymous(&client->base) ? REDIS_ANONYMOUS_BYTES_MAX : AHEAD_BYTES;
-    if (client->redis->server->budget.is_near && ahead > SMALL_REQUEST_BYTES)
+    if (client->redis->server->client_memory.is_near && ahead > SMALL_REQUEST_BYTES)
         ahead = SMALL_REQUEST_BYTES;
     if (!reads_command && input > ahead)
         net_stream_pause(client->base.stream);

@@ -56,7 +56,7 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
     if (!may_listen(client))
         disconnect(client, "its token is no longer valid, or lacks the role that the app asks for");
     size_t unread = net_stream_queued(client->base.stream) + client->held.size;
-    if (unread > budget_connection_max(client->redis->server))
+    if (unread > client_memory_connection_max(client->redis->server))
         disconnect(client, "its unread messages take more than an eighth of client_memory_max. "
                            "Make it read faster" OR_RAISE_ON_NODE(client_memory_max));
     if (client->dropped) return;

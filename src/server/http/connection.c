@@ -4,7 +4,8 @@
  * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes
  * of answers wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection
  * that completes no request, or takes no answer, for http_idle_ms is closed by a sweep over all
- * connections. A large body is rejected if the memory for clients is used up (server/budget.h).
+ * connections. A large body is rejected if the memory for clients is used up
+ * (server/client_memory.h).
  */
 #include "server/http/connection.h"
 
@@ -160,8 +161,8 @@ static bool take_request(struct web_connection *connection)
         return false;
     }
     /* Decoding takes time, and many large bodies in one turn would delay the heartbeats of Raft. */
-    struct budget *budget = &connection->base.server->budget;
-    if (budget->turn_bytes >= TURN_BYTES &&
+    struct client_memory *memory = &connection->base.server->client_memory;
+    if (memory->turn_bytes >= TURN_BYTES &&
         http_body_bytes(connection->parser) + input.size > SMALL_REQUEST_BYTES) {
         connection_wake(connection);
         return false;
@@ -177,12 +178,12 @@ static bool take_request(struct web_connection *connection)
     if (request != NULL) {
         connection->busy = true;
         connection->began_us = net_now_us();
-        if (request->body.size > SMALL_REQUEST_BYTES) budget->turn_bytes += request->body.size;
+        if (request->body.size > SMALL_REQUEST_BYTES) memory->turn_bytes += request->body.size;
         connection->handler(connection, request);
         http_release_request(connection->parser);
     } else if (!may_send_body(connection, &error) ||
-               budget_check_request(&connection->base, http_body_bytes(connection->parser),
-                                    &error) != ERROR_OK) {
+               client_memory_check_request(&connection->base, http_body_bytes(connection->parser),
+                                           &error) != ERROR_OK) {
         refuse(connection, error.code, &error);
         return false;
     } else if (http_expects_continue(connection->parser)) {
@@ -205,9 +206,9 @@ static void pump(void *context)
     release_memory(connection);
     if (stream == NULL) return;
     const struct http_connection *parser = connection->parser;
-    budget_keep(&connection->base,
-                parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0,
-                !connection->busy);
+    client_memory_keep(&connection->base,
+                       parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0,
+                       !connection->busy);
     if (net_stream_input(stream).size > INPUT_AHEAD)
         net_stream_pause(stream);
     else
@@ -358,7 +359,8 @@ void web_send_error(struct web_connection *connection, int status, const char *a
 
 void web_reply(struct web_connection *connection, const struct reply *reply)
 {
-    if (connection->route == METRICS_QUERY) reply = budget_check_result(&connection->base, reply);
+    if (connection->route == METRICS_QUERY)
+        reply = client_memory_check_result(&connection->base, reply);
     if (reply->code == ERROR_OK)
         web_send(connection, &(struct http_response){
                                  .status = 200, .kind = HTTP_BODY_VALUE, .body = reply->body});

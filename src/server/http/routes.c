@@ -23,7 +23,7 @@ static enum error_code read_json(const struct call *call, bool for_app, struct b
                                  struct error *error)
 {
     const struct http_request *http = call->http;
-    if (budget_check_json(call->server, http->body, error) != ERROR_OK) return error->code;
+    if (client_memory_check_json(call->server, http->body, error) != ERROR_OK) return error->code;
     struct slice type;
     enum error_code code = http_single_header(http, "content-type", &type, error);
     if (code == ERROR_OK) code = http_check_charset(type, error);
@@ -425,7 +425,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     }
     if (code == ERROR_OK) code = admit(connection, &http, operation, &error);
     if (code == ERROR_OK &&
-        (server->users == NULL || budget_check_user(&connection->base, &error) == ERROR_OK))
+        (server->users == NULL || client_memory_check_user(&connection->base, &error) == ERROR_OK))
         route(connection, &http, operation, rest);
     else if (code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on connections */
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));

@@ -1,4 +1,4 @@
-/* The limits on the memory of clients. budget.h has their rules. */
+/* The limits on the memory of clients. client_memory.h has their rules. */
 #include "protocol/http/json.h"
 #include "server/connections.h"
 
@@ -11,23 +11,24 @@
 
 /* ---- what is used ---- */
 
-size_t budget_used(const struct server *server)
+size_t client_memory_used(const struct server *server)
 {
-    return net_held_bytes(server->net) + server->budget.answer_bytes +
+    return net_held_bytes(server->net) + server->client_memory.answer_bytes +
            host_client_bytes(server->host) + server->api.held_bytes(server->api.context);
 }
 
-size_t budget_connection_max(const struct server *server)
+size_t client_memory_connection_max(const struct server *server)
 {
     return server->settings->client_memory_max / 8;
 }
 
-size_t budget_pause_bytes(const struct server *server)
+size_t client_memory_pause_bytes(const struct server *server)
 {
-    return server->budget.is_near ? SMALL_REQUEST_BYTES : budget_connection_max(server);
+    return server->client_memory.is_near ? SMALL_REQUEST_BYTES
+                                         : client_memory_connection_max(server);
 }
 
-void budget_keep(struct connection *connection, size_t bytes, bool awaits_input)
+void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input)
 {
     net_stream_charge(connection->stream, (int64_t)(bytes - connection->kept_bytes));
     net_stream_await_input(connection->stream, awaits_input);
@@ -46,15 +47,15 @@ static enum error_code reject(const char *what, struct error *error)
 static enum error_code check_total(struct server *server, size_t own, struct error *error)
 {
     size_t max = server->settings->client_memory_max + own;
-    if (budget_used(server) > max) answers_forget(server, UINT64_MAX);
-    if (budget_used(server) <= max) return ERROR_OK;
+    if (client_memory_used(server) > max) answers_forget(server, UINT64_MAX);
+    if (client_memory_used(server) <= max) return ERROR_OK;
     return reject("the clients of this node hold all of client_memory_max, so it accepts no large "
                   "request and sends no large result now",
                   error);
 }
 
 /* The total is compared first, because it is much cheaper to get than the sum of one user. */
-enum error_code budget_check_user(struct connection *connection, struct error *error)
+enum error_code client_memory_check_user(struct connection *connection, struct error *error)
 {
     const struct server *server = connection->server;
     const struct access *access = &connection->principal.access;
@@ -68,8 +69,8 @@ enum error_code budget_check_user(struct connection *connection, struct error *e
                   error);
 }
 
-enum error_code budget_check_request(struct connection *connection, size_t arrived,
-                                     struct error *error)
+enum error_code client_memory_check_request(struct connection *connection, size_t arrived,
+                                            struct error *error)
 {
     if (arrived <= SMALL_REQUEST_BYTES || connection->principal.local) return ERROR_OK;
     return check_total(connection->server, arrived, error);
@@ -77,26 +78,27 @@ enum error_code budget_check_request(struct connection *connection, size_t arriv
 
 static enum error_code check_connection(const struct connection *connection, struct error *error)
 {
-    if (net_stream_queued(connection->stream) <= budget_connection_max(connection->server))
+    if (net_stream_queued(connection->stream) <= client_memory_connection_max(connection->server))
         return ERROR_OK;
     return reject("the answers that this connection has not read take more than an eighth of "
                   "client_memory_max",
                   error);
 }
 
-const struct reply *budget_check_result(struct connection *connection, const struct reply *reply)
+const struct reply *client_memory_check_result(struct connection *connection,
+                                               const struct reply *reply)
 {
     struct error error;
     if (reply->body.size < LARGE_RESULT_BYTES ||
         (check_connection(connection, &error) == ERROR_OK &&
-         budget_check_user(connection, &error) == ERROR_OK &&
+         client_memory_check_user(connection, &error) == ERROR_OK &&
          check_total(connection->server, 0, &error) == ERROR_OK))
         return reply;
     return server_error(connection->server, error.code, error.text);
 }
 
-enum error_code budget_check_json(const struct server *server, struct slice json,
-                                  struct error *error)
+enum error_code client_memory_check_json(const struct server *server, struct slice json,
+                                         struct error *error)
 {
     if (json.size <= SMALL_REQUEST_BYTES) return ERROR_OK;
     struct json_cost cost = json_decoding_cost(json);
@@ -122,7 +124,7 @@ static void close_clients(struct server *server, size_t bytes_max)
 {
     size_t closed = net_reclaim(server->net, STALL_MS, bytes_max);
     server->metrics.clients_closed += closed;
-    if (closed > 0 && net_may_log(server->net, &server->budget.log_gate, NULL))
+    if (closed > 0 && net_may_log(server->net, &server->client_memory.log_gate, NULL))
         log_write(LOG_LEVEL_WARN, "net",
                   "memory for clients is short: closed %zu connections that had stopped reading or "
                   "sending, or held the most. %s",
@@ -131,27 +133,27 @@ static void close_clients(struct server *server, size_t bytes_max)
 
 static void tick(uv_timer_t *timer)
 {
-    (void)timer; /* every iteration of the event loop ends with budget_turn */
+    (void)timer; /* every iteration of the event loop ends with client_memory_poll */
 }
 
-void budget_turn(struct server *server)
+void client_memory_poll(struct server *server)
 {
-    struct budget *budget = &server->budget;
+    struct client_memory *memory = &server->client_memory;
     const struct settings *settings = server->settings;
     uint64_t now_ms = net_turn_ms(server->net);
-    bool remembers = answers_forget(server, now_ms - (budget->is_near ? TICK_MS : REMEMBER_MS));
-    budget->turn_bytes = 0;
-    budget->is_near =
-        limit_is_near((struct limit_use){budget_used(server), settings->client_memory_max});
-    if ((budget->is_near || remembers) && !uv_is_active((uv_handle_t *)&budget->timer))
-        uv_timer_start(&budget->timer, tick, TICK_MS, 0);
-    if (!budget->is_near) return;
-    if (now_ms - budget->checked_ms >= TICK_MS) {
+    bool remembers = answers_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
+    memory->turn_bytes = 0;
+    memory->is_near =
+        limit_is_near((struct limit_use){client_memory_used(server), settings->client_memory_max});
+    if ((memory->is_near || remembers) && !uv_is_active((uv_handle_t *)&memory->timer))
+        uv_timer_start(&memory->timer, tick, TICK_MS, 0);
+    if (!memory->is_near) return;
+    if (now_ms - memory->checked_ms >= TICK_MS) {
         struct connection *at;
         LIST_FOREACH (at, &server->connections.all, link)
             net_stream_trim(at->stream);
         close_clients(server, SIZE_MAX);
-        budget->checked_ms = now_ms;
+        memory->checked_ms = now_ms;
     }
     /* The margin is for the one result that may exceed the limit, which is larger as JSON. */
     size_t held_max = settings->client_memory_max + 2 * settings->block_bytes_max;
@@ -160,13 +162,13 @@ void budget_turn(struct server *server)
         close_clients(server, each);
 }
 
-void budget_open(struct server *server)
+void client_memory_open(struct server *server)
 {
-    uv_timer_init(server->options.loop, &server->budget.timer);
+    uv_timer_init(server->options.loop, &server->client_memory.timer);
 }
 
-void budget_close(struct server *server)
+void client_memory_close(struct server *server)
 {
     answers_forget(server, UINT64_MAX);
-    uv_close((uv_handle_t *)&server->budget.timer, NULL);
+    uv_close((uv_handle_t *)&server->client_memory.timer, NULL);
 }

@@ -18,8 +18,8 @@
  *
  * The queues to other nodes are not counted here: peer_queue_bytes_max bounds each of them.
  */
-#ifndef MOONCLAVE_SERVER_BUDGET_H
-#define MOONCLAVE_SERVER_BUDGET_H
+#ifndef MOONCLAVE_SERVER_CLIENT_MEMORY_H
+#define MOONCLAVE_SERVER_CLIENT_MEMORY_H
 
 #include "server/server.h"
 
@@ -38,7 +38,7 @@ struct shared_answer {
     uint64_t used_ms;
 };
 
-struct budget {
+struct client_memory {
     bool is_near; /* the total was near its limit at the end of the last event loop iteration */
     size_t turn_bytes;   /* of the large HTTP bodies that this iteration has served */
     uint64_t checked_ms; /* when stalled clients were last looked for */
@@ -48,35 +48,37 @@ struct budget {
     struct log_gate log_gate;
 };
 
-/* ---- budget.c ---- */
+/* ---- client_memory.c ---- */
 
-void budget_open(struct server *server);
-void budget_close(struct server *server);
+void client_memory_open(struct server *server);
+void client_memory_close(struct server *server);
 /* Closes clients if their memory is needed. Call it after each event loop iteration, and never from
  * within the host. */
-void budget_turn(struct server *server);
+void client_memory_poll(struct server *server);
 
-size_t budget_used(const struct server *server);           /* returns the bytes of all clients */
-size_t budget_connection_max(const struct server *server); /* returns the limit of a connection */
+size_t client_memory_used(const struct server *server); /* returns the bytes of all clients */
+/* returns the limit of a connection */
+size_t client_memory_connection_max(const struct server *server);
 /* Returns how many bytes of waiting requests, or of unsent answers, a connection may have and still
  * be read. That is its limit, or much less while the total is near its own. */
-size_t budget_pause_bytes(const struct server *server);
+size_t client_memory_pause_bytes(const struct server *server);
 /* Reports how many bytes the protocol keeps for the connection, besides the stream's buffers. With
  * `awaits_input`, the connection counts as stalled if the client sends nothing. */
-void budget_keep(struct connection *connection, size_t bytes, bool awaits_input);
+void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input);
 
 /* Checks the limit of the connection's user, if it has one. OVERLOADED. */
-enum error_code budget_check_user(struct connection *connection, struct error *error);
+enum error_code client_memory_check_user(struct connection *connection, struct error *error);
 /* Checks that the rest of a request may be read, of which `arrived` bytes are here. OVERLOADED: the
  * caller sends the error and ends the connection. */
-enum error_code budget_check_request(struct connection *connection, size_t arrived,
-                                     struct error *error);
+enum error_code client_memory_check_request(struct connection *connection, size_t arrived,
+                                            struct error *error);
 /* Returns the reply to a query, or an OVERLOADED from server_error if the reply is large and one of
  * the three limits is exceeded. It may be called from within the host. */
-const struct reply *budget_check_result(struct connection *connection, const struct reply *reply);
+const struct reply *client_memory_check_result(struct connection *connection,
+                                               const struct reply *reply);
 /* Checks that a body of JSON can be decoded in half of the memory, and quickly. TOO_LARGE. */
-enum error_code budget_check_json(const struct server *server, struct slice json,
-                                  struct error *error);
+enum error_code client_memory_check_json(const struct server *server, struct slice json,
+                                         struct error *error);
 
 /* ---- answers.c ---- */
 
