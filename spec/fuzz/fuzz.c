@@ -71,7 +71,7 @@ static void settle(int connection, struct buffer *answers)
         __real_uv_run(&node->loop, UV_RUN_NOWAIT);
         struct net_counters after = net_counters(node->net);
         bool waits = host_load(node->host).waiting >
-                         host_load(node->host).live_views /* BLPOP may wait for ever */
+                         host_load(node->host).live_result_count /* BLPOP may wait for ever */
                      || workers_report(node->workers).requests > 0;
         bool moved = after.reads + after.writes != before.reads + before.writes ||
                      net_has_deferred(node->net);

@@ -541,7 +541,7 @@ const struct host_timings *host_timings(const struct host *host);
 /* The few figures of the status that the server needs often. */
 struct host_load {
     uint64_t waiting;                      /* requests, including live queries */
-    uint64_t live_views;                   /* distinct live queries */
+    uint64_t live_result_count;            /* distinct live queries */
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
     bool restoring;                        /* the state is being loaded from a snapshot */
 };

@@ -22,7 +22,7 @@ enum waiter_state {
     WAITER_READING,   /* in the list of its read round; a stale query is in this state's list */
     WAITER_LONG,      /* queued for the background or running there; also the check of a deploy */
     WAITER_SELECTING, /* its SELECT has the token `number` */
-    WAITER_WATCHING,  /* a live query, in the list of its view */
+    WAITER_WATCHING,  /* a live query, in the list of its live result */
 
     WAITER_SNAPSHOT, /* waits for the snapshot at `number`; 0: the next one */
     WAITER_ANSWERED, /* to be rejected with `code` at the end of the iteration */
@@ -70,7 +70,7 @@ struct waiter {
     bool doubted;
     bool live;   /* a live query, which waits until live_until_us for another hash than live_hash */
     bool prompt; /* request.prompt */
-    bool in_select;    /* WATCHING: the SELECT that its view runs is recent enough for it */
+    bool in_select;    /* WATCHING: the SELECT that its live result runs is recent enough for it */
     bool deserted;     /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;      /* a deploy that has passed ports.check_selects */
     bool transferring; /* a transfer of leadership that has begun */

@@ -29,7 +29,7 @@ struct long_queries {
     bool live_next;           /* a live query goes before a plain one */
 };
 
-struct view;
+struct live_result;
 
 struct selects {
     struct select *first, **end; /* those that wait or run, in the order of their tokens */
@@ -109,7 +109,7 @@ uint64_t long_wakes_us(const struct host *host);
 /* These two copy a SELECT of the machine. selects_start returns its token, and later calls
  * live_selected. */
 void selects_queue(struct host *host, struct waiter *waiter, struct slice bytes);
-uint64_t selects_start(struct host *host, struct slice bytes, struct view *view);
+uint64_t selects_start(struct host *host, struct slice bytes, struct live_result *result);
 /* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
 bool selects_desert(struct host *host, struct waiter *waiter);
 void selects_cancel(struct host *host, uint64_t token);        /* An unknown token is ignored. */
@@ -119,7 +119,8 @@ bool selects_turn(struct host *host);
 void selects_deinit(struct host *host);
 
 /* ---- live.c ---- */
-void live_selected(struct host *host, struct view *view, const struct select_outcome *outcome);
+void live_selected(struct host *host, struct live_result *result,
+                   const struct select_outcome *outcome);
 /* Turns a LIVE request into a query with `live` set. */
 void live_admit(struct host *host, struct waiter *waiter);
 void live_route(struct host *host, struct waiter *waiter);
@@ -129,15 +130,16 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms);
 void live_leave(struct host *host, struct waiter *waiter, bool answers);
 /* A leader proposes one unless the replicated time is recent. */
 void live_propose_clock_entry(struct host *host);
-/* Lets the views know what a call in the background has changed. */
+/* Lets the live results know what a call in the background has changed. */
 void live_catch_up(struct host *host);
 void live_close(struct host *host);
-size_t live_views(const struct host *host);
-size_t live_bytes(const struct host *host);     /* Returns the memory of all views. */
+size_t live_result_count(const struct host *host);
+size_t live_bytes(const struct host *host);     /* Returns the memory of all live results. */
 size_t live_bytes_max(const struct host *host); /* Returns their share of client_memory_max. */
-bool live_start_long(struct host *host); /* Returns false if no view waits for the background. */
+/* Returns false if no live result waits for the background. */
+bool live_start_long(struct host *host);
 bool live_long_waits(const struct host *host);
-/* Returns true if a view runs there, and requests wait for it. */
+/* Returns true if a live result runs there, and requests wait for it. */
 bool live_long_wanted(const struct host *host);
 bool live_turn(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);

@@ -265,7 +265,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "leader_address", leader != NULL ? member_address(leader) : "");
     mp_put_u64(&map, "leaderless_us", elapsed_us(host, monitor->leaderless_us));
     mp_put_boolean(&map, "leads", host_is_leader(host));
-    mp_put_u64(&map, "live_queries", live_views(host));
+    mp_put_u64(&map, "live_queries", live_result_count(host));
     mp_put_u64(&map, "log_cache_bytes", status.tail_bytes);
     mp_put_optional_text(&map, "lost_holder", lost != 0 ? holder : NULL);
     mp_put_u64(&map, "lost_index", lost);
@@ -364,7 +364,7 @@ struct host_load host_load(const struct host *host)
 {
     return (struct host_load){
         .waiting = host->waiters.count,
-        .live_views = live_views(host),
+        .live_result_count = live_result_count(host),
         .state_bytes = machine_figures(host).bytes,
         .state_bytes_max = host->settings.state_bytes_max,
         .restoring = restoring(host),

@@ -22,11 +22,11 @@ struct select {
     uint64_t generation;    /* of the file that it has started on */
     uint64_t started_us;
     /* the live query that waits for it. Null: a waiter does, with the token as its number */
-    struct view *view;
+    struct live_result *result;
     bool started;
 };
 
-uint64_t selects_start(struct host *host, struct slice bytes, struct view *view)
+uint64_t selects_start(struct host *host, struct slice bytes, struct live_result *result)
 {
     struct selects *selects = &host->requests->selects;
     struct select *select = memory_zero(1, sizeof *select + bytes.size);
@@ -34,11 +34,11 @@ uint64_t selects_start(struct host *host, struct slice bytes, struct view *view)
         .token = ++selects->token,
         .bytes = slice_of(memcpy(select + 1, bytes.data, bytes.size), bytes.size),
         .bytes_max = host->settings.block_bytes_max,
-        .ms_max = view != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
+        .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
     };
     select->index = host->apply->applied;
     select->epoch = host->apply->epoch;
-    select->view = view;
+    select->result = result;
     select->back = selects->first != NULL ? selects->end : &selects->first;
     *select->back = select;
     selects->end = &select->next;
@@ -149,8 +149,8 @@ static void turn_away(struct host *host, struct select *select)
     struct select_outcome outcome = {.code = ERROR_UNAVAILABLE};
     reply_write_error(&outcome.body, outcome.code,
                       "this node is waiting for a copy of the tables: ask another node");
-    if (select->view != NULL)
-        live_selected(host, select->view, &outcome);
+    if (select->result != NULL)
+        live_selected(host, select->result, &outcome);
     else if (waiter != NULL && host->role != RAFT_LEADER && !waiter->remote &&
              waiter->consistency != CONSISTENCY_STALE)
         forward_or_park(host, waiter);
@@ -177,15 +177,15 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     select->started = false;
     if (!same_file || !host_tables(host).readable) return; /* selects_turn starts it again */
     count(host, select, outcome->took_us, outcome->code);
-    if (select->view != NULL)
-        live_selected(host, select->view, outcome);
+    if (select->result != NULL)
+        live_selected(host, select->result, outcome);
     else if (waiter != NULL && !reads_wait_for_peer(host, waiter))
         answer(host, waiter, outcome->code, buffer_slice(&outcome->body));
     select_free(host, select);
 }
 
 /* A query runs again after a deploy, because its statement may no longer fit the tables, and also
- * if the state is no longer trusted. live.c ends the views in both cases. */
+ * if the state is no longer trusted. live.c ends the live results in both cases. */
 bool selects_turn(struct host *host)
 {
     const struct host_tables tables = host_tables(host);
@@ -208,5 +208,5 @@ bool selects_turn(struct host *host)
             host->ports.select(host->ports.context, &select->job);
         }
     }
-    return tables.lacking; /* views take their refusals in the next turn */
+    return tables.lacking; /* live results take their refusals in the next turn */
 }
