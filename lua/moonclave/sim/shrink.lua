@@ -52,8 +52,11 @@ local function try(self, candidates)
   local function wanted(result) return fails_alike(self, result) end
   local index, result, tried = pool.first(self.app, list, self.jobs, wanted, self.deadline)
   self.runs = self.runs + tried
-  if index then self.best = { trim = candidates[index], result = result } end
-  return index ~= nil
+  if not index then return false end
+  self.best = { trim = candidates[index], result = result }
+  -- A failure may become early when faults are left out. From then on it must stay early.
+  self.early = self.early or result.safety_us and is_early(result)
+  return true
 end
 
 local function with(self, change)
