@@ -1,6 +1,6 @@
 /*
  * A cluster driven by hand: the calls of the test kit between two sim_advance. There are only the
- * faults and requests that a spec asks for, but every invariant is checked.
+ * faults and requests that a spec asks for, but all checks are made.
  */
 #include "sim/internal.h"
 

@@ -1,6 +1,6 @@
 /*
- * A run as a sequence of moments, for recording: sim_options.moment is called for each, in order.
- * Recording does not change the run or its hash.
+ * A run as a sequence of moments, which are the events that its web page shows: sim_options.moment
+ * is called for each, in order. Recording does not change the run or its hash.
  *
  * Nodes count from 0; fields with node + 1 use 0 for none. Pointers are valid during the call.
  */
@@ -25,7 +25,7 @@ struct sim_node;
  * stated otherwise. */
 /* clang-format off */
 #define SIM_MOMENT_TABLE(X) \
-    X(start)      /* a process begins; number: its boot id; values: term and last index on its disk */ \
+    X(start)      /* a process begins; number: its boot id; values: its term and last index */ \
     X(stop)       /* the process is asked to stop */ \
     X(stopped)    /* the process has stopped; number: its boot id */ \
     X(crash)      /* the process has died; number: its boot id; text: how */ \
@@ -33,22 +33,22 @@ struct sim_node;
     X(kept)       /* after a crash; values: writes under way that were kept, and that were lost */ \
     X(role)       /* number: the term; values: enum raft_role; peer: the leader it knows */ \
     X(state)      /* part of the node's state has changed: state, before */ \
-    X(send)       /* node to peer; number links the moments of a packet; message, or text for any other packet */ \
+    X(send)       /* to peer; number: of the packet; message, or text if it is not Raft's */ \
     X(receive)    /* peer gets what node sent under that number */ \
     X(duplicate)  /* the packet will arrive twice */ \
     X(lost)       /* the packet will not arrive (or once less, if duplicated); text: why */ \
     X(hello)      /* node hears peer's hello; text: accepted, or why not */ \
     X(hangup)     /* node notices that its connection to peer is gone */ \
-    X(persist)    /* a write is queued; number; values: truncate_from, entries, 1 for a term and vote */ \
+    X(persist)    /* a write is queued; number; values: truncate_from, entries, has_hard_state */ \
     X(bootstrap)  /* the first write of a cluster */ \
-    X(written)    /* the disk has finished; number; values: 0 write, 1 bootstrap, 2 read; text: ok, or why not */ \
+    X(written)    /* the disk is done; number; values: enum sim_disk_op_kind; text: the code */ \
     X(reported)   /* the node learns that the disk has finished; fields as for `written` */ \
-    X(snapshot)   /* the snapshot to start from changes; number: its index; text: taken, or installed */ \
+    X(snapshot)   /* a new snapshot is durable; number: its index; text: taken or installed */ \
     X(compacted)  /* the log's beginning is deleted; number: the last index deleted */ \
-    X(restored)   /* its machine has a snapshot's state; number: the index; values: hash of the state */ \
+    X(restored)   /* a snapshot is restored; number: its index; values: hash of the state */ \
     X(apply)      /* a command; number: its index; values: hash of the state after it; body */ \
     X(ask)        /* a request arrives: request, body */ \
-    X(reply)      /* a request is answered; number: the request's; text: the code; body: the reply's */ \
+    X(reply)      /* a request is answered; number: the request's; text: the code; body */ \
     X(settle)     /* the outcome for the client: request; number */ \
     X(fault)      /* a fault strikes; text: its name. Its effects follow */ \
     X(cut)        /* the blocked connections have changed: cut, until_us */ \

@@ -20,7 +20,8 @@
 
 /* ---- the workload: what clients ask ---- */
 
-/* One request. `body` is [name, arguments], borrowed until the workload is called again. */
+/* A request of a client. `body` is [name, arguments], borrowed until the workload is called again.
+ */
 struct sim_ask {
     enum request_kind kind;
     enum consistency consistency; /* only for a query */
@@ -31,13 +32,13 @@ struct sim_ask {
 enum sim_outcome {
     OUTCOME_PENDING,
     OUTCOME_ANSWERED, /* by the state machine: a result, or its own error */
-    OUTCOME_DEFINITE, /* definitely not done */
+    OUTCOME_DEFINITE, /* an error that promises that the request was not applied */
     OUTCOME_UNKNOWN,
 };
 
 /* A request and its outcome. Slices are valid during the call. */
 struct sim_operation {
-    uint64_t number; /* from 1, in the order of asking; 0: a command of a front, as it is applied */
+    uint64_t number; /* counts requests from 1; 0: a command that api.lua has sent */
     unsigned client, node;
     enum request_kind kind;
     enum consistency consistency;
@@ -50,12 +51,13 @@ struct sim_operation {
     uint64_t time_ms; /* for an answered query: the time of the state that it saw */
 };
 
-/* An app's workload. For any app, a run checks that every answer is the one that the state machine
- * gave, at one index, once, and in real time; the workload judges what the answers mean. It must be
- * a pure function of the calls made so far, so that the same seed asks the same. */
+/* An app's workload. For any app, the simulator checks that every reply comes from the state
+ * machine, that no command is applied twice, and that no read is stale. The workload checks whether
+ * the replies are right for this app. It must be a pure function of the calls made so far, so that
+ * the same seed sends the same requests. */
 struct sim_workload {
     void *context;
-    /* Draws from `random` what `client` asks next. Returns false if it asks nothing now. */
+    /* Makes the client's next request from `random`. Returns false if the client sends none now. */
     bool (*next)(void *context, unsigned client, uint64_t random, struct sim_ask *ask);
     /* Called once for each request, when its outcome is known or the run is over (UNKNOWN). */
     void (*ended)(void *context, const struct sim_operation *operation);
@@ -71,10 +73,11 @@ struct sim_workload {
 
 /* ---- leaving things out of a seed: --faults, and the shrinker ---- */
 
-/* What is left out is still drawn, so that the rest of the run is unchanged. */
+/* The faults and requests to leave out of a run. They are still drawn, so that the rest of the run
+ * is unchanged. */
 struct sim_trim {
     uint64_t kinds;         /* bit f: faults of kind f do not strike (faults_kinds) */
-    uint32_t calm;          /* bit of enum sim_calm: that part of the plan is calm */
+    uint32_t calm;          /* bit of enum sim_calm: that disturbance is turned off */
     const uint32_t *faults; /* the faults to leave out, by ascending numbers from 1 */
     size_t fault_count;
     /* the requests of the safety phase to leave out, by ascending numbers from 1 */
@@ -83,18 +86,22 @@ struct sim_trim {
     bool only_faults, only_asks; /* the lists name what is kept instead */
 };
 
+/* The disturbances that the shrinker can turn off. Only the extension has the last two. */
 /* clang-format off */
 #define SIM_CALM_TABLE(X) \
-    X(drops) X(duplicates) X(late) X(resets) X(jitter) /* network: lost, doubled, late, cut in the hello, uneven */ \
-    X(slow_writes) X(slow_reports) X(slow_turns)       /* disk and loop */ \
-    X(drift)                                           /* clock rates */ \
-    X(cancels)                                         /* clients that give up */ \
-    X(settings)                                        /* nobody changes settings */ \
-    X(deploys)                                         /* nobody deploys another version */ \
-    X(limits)                                          /* default limits instead of small ones */ \
-    X(clocks)                                          /* nobody sets a wall clock to another day or year */ \
-    X(bandwidth)                                       /* no link is slow */ \
-    X(long_calls)                                      /* no command or query takes long */
+    X(drops) X(duplicates) X(late) /* of packets */ \
+    X(resets)                      /* connections that break during their hellos */ \
+    X(jitter)                      /* latencies that vary */ \
+    X(slow_writes) X(slow_reports) /* of the disk */ \
+    X(slow_turns)                  /* event loop iterations that take time */ \
+    X(drift)                       /* monotonic clocks that run at different rates */ \
+    X(cancels)                     /* clients that give up a request */ \
+    X(deploys)                     /* of another version of the app */ \
+    X(limits)                      /* small limits in place of the defaults */ \
+    X(clocks)                      /* wall clocks that are set to another day or year */ \
+    X(bandwidth)                   /* slow links */ \
+    X(settings)                    /* operators who change settings */ \
+    X(long_calls)                  /* commands and queries that take long */
 /* clang-format on */
 
 enum sim_calm {
@@ -106,19 +113,19 @@ enum sim_calm {
 
 const char *sim_calm_name(unsigned calm); /* null past the last */
 
-/* What serves HTTP clients and runs api.lua in each process of a manual run (bindings/sim/front.c).
- * It submits to the host directly, with request ids from SIM_FRONT_IDS on, and only within `turn`
- * and `resume`. */
+/* A front serves HTTP clients and runs api.lua in each process of a manual run
+ * (bindings/sim/front.c). It submits to the host directly, with request ids from SIM_FRONT_IDS on,
+ * and only within `turn` and `resume`. */
 #define SIM_FRONT_IDS ((uint64_t)1 << 32)
 struct sim_node;
 struct sim_front {
     struct front *(*open)(struct sim_node *node);
     void (*close)(struct front *front); /* before the host is freed */
-    /* after each turn of the host; true: the host needs another */
+    /* Called after each iteration of the host's loop. Returns true if the host needs another. */
     bool (*turn)(struct front *front);
-    /* an EVENT_FRONT */
+    /* Handles an EVENT_FRONT that the front has scheduled. */
     void (*resume)(struct front *front, uint64_t number, const struct blob *data);
-    /* These get what the host's ports of the same names get. */
+    /* These are called with the arguments of the host's ports of the same names. */
     void (*reply)(struct front *front, uint64_t request_id, const struct reply *reply);
     void (*loaded)(struct front *front, struct slice bundle, struct slice config);
     void (*event)(struct front *front, enum event_type type, struct slice data);
@@ -126,7 +133,7 @@ struct sim_front {
 
 struct sim_options {
     uint64_t seed;
-    unsigned nodes; /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
+    unsigned nodes; /* the size of the cluster, without the extension's spares; 0: drawn, 3 or 5 */
     unsigned clients;                    /* 0: drawn, 1 to 20 */
     uint64_t safety_us;                  /* virtual length of the safety phase; 0: drawn */
     uint64_t state_bytes_max;            /* the cluster's setting; 0: no limit */
@@ -143,7 +150,7 @@ struct sim_options {
     bool late;
     bool slow_links; /* some links have little bandwidth; false: drawn */
     bool manual; /* there are no faults, clients or phases: everything comes from the calls below */
-    /* the run ends after so many core steps, without a check of progress; 0: never */
+    /* the run ends after so many calls of raft_step, without a check of progress; 0: never */
     uint64_t steps_max;
     const struct sim_extension *extension; /* see extension.h; &sim_defaults for none */
     struct extension_state *extra;         /* the extension's data, borrowed */
@@ -152,13 +159,13 @@ struct sim_options {
     void *context;
     void (*struck)(void *context, uint64_t number, const char *kind, uint64_t at_us,
                    const char *what);
-    /* another version of the app runs */
+    /* Called when the first node runs a newly deployed version of the app. */
     void (*deployed)(void *context, uint64_t at_us, uint64_t index);
     void (*trace)(void *context, const char *line); /* a readable line for each event */
     void (*moment)(void *context, const struct sim_moment *moment);
 };
 
-/* What a run has met: one row per counter. */
+/* The situations that a run counts, which `moonclave sim --situations` prints. */
 /* clang-format off */
 #define SIM_COVERAGE_TABLE(X) \
     /* requests */ \
@@ -211,11 +218,11 @@ struct sim_result {
 
 /* ---- a run ---- */
 
-/* the options are copied, what they point to is borrowed */
+/* Begins a run. It copies the options, and borrows the memory that they point to. */
 struct sim *sim_new(const struct sim_options *options);
 /* Runs until this virtual time, or to the run's end. Returns false once the run is over. */
 bool sim_advance(struct sim *sim, uint64_t until_us);
-/* ends and frees it; `result` may be null */
+/* Ends the run and frees it. `result` may be null. */
 void sim_finish(struct sim *sim, struct sim_result *result);
 
 /* ---- by hand: for a manual run, between two sim_advance; nodes count from 0 ---- */
@@ -240,8 +247,8 @@ bool sim_admin(struct sim *sim, unsigned node, struct slice bundle);
  * empty if the node has died. */
 bool sim_admin_done(const struct sim *sim, struct reply *reply);
 
-/* What can be done to a node or the network, and the meaning of `amount`. From `cut` on it is
- * another node. */
+/* The faults that sim_inject causes, and the meaning of its `amount`. From `cut` on, the amount is
+ * the number of the other node. */
 /* clang-format off */
 #define SIM_INJECTION_TABLE(X) \
     X(crash) X(stop) X(start) /* a node stays down until it is started */ \
@@ -264,11 +271,12 @@ void sim_inject(struct sim *sim, enum sim_injection what, unsigned node, int64_t
 
 bool sim_up(const struct sim *sim, unsigned node);
 int sim_leader(struct sim *sim); /* the running leader of the highest term; -1: none */
-/* Is there a leader, is the whole log applied, and is all answered? */
+/* Returns whether there is a leader, every running node has applied its log, and every request is
+ * answered. */
 bool sim_settled(struct sim *sim);
-/* appends host_status's map; false: down */
+/* Appends the map of host_status. Returns false if the node is down. */
 bool sim_status(struct sim *sim, unsigned node, struct buffer *out);
-/* appends the canonical state; false: none */
+/* Appends the app's state in its canonical encoding. Returns false if the node has none. */
 bool sim_state(struct sim *sim, unsigned node, struct buffer *out);
 
 #endif

@@ -1,7 +1,7 @@
 /*
- * Three accounts of a run. The trace hash is always kept, and shows whether two runs are the same.
- * Lines of text and the moments of moment.h are made only on request; they draw nothing and change
- * nothing.
+ * A run is recorded in three ways. The trace hash is always kept, and shows whether two runs are
+ * the same. Lines of text and the moments of moment.h are made only on request; they draw nothing
+ * and change nothing.
  */
 #ifndef MOONCLAVE_SIM_TRACE_H
 #define MOONCLAVE_SIM_TRACE_H
@@ -69,7 +69,7 @@ enum sim_node_fault {
     NODE_FAULTS
 };
 
-/* What record_changes saw last. */
+/* The world as record_changes saw it last. */
 struct sim_recorder {
     struct sim_node_state nodes[SIM_NODES_MAX];
     /* a time, an offset or a flag; 0: the node does not have that fault */
@@ -81,7 +81,8 @@ struct sim_recorder {
     bool begun;
 };
 
-/* after every event: phases, partitions, faults and states of all nodes */
+/* Called after every event. Records the changes of the phase, partitions, faults and node states.
+ */
 void record_changes(struct sim *sim);
 void record_state(struct sim_node *node); /* after every call of its host */
 unsigned record_node_number(struct sim *sim, const struct raft_id *id); /* node + 1; 0: none */

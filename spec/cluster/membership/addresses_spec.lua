@@ -1,5 +1,5 @@
 -- Nodes that move to other addresses, and two that run under one name: real processes. What the
--- rules are is told in spec/host/members/addresses_spec.lua, and src/sim moves nodes about by the
+-- rules are is told in spec/host/members/addresses_spec.lua, and spec/sim moves nodes about by the
 -- thousand.
 local cluster = require "support.cluster"
 local reader = require "support.reader"

@@ -1,11 +1,16 @@
 /*
  * Replicas that diverge, one at a time, and what must follow.
  *
- * The watched machine (sim/checks/machine.c) shows its host a wrong state, while the checks still
+ * The watched machine (checks/machine.c) shows its host a wrong state, while the checks still
  * see the right one. A state that was computed differently has another hash, which its snapshots
  * keep across restarts. A damaged state has the right hash, and contents that do not match it. Once
  * a node knows of a difference, every reply of its machine is wrong, so replies.c catches each one
  * that reaches a client.
+ *
+ * Nodes compare their states in a fifth of the seeds, and up to four times one of them goes wrong.
+ * No other node may be blamed (`divergence_true`). A healed cluster must find it within eight
+ * election timeouts (`divergence_found`), and from then on no reply and no snapshot of that state
+ * may leave the node (`divergence_contained`). An operator settles disputes.
  */
 #include "native/sim/extension.h"
 

@@ -1,5 +1,5 @@
 /*
- * What the files of the simulator's extension share: its memory of a run, and their functions. They
+ * The header of the simulator's extension: its data, and the functions that its files share. They
  * may use all of sim/internal.h.
  */
 #ifndef MOONCLAVE_NATIVE_SIM_EXTENSION_H
@@ -41,7 +41,7 @@ struct workload_note {
 /* valid until the next call */
 struct workload_note *note_of(const struct sim *sim, uint64_t number);
 void workload_turn(struct sim *sim, unsigned client, unsigned node); /* sends the next request */
-void workload_command(struct sim *sim, struct sim_ask *ask);         /* no query */
+void workload_command(struct sim *sim, struct sim_ask *ask); /* makes a command, never a query */
 void workload_applied(struct sim *sim, raft_index index, uint64_t number);
 void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number,
                     const struct reply *reply, raft_index shown);
@@ -72,7 +72,7 @@ void versions_prepare(struct sim *sim);
 void versions_begin(struct sim *sim); /* begins to deploy them */
 void versions_on_event(struct sim *sim);
 
-/* ---- sessions.c: what must become of every entry that is in a session or under a key ---- */
+/* ---- sessions.c: the expected result of every entry in a session or under a key ---- */
 
 /* What may become of a command in a session or under a key. */
 #define ONCE_TABLE(X) \
@@ -90,7 +90,7 @@ enum once_decision {
         ONCE_DECISIONS
 };
 
-struct once_claim { /* what such an entry says */
+struct once_claim { /* the contents of an entry in a session or under a key */
     uint8_t type, flags;
     enum session_action action; /* of a SESSION entry */
     uint64_t acknowledged;
@@ -125,7 +125,7 @@ struct once_key {
 };
 
 struct sim_once {
-    struct once_claim *claims; /* a version's `claim` is its slot + 1 */
+    struct once_claim *claims; /* the `claim` of a sim_entry is its position here + 1 */
     size_t claim_count, claim_capacity;
     uint64_t clock_ms, age_ms, uses;
     /* the keys' minimum in force, its setting, and when both agree again */
@@ -174,7 +174,7 @@ struct sim_call {        /* an operation, retried until it is answered */
     uint32_t leader_boot_id;
 };
 
-struct sim_once_plan { /* what a seed draws for them */
+struct sim_once_plan { /* what a seed draws for the clients that retry */
     unsigned retrying_clients, by_key, loses_replies, pauses, hoards; /* permille */
     unsigned calls_max;                                               /* operations under way */
     unsigned owners;                                                  /* 1 to EXTENSION_OWNERS */
@@ -216,7 +216,7 @@ struct sim_poison {
     bool of_deploys;  /* a DEPLOY is poisoned, not a command */
     uint64_t number;  /* of the command; POISON_DEPLOY for a DEPLOY; 0: none yet */
     raft_index index; /* of its entry */
-    uint64_t asked;   /* skips */
+    uint64_t asked;   /* the number of skips requested */
     uint64_t bogus;   /* the request id of the newest skip that must be refused */
     struct sim_crash_marker markers[SIM_NODES_MAX];
 };
@@ -289,7 +289,7 @@ void restores_end(struct sim *sim);
 #define SIM_CHOICES (UINT64_C(7) << 61)
 
 struct sim_divergence {
-    unsigned strikes; /* left */
+    unsigned strikes; /* divergences that are still to be caused */
     uint64_t open_us; /* when divergence_is_open was last true */
     uint64_t *taints; /* the state hashes of wrong snapshots */
     size_t taint_count, taint_capacity;
@@ -312,10 +312,10 @@ void rows_written(struct sim_node *node, const struct tables_job *job,
 void rows_offered(struct sim_node *node);
 void rows_selected(struct sim_node *node, raft_index applied);
 void rows_free(struct sim *sim);
-void rows_damage(struct sim_node *node); /* perhaps, after its process has ended */
+void rows_damage(struct sim_node *node); /* may damage the file of an ended process */
 bool rows_are_lacking(const struct sim *sim);
 bool rows_are_lost(struct sim *sim);
-/* as a backup has it */
+/* the file as it is in a backup */
 void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out);
 
 /* ---- node.c: what is put between a host and the simulator ---- */
@@ -445,7 +445,7 @@ struct extension_state {
     bool calm_moving; /* the leader transfers leadership because of its slow disk */
 
     /* The workload and its faults. */
-    struct buffer body; /* being asked */
+    struct buffer body; /* of the request that is being made */
     struct workload_history history[EXTENSION_KEYS];
     struct workload_era *eras;
     size_t era_count;

@@ -6,8 +6,8 @@
  *
  * What must hold: all machines switch at the same index to a backup that was asked for, whole and
  * undamaged; the state continues from there (workload.c judges answers accordingly); sessions end
- * (sessions.c). Until then, and after an aborted restore, nothing has changed. That all nodes agree
- * after every entry is checked in invariants.c.
+ * (sessions.c). Until then, and after an aborted restore, nothing has changed.
+ * src/sim/checks/history.c checks that all nodes agree after every entry.
  */
 #include "native/sim/extension.h"
 
@@ -258,7 +258,7 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
                 "a step of restoring a backup is answered with %" PRIu64, value);
 }
 
-/* Continues with the next step, the same step, or nothing. */
+/* After a step has ended, the operator sends the next one, repeats it, or gives up. */
 void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
                       enum sim_outcome outcome)
 {

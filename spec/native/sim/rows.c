@@ -2,6 +2,10 @@
  * The rows of the SQL tables. A model in plain lists follows the changes of each entry, and keeps
  * the hash of all rows after it. A node's file must have that hash at its own index, and that index
  * must allow the reads that the host does.
+ *
+ * A majority holds each row, in its files or its logs. So a run may end with nodes that lack rows
+ * (`tables_lost`) only if faults have cost so many voters their files that the others are no
+ * majority, and no member that has the rows can follow the log.
  */
 #include "native/sim/extension.h"
 

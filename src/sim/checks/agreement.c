@@ -99,8 +99,8 @@ void agreement_check_end(struct sim *sim, uint32_t members)
             sim->result.state_hash = hash;
         }
         bool same = reference == node || slice_equal(buffer_slice(&first), buffer_slice(&other));
-        /* Beside timers the nodes may be at different indexes. history.c has compared their
-         * hashes at each. */
+        /* While timers keep firing, the nodes may be at different indexes. history.c has compared
+         * their hashes at each index. */
         if (!agreement_ticks(node_leading(sim)) && (!same || hash != sim->result.state_hash))
             violate(sim, node, "state_agrees", "its state differs from %s's at the end",
                     reference->id.text);

@@ -6,7 +6,7 @@
  * replies and states, so no search is needed here. An answered command must be in that history with
  * that reply. A query's answer must be what the machine returned on some node for that operation.
  * Neither may lie before anything that an earlier finished request has shown (the `floor`). A
- * command that was definitely refused must never be in the history.
+ * command that was definitely rejected must never be in the history.
  *
  * An operation that is retried is one command: every attempt gets the same reply, and the operation
  * has definitely failed once each of its attempts has.
@@ -17,7 +17,7 @@
 
 #include <inttypes.h>
 
-/* Does this code come from the machine rather than the host? */
+/* Returns whether this code comes from the state machine rather than from the host. */
 static bool is_by_machine(enum error_code code)
 {
     switch (code) {

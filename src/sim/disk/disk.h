@@ -18,7 +18,7 @@ enum sim_disk_op_kind {
     DISK_BOOTSTRAP,
     DISK_READ,
     DISK_MAINTAIN, /* the store's own maintenance */
-    DISK_ADOPT,    /* switches to a finished snapshot: switch.c */
+    DISK_ADOPT,    /* switches to a snapshot that the node has taken */
     DISK_INSTALL,
     DISK_COMPACT,
     DISK_FILE, /* only in reports: work on snapshot files */
@@ -50,9 +50,9 @@ struct sim_file {
 
 struct sim_snapshots {
     /* durable */
-    /* the node starts from it; index 0: none. Its configuration is owned */
+    /* the snapshot that the node starts from, whose configuration is owned; index 0: none */
     struct raft_snapshot_meta meta;
-    /* the log begins after it; earlier entries stay in the array, or placeholders for them */
+    /* the log begins after this index; earlier entries, or placeholders, stay in the array */
     raft_index base;
     struct sim_file files[SIM_FILES];
     /* of this process */
@@ -62,14 +62,16 @@ struct sim_snapshots {
     uint64_t report_us;
 };
 
-/* The SQL tables (tables.c). */
 #define SIM_TABLES_FOLDER "/tables"
+
+/* A queued job on the SQL tables. */
 struct tables_work {
     struct tables_job job;
     struct buffer bytes; /* a copy of the job's */
     struct tables_report report;
 };
 
+/* A node's SQL tables (tables.c). */
 struct sim_tables {
     struct vfs_lossy *vfs; /* null: the node has never had tables */
     char name[24];         /* of the VFS */
@@ -96,7 +98,7 @@ struct sim_disk {
     struct sim_disk_op *ops; /* a queue */
     size_t count, capacity;
     size_t batch;       /* how many operations are being carried out; 0: the disk is idle */
-    bool refusing;      /* a refusal is under way to the node; writes until then are refused, too */
+    bool refusing;      /* a write has failed, and later ones are dropped until the node knows */
     uint64_t report_us; /* when the last report arrives: reports are in order */
     /* What will be durable once the queue is done, which is what the core believes that it has
      * written. */
@@ -133,15 +135,15 @@ extern const struct sim_store disk_model;
 
 void disk_deinit(struct sim_disk *disk);
 void disk_heal(struct sim_node *node); /* ends the disk's faults */
-/* a prefix of the queued writes is done, and the rest is lost */
+/* Makes a prefix of the queued writes durable, and loses the rest. */
 void disk_crash(struct sim_node *node);
 
-/* These queue what the host's ports ask for. */
+/* These queue the work that the host gives to its ports. Jobs are copied. */
 void disk_note_persist(struct sim_node *node, const struct raft_persist *persist);
 void disk_note_bootstrap(struct sim_node *node, struct slice configuration, uint64_t cluster);
 void disk_note_read(void *context, uint64_t token, raft_index first, raft_index last,
                     size_t bytes_max);
-/* copies the job */
+
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job);
 void tables_note(void *context, const struct tables_job *job);
 void tables_end_process(struct sim_node *node);
@@ -150,7 +152,7 @@ void disk_report_free(void *report); /* the data of a DISK_REPORT */
 
 struct slice disk_configuration(const struct sim_disk *disk); /* the first one; empty: none */
 
-/* takes a reference, or copies borrowed bytes */
+/* Returns a payload that the caller owns: a new reference, or a copy of borrowed bytes. */
 struct raft_payload payload_keep(struct raft_payload payload);
 void meta_free(struct raft_snapshot_meta *meta); /* frees what raft_snapshot_meta_copy returned */
 

@@ -17,13 +17,13 @@ struct disk_report {
 
 /* ---- disk.c ---- */
 
-/* draws the duration of one operation */
+/* Draws the duration of one operation. */
 uint64_t disk_takes_us(struct sim_node *node, enum sim_stream stream);
-/* takes a reference to the payload */
+/* Appends the entry, and takes a reference to its payload. */
 void disk_log_push(struct sim_log *log, const struct raft_entry *entry);
 void disk_log_cut(struct sim_log *log, size_t count); /* keeps at most `count` entries */
 void disk_log_deinit(struct sim_log *log);
-/* takes it */
+/* Takes an ADOPT, INSTALL or COMPACT job, and queues it behind the log's writes. */
 void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind,
                       struct host_snapshot_job *job);
 /* Takes a report and sends it to the node. It arrives no earlier than *last_us, which is then set
@@ -36,7 +36,7 @@ void disk_send_report(struct sim_node *node, struct disk_report *report, enum si
 const char *snapshot_job_name(enum host_snapshot_kind kind);
 struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job);
 void snapshot_job_free(struct host_snapshot_job *job);
-/* takes it, and queues it */
+/* Takes a job on snapshot files, and queues it. */
 void snapshot_job_push(struct sim_node *node, struct host_snapshot_job *job);
 void snapshots_begin(struct sim_node *node); /* a process begins */
 void snapshots_crash(struct sim_node *node);

@@ -109,8 +109,8 @@ void tables_on_event(struct sim *sim, struct sim_event *event)
     node_leave(node);
 }
 
-/* The log's disk keeps what it has reported either way, so any crash may be a power cut for this
- * one. */
+/* Any crash may be a power cut for the tables. That is consistent with the log's disk, which keeps
+ * its reported writes after a kill and after a power cut alike. */
 void tables_end_process(struct sim_node *node)
 {
     struct sim_tables *tables = &node->disk.tables;

@@ -1,5 +1,6 @@
 /*
- * A disk for tests: an SQLite VFS in memory that loses unsynced writes, and fails on demand.
+ * An SQLite VFS in memory that loses unsynced writes, and fails on demand. The simulator keeps a
+ * node's SQL tables on it, and the specs also the real store.
  *
  * Each file has its durable bytes and the writes since its last sync. After a crash every call
  * fails, and of the unsynced writes nothing survives, or a random choice of their 512-byte sectors

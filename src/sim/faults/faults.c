@@ -1,6 +1,6 @@
 /*
- * The faults of the safety phase. One strikes, then after a drawn time the next, until the phase is
- * over. Most effects end by themselves after a while (nodes restart, partitions heal, disks have
+ * The faults of the safety phase. They strike one after another, with drawn pauses, until the phase
+ * is over. Most effects end by themselves after a while (nodes restart, partitions heal, disks have
  * space again); the following phases end all of them.
  */
 #include "sim/internal.h"
@@ -151,8 +151,9 @@ void strike_clock_rate(struct sim *sim)
 }
 
 /*
- * The state machine's VM gets no more memory from some allocation on. Without memory the rest of
- * the program aborts (base/memory.c), which is a crash between two effects: strike_crash_midway.
+ * The state machine's VM gets no more memory from some allocation on. The node must then stop, and
+ * must not have diverged. The rest of the program aborts if it gets no memory (base/memory.c). From
+ * outside that is a crash between two port calls, which strike_crash_midway covers.
  */
 void strike_no_memory(struct sim *sim)
 {
@@ -287,8 +288,8 @@ void strike_reset(struct sim *sim)
     network_break(sim, a, b);
 }
 
-/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects.
- * Clients reach it. */
+/* A running node refuses the connections of some or all other nodes, as if a firewall rejected
+ * them, so it seems to have ended. Clients still reach it. */
 void strike_refuse(struct sim *sim)
 {
     struct sim_node *node = faults_leader_or_any(sim);

@@ -1,14 +1,14 @@
 /*
- * The clients. Each has one request at a time under way at some node. Requests come from the
- * workload, an app's or the extension's. Replies are checked at once (checks/replies.c).
+ * The clients. Each client has one request at a time in flight, at some node. Requests come from
+ * the workload, an app's or the extension's. Replies are checked at once (checks/replies.c).
  *
  * A request travels in an envelope with the operation's number, which the watched machine removes.
- * So every applied command and every query belongs to one known operation, whatever the app, even
- * where bodies are equal.
+ * So every applied command and every query belongs to one known operation, for any app, even if two
+ * requests have equal bodies.
  *
- * Some clients have several requests under way and retry. Then an operation is several attempts,
- * each a request with its own request id; what is known of the operation is kept with the first
- * one.
+ * The extension's clients may have several requests in flight, and retry them. Then an operation is
+ * several attempts, each a request with its own request id; what is known of the operation is kept
+ * with the first one.
  */
 #include "sim/internal.h"
 

@@ -17,7 +17,7 @@ struct sim_query_run {
     uint64_t time_ms;    /* the time of that state */
     bool behind;         /* the state was too old for this query */
 };
-/* the newest ones are kept: a query is retried when its leader is lost or silent */
+/* A query runs again when its leader is lost or silent. So many of its newest runs are kept. */
 #define SIM_QUERY_RUNS 16
 
 /* One attempt of an operation. Its number, which is also its request id, is its position in the
@@ -75,9 +75,9 @@ struct sim_clients {
     uint64_t pending;                    /* requests without an outcome */
     uint64_t submitting; /* the request id being submitted: no reply may come during that call */
     uint64_t applied;    /* commands that took effect */
-    /* the newest index shown to any client; the one in the reply being judged */
+    /* the newest index that any client has been shown, and that of the reply being checked */
     raft_index floor, shown_at;
-    /* the newest time shown to any client; the one in the reply being judged */
+    /* the newest time that any client has been shown, and that of the reply being checked */
     uint64_t floor_ms, shown_ms;
     struct buffer state; /* scratch space for clients_check_state */
 };
@@ -87,15 +87,15 @@ void clients_prefer(struct sim *sim, unsigned node); /* half of the clients ask 
 void clients_end(struct sim *sim);                   /* pending requests end as unknown */
 void clients_deinit(struct sim *sim);
 struct sim_op *clients_find(struct sim *sim, uint64_t number); /* null: none */
-/* Schedules a client's next turn: after the pause, or with 0 after a drawn time, unless one is
- * scheduled already. */
+/* Schedules a client's next request after `pause_us`. With 0 the pause is drawn, and nothing
+ * happens if a request is scheduled already. */
 void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us);
 
 /* Makes a request and returns its number. `first` is the number of the attempt that it repeats, or
  * 0. */
 uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
                       uint64_t first);
-/* sends it to its node, unless it is left out of the run */
+/* Sends the request to its node, unless it is left out of the run. */
 void clients_dispatch(struct sim *sim, uint64_t number);
 /* Makes and dispatches the request that the client waits for. */
 void clients_ask(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node);
@@ -113,18 +113,18 @@ void clients_submit(struct sim_node *node, uint64_t request_id, const struct req
 void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us,
                            const char *what);
 void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
-/* ends the request as unknown if it waits for this node */
+/* Ends the request with an unknown outcome, if it waits for this node. */
 void clients_lose(struct sim_node *node, uint64_t number);
 void clients_node_died(struct sim_node *node);
 
 /* Called when the first node applies a command. */
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body);
 
-/* a query has been executed */
+/* Called when a machine has run a query, and when the SELECT of a query has its result. */
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash);
 void clients_selected(struct sim_node *node, const struct sim_select_origin *origin,
                       uint64_t reply_hash);
-/* runs the invariants of the app's workload */
+/* Checks the invariants of the app's workload on the node's state. */
 void clients_check_state(struct sim_node *node, raft_index index);
 void clients_check_end(struct sim *sim);
 

@@ -5,6 +5,8 @@
  *
  * The receiver learns that bytes are arriving as it does from the real transport: every half
  * heartbeat while the link is busy.
+ *
+ * One of eight seeds has such links. On them a large command takes up to three election timeouts.
  */
 #include "sim/internal.h"
 

@@ -264,7 +264,7 @@ static void port_fatal(void *context, const struct error *error)
     node->dying = true;
 }
 
-/* No state diverges unless the extension makes it, which then replaces this port. */
+/* A host must not report a divergence. The extension replaces this port in runs that cause one. */
 static void port_event(void *context, enum event_type type, struct slice data)
 {
     struct sim_node *node = context;
@@ -437,8 +437,8 @@ void node_enter(struct sim_node *node)
     node->inside = true;
 }
 
-/* A turn runs at once or a little later, so that several events may share one, as on a real
- * loop. */
+/* The event loop iteration ends at once or a little later, so that several events may share one, as
+ * on a real loop. */
 void node_leave(struct sim_node *node)
 {
     struct sim *sim = node->sim;

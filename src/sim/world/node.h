@@ -25,7 +25,7 @@ struct sim_node {
     bool expects_fatal; /* its disk or its machine has failed, so the process must end */
     /* The node's monotonic clock shows base + (now - born) * rate / 10^6 + spent. */
     uint64_t clock_base_us, clock_born_us, clock_rate_ppm, clock_spent_us;
-    /* the rate that the clock returns to; a count of its changes */
+    /* the rate that the clock returns to after a fault, and how often its rate has changed */
     uint64_t usual_rate_ppm, rate_change;
     int64_t wall_offset_ms;
     uint64_t timer_generation, timer_at_us; /* on its own clock; 0: no timer is set */
@@ -69,14 +69,14 @@ void node_end_process(struct sim_node *node); /* frees the host, and schedules a
 void node_start_after(struct sim_node *node, uint64_t delay_us);
 bool node_up(const struct sim_node *node);
 bool node_paused(const struct sim_node *node);
-/* These two enclose every call of the host. node_leave runs the checks, and ends the turn or the
- * process. */
+/* These two enclose every call of the host. node_leave runs the checks, and then ends the event
+ * loop iteration, or the process if it has died. */
 void node_enter(struct sim_node *node);
 void node_leave(struct sim_node *node);
 /* Begins a port call. Returns the node, or null once its process has crashed, which may happen at
  * this call. */
 struct sim_node *node_port(void *context);
-/* at once, outside a call; does nothing if the node is down */
+/* Crashes the node at once, outside a call of its host. Does nothing if the node is down. */
 void node_crash(struct sim_node *node);
 uint64_t node_clock_us(const struct sim_node *node);
 void node_clock_rate(struct sim_node *node, uint64_t rate_ppm); /* from now on; 0: the usual rate */
@@ -85,12 +85,12 @@ struct sim_node *node_leading(struct sim *sim); /* the leader of the highest ter
 /* Draws one of the nodes that `suits` accepts. If there is none, returns null and draws nothing. */
 struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
                            bool (*suits)(const struct sim_node *node));
-/* the node must be up and initialized */
+/* Returns the status of the node's Raft core. The node must be up and initialized. */
 struct raft_status node_status(const struct sim_node *node);
 
 /* ---- selects.c ---- */
 
-/* What follows the bytes of a SELECT. */
+/* The watched machine appends this to the bytes of a SELECT. */
 struct sim_select_origin {
     uint64_t number;    /* of the operation; 0: there is none */
     uint64_t hash;      /* stands for the reply in the operation's run */
@@ -121,7 +121,7 @@ struct sim_network {
     bool calm[SIM_NODES_MAX]; /* nothing is lost, duplicated or late between two calm nodes */
 };
 
-/* The ports of host/host.h. A context is a node. */
+/* The ports of host/host.h. Their context is a struct sim_node. */
 void network_send(struct sim_node *node, const struct raft_message *message);
 void network_forward(void *context, const struct raft_id *to, uint64_t request_id,
                      const struct request *request);
@@ -133,7 +133,7 @@ void network_peers(void *context, const struct host_peer *peers, size_t count);
 
 void network_packet_drop(void *packet);                      /* the data of a DELIVER event */
 void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice after a while */
-/* also refuses new connections */
+/* Breaks the connection, and makes both nodes refuse new ones for `length_us`. */
 void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us);
 void network_heal(struct sim *sim, unsigned a, unsigned b); /* unblocks both directions */
 void network_node_died(struct sim_node *node);
@@ -150,9 +150,9 @@ void links_draw(struct sim *sim);
 /* Puts a packet with that payload on a link, and adds the time that it waits and travels to its
  * latency in *delay_us. Returns false if the sender's queue is full, and the packet is lost. */
 bool links_carry(struct sim *sim, unsigned from, unsigned to, size_t bytes, uint64_t *delay_us);
-/* a new connection begins with empty queues */
+/* Empties the queues of both directions, as for a new connection. */
 void links_reset(struct sim *sim, unsigned a, unsigned b);
-/* how long these bytes take on the slowest link */
+/* Returns how long so many bytes take on the slowest link. */
 uint64_t links_slowest_us(const struct sim *sim, size_t bytes);
 
 #endif

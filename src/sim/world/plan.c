@@ -2,7 +2,7 @@
  * What a seed draws before the run: cluster size, limits, latencies, and how often each fault
  * strikes. This is swarm testing: every seed leaves out most faults and exaggerates some, so that
  * no fault hides another. Limits are small, so that windows fill, log caches overflow and queues
- * refuse all the time.
+ * reject requests all the time.
  */
 #include "sim/internal.h"
 
@@ -31,9 +31,10 @@ const char *sim_calm_name(unsigned calm)
     return calm < SIM_CALMS ? names[calm] : NULL;
 }
 
-/* ---- parts of the plan that the shrinker may calm ---- */
+/* ---- disturbances that the shrinker may turn off ---- */
 
-/* Returns to the default limits. The timeouts stay, because they set the pace of the run. */
+/* Returns to the default limits. The timeouts stay, because all timing of the run is based on them.
+ */
 static void calm_limits(struct sim_plan *plan)
 {
     struct settings shrunken = plan->settings;
@@ -79,8 +80,8 @@ static void draw_settings(struct sim *sim)
     struct settings *settings = &sim->plan.settings;
     settings_init(settings);
     uint64_t election_ms = ONE_OF(sim, 20, 50, 100, 300);
-    /* Apps use time (leases, expiry), so theirs passes at a realistic pace. Nearly all else is
-     * drawn in election timeouts. */
+    /* Nearly all durations are drawn in election timeouts. Apps use time for leases and expiry, so
+     * their runs get realistic timeouts. */
     if (sim->options.workload) election_ms *= APP_ELECTION_FACTOR;
     sim->plan.election_us = election_ms * 1000;
     settings->election_timeout_ms = election_ms;
@@ -127,9 +128,9 @@ static void draw_network(struct sim *sim)
     plan->cut_in_flight = chance(sim, STREAM_PLAN, 500);
 }
 
-/* A lease is as good as the bound on the clocks' rates. So with leases, reading a clock takes no
- * time, and no clock runs faster or slower than the bound, which is the clocks' drift or twice
- * that. */
+/* Leases are safe only while the clocks keep the configured bound on their drift. So with leases,
+ * reading a clock takes no time, and no clock runs faster or slower than the bound, which is the
+ * clocks' drift or twice that. */
 static void draw_leases(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;

@@ -13,14 +13,14 @@
 /* clang-format off */
 #define SIM_EVENT_TABLE(X) \
     X(START, node_on_start, false)          /* a node's process begins */ \
-    X(TURN, node_on_turn, true)             /* the end of a turn of the node's loop */ \
+    X(TURN, node_on_turn, true)             /* the end of an event loop iteration */ \
     X(TIMER, node_on_timer, true) \
     X(DELIVER, network_on_deliver, true)    /* a packet arrives */ \
     X(ARRIVING, links_on_arriving, true)    /* a part of a packet arrives on a slow link */ \
     X(CONNECT, network_on_connect, false)   /* a node dials another */ \
     X(HELLO, network_on_hello, false)       /* a node repeats its hello on an open connection */ \
     X(PEER_LOST, network_on_peer_lost, true) /* a node notices a broken connection */ \
-    X(DISK_DONE, disk_on_done, false)       /* a batch of writes, or a read, has reached the disk */ \
+    X(DISK_DONE, disk_on_done, false)       /* the disk has done some writes, or a read */ \
     X(DISK_REPORT, disk_on_report, true)    /* the node learns of that */ \
     X(FILE_DONE, disk_on_file_done, false)  /* work on a snapshot's file is done */ \
     X(CLIENT, clients_on_client, false)     /* a client's turn */ \
@@ -42,8 +42,7 @@ enum sim_event_kind {
 #define X(kind, handle, waits) EVENT_##kind,
     SIM_EVENT_TABLE(X)
 #undef X
-    /* This kind and all higher numbers belong to the extension. The higher ones wait while their
-       node is paused. */
+    /* This kind and all higher ones are the extension's. The higher ones wait during a pause. */
     EVENT_EXTENSION
 };
 
@@ -116,9 +115,9 @@ bool world_pop(struct sim_world *world, uint64_t until_us, struct sim_event *eve
 /* Repeats an event at `until_us`, after all events that are already scheduled for that time. */
 void world_defer(struct sim_world *world, const struct sim_event *event, uint64_t until_us);
 
-/* 0 to limit - 1; 0 if the limit is 0 */
+/* Returns a random number from 0 to limit - 1, or 0 if the limit is 0. */
 uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit);
-/* both included */
+/* Returns a random number from min to max, both included. */
 uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max);
 bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
 /* Draws one of the given numbers. */
@@ -152,15 +151,16 @@ struct sim_plan {
     unsigned sluggish;    /* the node whose writes take longer in the safety phase */
     uint64_t sluggish_us; /* how much longer they take; may be 0 */
     /* nodes */
-    uint64_t turn_max_us;      /* from a completion to the end of the turn; 0: at once */
+    uint64_t turn_max_us;      /* from a call of the host to the end of that loop iteration */
     uint64_t reading_clock_us; /* how long reading the clock may take, so that time slices end */
     uint64_t apply_slice_us;
     unsigned clock_drift_ppm;
     uint64_t restart_max_us;
     /* clients */
     uint64_t think_max_us;
-    unsigned cancels;   /* permille */
-                        /* wall clocks */
+    unsigned cancels; /* permille */
+
+    /* wall clocks */
     uint64_t clocks_us; /* the longest pause between changes of wall clocks; 0: there are none */
     bool clocks_of_few; /* only the clocks of one minority are changed */
     /* faults */
@@ -168,12 +168,11 @@ struct sim_plan {
     unsigned weight[SIM_FAULTS_MAX]; /* by row of sim_extension.faults; 0: not in this seed */
     bool hides_refusals;             /* nodes do not learn that a connection was refused */
     bool tables_fail;                /* the files of SQL tables meet crashes and I/O errors */
-    /* Only the extension uses these. They are drawn here because they share streams with the rest.
+    /* Only the extension uses these. They share their random streams with the fields above.
      */
     unsigned spares;     /* nodes that operators may add; 0: there are no operators */
-    unsigned store_dies; /* permille of writes during which the machine dies */
-    unsigned
-        open_fails; /* permille of opens during which the machine dies or an I/O error occurs */
+    unsigned store_dies; /* permille of writes that meet a crash */
+    unsigned open_fails; /* permille of opens that meet a crash or an I/O error */
     uint32_t page_size, checkpoint_pages, snapshot_block;
     size_t snapshot_step;    /* the bytes of state that its state machine writes at a time */
     unsigned queries, lease; /* permille of its requests, and of its queries */
@@ -182,8 +181,8 @@ struct sim_plan {
 };
 
 void plan_draw(struct sim *sim);
-/* Is this number left out of the run? The ascending list has the numbers that are, or with `only`
- * those that are not. */
+/* Returns whether the fault or request with this number is left out of the run. The ascending list
+ * has the numbers to leave out, or with `only` the numbers to keep. */
 bool trim_leaves_out(const uint32_t *numbers, size_t count, bool only, uint64_t number);
 
 #endif

@@ -1,5 +1,5 @@
-/* The checks, by the file that has them. Each is called where the thing happens, and reports by
- * violate or breach. */
+/* The checks of Moonclave itself, by the file that has them. Each reports with violate, if a client
+ * or a disk could notice the failure, or otherwise with breach. */
 #ifndef MOONCLAVE_NATIVE_SIM_CHECKS_CHECKS_H
 #define MOONCLAVE_NATIVE_SIM_CHECKS_CHECKS_H
 

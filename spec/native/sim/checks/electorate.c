@@ -4,9 +4,10 @@
  * The newest committed configuration is in force, and any later entry of its term or a later one
  * may come into force. No other configuration can decide anything any more, because no log without
  * the committed one wins an election. Pending admin requests may change each of these, and a spare
- * that was started becomes a voter once it has caught up. Each resulting electorate must keep a
- * majority that has its disks. This is checked before a disk is destroyed, before a request is
- * sent, and when the phase begins that heals a majority.
+ * that was started becomes a voter once it has caught up. An electorate is a set of voters that may
+ * result from all this. Each electorate must keep a majority of nodes that still have their disks.
+ * This is checked before a disk is destroyed, before a request is sent, and when the phase begins
+ * that heals a majority.
  */
 #include "native/sim/extension.h"
 

@@ -48,9 +48,10 @@ struct sim_index_record *ledger_record(struct sim_ledger *ledger, raft_index ind
     return &ledger->records[index];
 }
 
-/* ---- along the one history of what is applied ---- */
+/* ---- following the applied entries ---- */
 
-/* What the machine did counts as what happened, so that one mistake is reported once. */
+/* The ledger follows the machine even where the machine was wrong, so that one mistake is reported
+ * only once. */
 static void follow(struct sim_node *node, raft_index index, size_t reply_size)
 {
     struct sim *sim = node->sim;

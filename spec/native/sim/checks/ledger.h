@@ -1,5 +1,5 @@
-/* The memory of the checks: every entry, term, vote, configuration and snapshot that was seen on
- * any node. */
+/* The ledger, with which the checks compare: every entry, term, vote, configuration and snapshot
+ * that was seen on any node. */
 #ifndef MOONCLAVE_NATIVE_SIM_CHECKS_LEDGER_H
 #define MOONCLAVE_NATIVE_SIM_CHECKS_LEDGER_H
 

@@ -1,6 +1,7 @@
 /*
- * What a healed cluster converges to, and what must hold then: every member has the same state, no
- * other server takes part, no acknowledged command is missing, and the preferred server leads.
+ * The membership that a healed cluster converges to, and what must hold then: every member has the
+ * same state, no other server takes part, no acknowledged command is missing, and the preferred
+ * server leads.
  */
 #include "native/sim/extension.h"
 
@@ -8,9 +9,9 @@
 
 #include <string.h>
 
-/* Will this node, which is not a member, stay out for good? It does if it is idle or wiped, or if
- * its previous incarnation is still a member. So does a node that was down while all the members
- * that it knows were removed: nobody tells it of its own removal. */
+/* Returns whether this node, which is not a member, will stay out for good. It does if it is idle
+ * or wiped, or if its previous incarnation is still a member. So does a node that was down while
+ * all the members that it knows were removed: nobody tells it of its own removal. */
 static bool stays_out(const struct sim_node *node, const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
@@ -72,7 +73,8 @@ bool members_agree(struct sim *sim)
     return true;
 }
 
-/* The status that pages show is well-formed, and the node is ready exactly if it should be. */
+/* The status that the dashboard shows is well-formed, and the node is ready exactly if it is a
+ * member. */
 static void check_status(struct sim_node *node, bool member)
 {
     static const struct mp_limits limits = {

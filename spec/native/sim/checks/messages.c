@@ -1,6 +1,7 @@
 /*
- * What a message promises must be on its sender's disk: votes given, votes asked for, entries
- * acknowledged. Checked when the message is sent, against what is durable at that moment.
+ * Checks Raft's messages. When a message is sent, everything that it promises must be durable on
+ * the sender's disk: a vote, a candidacy, or acknowledged entries. When it is received, it must
+ * have the effect that Raft prescribes.
  */
 #include "native/sim/extension.h"
 

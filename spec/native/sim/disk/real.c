@@ -10,6 +10,12 @@
  * open, or may have lost the end of the log in the cases listed in rot.c.
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
+ *
+ * A batch of writes is one store_persist, at the virtual moment at which the model's batch would be
+ * durable, and store_maintain follows. Pages and checkpoints are small. A crash is a kill or a
+ * power cut, before, between or during the VFS calls of a write, a checkpoint, a clean close or an
+ * open. The fault disk_full is a quota, and disk_error makes one VFS call fail. A failure without a
+ * fault as its cause violates `store_contract`.
  */
 #include "native/sim/extension.h"
 

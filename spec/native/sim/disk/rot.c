@@ -8,6 +8,11 @@
  * those are accepted here. A node with such an undetected loss must not go on either, because only
  * the leader of its term could know of it, and counts as lost. A node whose store reports that it
  * has dropped its last batch does go on.
+ *
+ * Such a node counts as lost until its log has caught up. It stays down only if a leader that may
+ * have counted the batch still leads. Nodes that have dropped a batch may need all voters for an
+ * election. Then the healed majority need not make progress, but the whole cluster must, unless a
+ * voter is lost for good (phases.c).
  */
 #include "native/sim/extension.h"
 

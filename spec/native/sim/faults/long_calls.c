@@ -20,8 +20,8 @@ static uint64_t draw_duration_us(struct sim *sim)
                     DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
 }
 
-/* A slow command is slow on all nodes, and so is every second deploy. A host that does not set the
- * pace makes the call on its event loop, which then stands still. */
+/* A slow command is slow on all nodes, and so is every second deploy. A host that sets no step
+ * limit (machine_pace) makes the call on its event loop, which then stands still. */
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys)
 {
     struct sim *sim = node->sim;

@@ -7,6 +7,9 @@
  * this request and to those before it (checks/electorate.c). Otherwise operators are careless: they
  * ask any node that is up, ask for the impossible, repeat themselves, do not wait for answers, and
  * do all that during other faults.
+ *
+ * Operators are at work in six of ten seeds, with one to three spares. A server that was removed
+ * and has stopped gets an empty disk, and is a spare again.
  */
 #include "native/sim/extension.h"
 

@@ -1,7 +1,7 @@
 /*
  * Membership policies, which a leader's host asks about its servers. A seed has none, the script
- * (the app's policy.lua, or the default one), or dice: a policy that asks for random changes,
- * refuses at random, raises errors, and returns nonsense. Answers are late, or never come.
+ * (the app's policy.lua, or the default one), or "dice": a policy that asks for random changes,
+ * rejects servers at random, raises errors, and returns nonsense. Answers are late, or never come.
  *
  * Whatever the policy answers, the host's changes are judged here: one server at a time, never the
  * leader's vote, only with a majority of voters that is heard, and no change at all if the policy
