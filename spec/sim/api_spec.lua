@@ -155,62 +155,65 @@ describe("api.lua in the test kit", function()
     assert.is_table(c:request { path = "/v1/openapi.json" }:json().paths["/v1/command/add"])
   end)
 
-  it("refuses the commands and routes of api.require_key without a key", function()
-    local function with(value)
-      return (API:gsub("return { routes", "return { require_key=" .. value .. ", routes"))
-    end
-    local function statuses(c, headers)
-      local list = {
-        "POST /v1/command/add",
-        "POST /v1/command/reset",
-        "POST /add/1",
-        "PUT /size",
-        "GET /node",
-      }
-      for i, line in ipairs(list) do
-        local method, path = line:match "(%u+) (.*)"
-        list[i] = c:request {
-          method = method,
-          path = path,
-          json = i == 1 and { by = 1 } or nil,
-          headers = headers and { ["idempotency-key"] = line },
-        }.status
+  it(
+    "rejects a request without a key for the commands and routes of api.require_key",
+    function()
+      local function with(value)
+        return (API:gsub("return { routes", "return { require_key=" .. value .. ", routes"))
       end
-      return list
+      local function statuses(c, headers)
+        local list = {
+          "POST /v1/command/add",
+          "POST /v1/command/reset",
+          "POST /add/1",
+          "PUT /size",
+          "GET /node",
+        }
+        for i, line in ipairs(list) do
+          local method, path = line:match "(%u+) (.*)"
+          list[i] = c:request {
+            method = method,
+            path = path,
+            json = i == 1 and { by = 1 } or nil,
+            headers = headers and { ["idempotency-key"] = line },
+          }.status
+        end
+        return list
+      end
+      local some <close>, keyed =
+        start(with '{ "add", "POST /add/:by" }'), { 200, 200, 200, 200, 200 }
+      assert.same({ 400, 200, 400, 200, 200 }, statuses(some))
+      assert.same({ 200, 0 }, answer(some, { path = "/v1/query/total" }))
+      assert.same(keyed, statuses(some, true))
+      assert.same(
+        { 200, 1 },
+        answer(some, {
+          path = "/v1/command/add",
+          json = { by = 0 },
+          headers = {
+            ["moonclave-session"] = some
+              :request { method = "POST", path = "/v1/sessions" }
+              :json().session,
+            ["moonclave-sequence"] = 1,
+          },
+        })
+      )
+      local paths = some:request { path = "/v1/openapi.json" }:json().paths
+      assert.is_true(paths["/v1/command/add"].post.parameters[1].required)
+      assert.is_true(paths["/add/{by}"].post.parameters[2].required)
+      local all <close> = start(with "true")
+      assert.same({ 400, 400, 400, 400, 200 }, statuses(all))
+      assert.same(keyed, statuses(all, true))
+      assert.error_matches(
+        function() start(with '{ "POST /add" }') end,
+        "require_key names `POST /add`, but"
+      )
+      assert.error_matches(
+        function() start(with "{ add = true }") end,
+        "require_key is true, or a list"
+      )
     end
-    local some <close>, keyed =
-      start(with '{ "add", "POST /add/:by" }'), { 200, 200, 200, 200, 200 }
-    assert.same({ 400, 200, 400, 200, 200 }, statuses(some))
-    assert.same({ 200, 0 }, answer(some, { path = "/v1/query/total" }))
-    assert.same(keyed, statuses(some, true))
-    assert.same(
-      { 200, 1 },
-      answer(some, {
-        path = "/v1/command/add",
-        json = { by = 0 },
-        headers = {
-          ["moonclave-session"] = some
-            :request { method = "POST", path = "/v1/sessions" }
-            :json().session,
-          ["moonclave-sequence"] = 1,
-        },
-      })
-    )
-    local paths = some:request { path = "/v1/openapi.json" }:json().paths
-    assert.is_true(paths["/v1/command/add"].post.parameters[1].required)
-    assert.is_true(paths["/add/{by}"].post.parameters[2].required)
-    local all <close> = start(with "true")
-    assert.same({ 400, 400, 400, 400, 200 }, statuses(all))
-    assert.same(keyed, statuses(all, true))
-    assert.error_matches(
-      function() start(with '{ "POST /add" }') end,
-      "require_key names `POST /add`, but"
-    )
-    assert.error_matches(
-      function() start(with "{ add = true }") end,
-      "require_key is true, or a list"
-    )
-  end)
+  )
 
   it("sends a comment every 15 seconds on an idle live query", function()
     local c <close> = start(nil)
@@ -220,33 +223,37 @@ describe("api.lua in the test kit", function()
     assert.equal(3, select(2, stream.body:gsub("\n:\n", "")))
   end)
 
-  it("does each command of a request once, when its key is repeated after a crash", function()
-    local c <close> = start(API)
-    local twice = { method = "POST", path = "/twice", headers = { ["idempotency-key"] = "k" } }
-    local first, leader = c:start_request(twice), c:leader()
-    c:run(0.9)
-    assert.equal(1, c:query "total")
-    c:crash(leader)
-    assert.equal("unknown", select(2, c:wait(first)).outcome)
-    assert.equal("unavailable", select(2, c:request { path = "/node", node = leader }).code)
-    c:settle()
-    local response = assert(c:request(twice))
-    assert.same(
-      { 201, { total = 11 }, { a = "1", b = "2" } },
-      { response.status, response:json(), response.cookies }
-    )
-    c:restart(leader)
-    c:settle()
-    twice.node = leader
-    assert.same({ 201, { total = 11 } }, answer(c, twice))
-    assert.matches(
-      "idempotency_conflict",
-      refusal(c, { method = "POST", path = "/add/1", headers = twice.headers })
-    )
-    assert.same({ 200, 13 }, answer(c, { method = "POST", path = "/session" }))
-  end)
+  it(
+    "applies each command of a request once when its idempotency key is repeated after a crash",
+    function()
+      local c <close> = start(API)
+      local twice =
+        { method = "POST", path = "/twice", headers = { ["idempotency-key"] = "k" } }
+      local first, leader = c:start_request(twice), c:leader()
+      c:run(0.9)
+      assert.equal(1, c:query "total")
+      c:crash(leader)
+      assert.equal("unknown", select(2, c:wait(first)).outcome)
+      assert.equal("unavailable", select(2, c:request { path = "/node", node = leader }).code)
+      c:settle()
+      local response = assert(c:request(twice))
+      assert.same(
+        { 201, { total = 11 }, { a = "1", b = "2" } },
+        { response.status, response:json(), response.cookies }
+      )
+      c:restart(leader)
+      c:settle()
+      twice.node = leader
+      assert.same({ 201, { total = 11 } }, answer(c, twice))
+      assert.matches(
+        "idempotency_conflict",
+        refusal(c, { method = "POST", path = "/add/1", headers = twice.headers })
+      )
+      assert.same({ 200, 13 }, answer(c, { method = "POST", path = "/session" }))
+    end
+  )
 
-  it("has the commands of handlers in its history", function()
+  it("records the commands that handlers send in the cluster's history", function()
     local model = {
       init = function() return 0 end,
       step = function(total, op)
@@ -352,7 +359,7 @@ describe("api.lua in the test kit", function()
     end
   )
 
-  it("lets the spec answer moonclave.http", function()
+  it("lets the spec answer the calls of moonclave.http", function()
     local given, call
     local c <close> = start(API, {
       http = function(one)
@@ -389,7 +396,7 @@ describe("api.lua in the test kit", function()
     assert.equal(200, outcome { json = 1, headers = { x = "" } }[1])
   end)
 
-  it("follows streams", function()
+  it("delivers the events of live queries and of streams that a handler writes", function()
     local c <close> = start(API)
     for total, path in ipairs { "/total", "/v1/query/total?live" } do
       local stream = assert(c:request { path = path })
@@ -405,7 +412,7 @@ describe("api.lua in the test kit", function()
     assert.same({ nil, "ended" }, { stream:next_event() })
   end)
 
-  it("says what it does not do, and what is wrong with a request", function()
+  it("raises a clear error for an operator's route and for a malformed request", function()
     local c <close> = start(API)
     for text, request in pairs {
       ["GET /metrics: the test kit does not serve the routes for operators"] = {

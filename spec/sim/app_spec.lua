@@ -1,5 +1,5 @@
--- Apps that are wrong, each in a way of its own: `moonclave sim` finds it, tells it in a few steps,
--- and the line it prints shows it again. All are the key-value example with one thing changed.
+-- `moonclave sim` finds the bugs of apps, shrinks each to a few steps, and prints a command that
+-- replays it. Each app here is the key-value example with one change.
 local shell = require "support.shell"
 local shim = require "support.shim"
 
@@ -77,14 +77,14 @@ local function is_found(folder, invariant, lines_max, environment)
   return text
 end
 
-describe("an app that is wrong", function()
+describe("moonclave sim", function()
   teardown(function()
     for _, folder in ipairs(folders) do
       os.execute("rm -r " .. folder)
     end
   end)
 
-  it("computes another value on each node: replicas that disagree are found", function()
+  it("finds an app that computes a different value on each node", function()
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
@@ -97,47 +97,47 @@ describe("an app that is wrong", function()
     assert.matches("index %d+ is put {", text)
   end)
 
-  it("is wrong everywhere alike: the model finds it #extra", function()
-    local folder = app {
-      ["sim.lua"] = example_sim,
-      ["fsm.lua"] = function(text)
-        return with(
-          text,
-          "function fsm.commands.append(state, command, ctx)",
-          [[
-function fsm.commands.append(state, command, ctx)
-  if #command.value == 3 then return { revision = ctx.index } end]]
-        )
-      end,
-    }
-    local text = is_found(folder, "model", 16)
-    assert.matches('key "%a": the model gives another answer', text)
-    assert.matches("append {", text, 1, true)
-  end)
-
   it(
-    "breaks what must always hold of its state: the invariant finds it, by its name",
+    "finds by the model an app that gives the same wrong answer on every node #extra",
     function()
       local folder = app {
         ["sim.lua"] = example_sim,
         ["fsm.lua"] = function(text)
           return with(
             text,
-            "state.items[key] = { value = value, revision = ctx.index }",
-            "state.items[key] = { value = value, revision = #value > 3 and 1 or ctx.index }"
+            "function fsm.commands.append(state, command, ctx)",
+            [[
+function fsm.commands.append(state, command, ctx)
+  if #command.value == 3 then return { revision = ctx.index } end]]
           )
         end,
       }
-      assert.matches(
-        "both have revision 1",
-        is_found(folder, "app_invariant revisions", 16),
-        1,
-        true
-      )
+      local text = is_found(folder, "model", 16)
+      assert.matches('key "%a": the model gives another answer', text)
+      assert.matches("append {", text, 1, true)
     end
   )
 
-  it("whose fault needs a fault: the schedule keeps what it needs #extra", function()
+  it("finds an app that violates an invariant, and names the invariant", function()
+    local folder = app {
+      ["sim.lua"] = example_sim,
+      ["fsm.lua"] = function(text)
+        return with(
+          text,
+          "state.items[key] = { value = value, revision = ctx.index }",
+          "state.items[key] = { value = value, revision = #value > 3 and 1 or ctx.index }"
+        )
+      end,
+    }
+    assert.matches(
+      "both have revision 1",
+      is_found(folder, "app_invariant revisions", 16),
+      1,
+      true
+    )
+  end)
+
+  it("keeps a fault in the shrunk schedule if the app's bug needs that fault #extra", function()
     -- Later terms are taken for another app's: without a fault there is no later term.
     local folder = app {
       ["sim.lua"] = example_sim,
@@ -157,16 +157,14 @@ function fsm.commands.put(state, command, ctx)
     assert.matches("fault %d+: ", (steps(text)))
   end)
 
-  it(
-    "ends the process, as an assert does: the violation names the seed and what was printed",
-    function()
-      local folder = app {
-        ["fsm.lua"] = read "examples/kv/fsm.lua",
-        ["sim.lua"] = function(text)
-          text = with(
-            text,
-            "return {\n  commands",
-            [[
+  it("reports the seed and the output of a run that aborts its process", function()
+    local folder = app {
+      ["fsm.lua"] = read "examples/kv/fsm.lua",
+      ["sim.lua"] = function(text)
+        text = with(
+          text,
+          "return {\n  commands",
+          [[
 local deletes = 0
 local function delete(random)
   deletes = deletes + 1
@@ -179,40 +177,36 @@ end
 
 return {
   commands]]
-          )
-          return with(
-            text,
-            "delete = function(random) return { key = random:key() } end",
-            "delete = delete"
-          )
-        end,
-      }
-      local text = is_found(folder, "process_ended", 14)
-      assert.matches(
-        "the process ended with status 134:\n  store.c:77: an assertion does not hold",
-        text,
-        1,
-        true
-      )
-      assert.matches("replay: ", text)
-    end
-  )
+        )
+        return with(
+          text,
+          "delete = function(random) return { key = random:key() } end",
+          "delete = delete"
+        )
+      end,
+    }
+    local text = is_found(folder, "process_ended", 14)
+    assert.matches(
+      "the process ended with status 134:\n  store.c:77: an assertion does not hold",
+      text,
+      1,
+      true
+    )
+    assert.matches("replay: ", text)
+  end)
 
-  it(
-    "without a sim.lua is called with made-up arguments, and what it refuses is not a violation",
-    function()
-      local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
-      local code, text = run(folder .. " --seeds 10")
-      assert.equal(0, code, text)
-      assert.matches("sim: 10 seeds, 0 violations, ", text, 1, true)
-      code, text = run "examples/counter.lua --seeds 10"
-      assert.equal(0, code, text)
-      local requests = math.tointeger(text:match "(%d+) requests")
-      assert.is_true(requests > 100, text)
-    end
-  )
+  it("calls an app without a sim.lua with made-up arguments, and accepts its errors", function()
+    local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
+    local code, text = run(folder .. " --seeds 10")
+    assert.equal(0, code, text)
+    assert.matches("sim: 10 seeds, 0 violations, ", text, 1, true)
+    code, text = run "examples/counter.lua --seeds 10"
+    assert.equal(0, code, text)
+    local requests = math.tointeger(text:match "(%d+) requests")
+    assert.is_true(requests > 100, text)
+  end)
 
-  it("without a sim.lua, and with replicas that disagree, is found all the same", function()
+  it("finds replicas that disagree in an app without a sim.lua", function()
     local folder = app {
       ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) state.sum = ctx.index % "
         .. "12345.0 end } }",
@@ -220,7 +214,7 @@ return {
     is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
   end)
 
-  it("keeps a variable outside the state, and is refused with its line", function()
+  it("rejects an app that keeps a variable outside the state, and names the line", function()
     local folder = app {
       ["fsm.lua"] = "local n = 0\nreturn { commands = { add = function() n = n + 1 end } }",
     }
@@ -228,7 +222,7 @@ return {
   end)
 end)
 
-describe("a sim.lua that is wrong", function()
+describe("a sim.lua", function()
   local fsm = read "examples/kv/fsm.lua"
 
   -- what is in it, what is said; the app's folder is cut from the text
@@ -276,7 +270,7 @@ describe("a sim.lua that is wrong", function()
   }
 
   for _, mistake in ipairs(mistakes) do
-    it("is told with file and line: " .. mistake[2], function()
+    it("is rejected with its file and line for this mistake: " .. mistake[2], function()
       local folder = app { ["fsm.lua"] = fsm, ["sim.lua"] = mistake[1] }
       local code, text = run(folder .. " --seeds 4")
       assert.equal(1, code, text)
@@ -286,7 +280,7 @@ describe("a sim.lua that is wrong", function()
     end)
   end
 
-  it("may require files of its folder, and keeps nothing from run to run", function()
+  it("can require files of its folder, and keeps no data from one run to the next", function()
     local folder = app {
       ["fsm.lua"] = fsm,
       ["shapes.lua"] = "return { key = function() return 'k' end }",

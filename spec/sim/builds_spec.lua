@@ -1,5 +1,5 @@
--- A seed is the same run whatever built it: by gcc and by clang, optimised more and less, with
--- sanitizers and without. scripts/test makes the builds and names their folders in
+-- A seed plays the same run in every build: by gcc and by clang, at different optimisation levels,
+-- with and without sanitizers. scripts/test makes the builds and names their folders in
 -- MOONCLAVE_VARIANTS.
 local sim = require "moonclave.sim"
 

@@ -1,5 +1,5 @@
--- Data folders of a majority that go back to an older copy: what a node still holds is never cut
--- off, and who leads without it says so.
+-- The data folders of a majority are replaced by older copies. A node that still has the lost
+-- entries must keep them, and a leader that lacks them must report the loss.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -20,8 +20,8 @@ local function all(options)
   return found.sums
 end
 
-describe("data folders that go back to an earlier copy #seeds", function()
-  it("never take committed entries from a node that kept its own without a word", function()
+describe("replacing the data folders of a majority by older copies #seeds", function()
+  it("never silently removes committed entries from a node that has kept its folder", function()
     local sums = all { first = 1, last = SEEDS }
     print(
       (
@@ -33,7 +33,7 @@ describe("data folders that go back to an earlier copy #seeds", function()
     assert.is_true(sums["coverage.copies_lost"] > SEEDS // 20)
   end)
 
-  it("nor on the real store", function()
+  it("never silently removes committed entries on the real store either", function()
     local few = math.max(20, SEEDS // 5)
     assert.is_true(all({ first = 1, last = few, disk = "sqlite" })["coverage.copies_lost"] > 0)
   end)

@@ -1,5 +1,5 @@
--- Other versions of the app, deployed while everything goes wrong: one runs at each index, the same
--- everywhere; and an app's own next version is tried before a cluster gets it.
+-- Other versions of the app are deployed under all faults, and every node must run the same version
+-- at each index. `moonclave sim --deploy` tests an app's next version in the same way.
 local search = require "sim.search"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -20,33 +20,30 @@ local function all(options)
   return found.sums
 end
 
-describe("operators who deploy #seeds", function()
-  it(
-    "never break an invariant: sound versions, stale ones, the same again, and some that fail",
-    function()
-      local sums = all { first = 1, last = SEEDS, jobs = 2 }
-      print(
-        (
-          "    %d seeds: %d asked for, %d done, %d ran already, %d stale, %d failed, "
-          .. "%d in snapshots"
-        ):format(
-          SEEDS,
-          sums["coverage.deploys_asked"],
-          sums["coverage.deploys_done"],
-          sums["coverage.deploys_same"],
-          sums["coverage.deploys_stale"],
-          sums["coverage.deploys_failed"],
-          sums["coverage.deploys_restored"]
-        )
+describe("deploys under all faults #seeds", function()
+  it("keep every invariant, whether a version is sound, stale, repeated or broken", function()
+    local sums = all { first = 1, last = SEEDS, jobs = 2 }
+    print(
+      (
+        "    %d seeds: %d asked for, %d done, %d ran already, %d stale, %d failed, "
+        .. "%d in snapshots"
+      ):format(
+        SEEDS,
+        sums["coverage.deploys_asked"],
+        sums["coverage.deploys_done"],
+        sums["coverage.deploys_same"],
+        sums["coverage.deploys_stale"],
+        sums["coverage.deploys_failed"],
+        sums["coverage.deploys_restored"]
       )
-      for _, what in ipairs { "again", "done", "same", "stale", "failed", "restored" } do
-        assert.is_true(sums["coverage.deploys_" .. what] > 0, what .. " was never met")
-      end
+    )
+    for _, what in ipairs { "again", "done", "same", "stale", "failed", "restored" } do
+      assert.is_true(sums["coverage.deploys_" .. what] > 0, what .. " was never met")
     end
-  )
+  end)
 
   it(
-    "nor while backups are restored, nor where a deploy crashes any node that tries it",
+    "keep every invariant during restores, and when a deploy crashes each node that tries it",
     function()
       local few = math.max(8, SEEDS // 3)
       assert.is_true(
@@ -58,14 +55,14 @@ describe("operators who deploy #seeds", function()
     end
   )
 
-  it("nor on the real store, nor with a Lua state machine", function()
+  it("keep every invariant on the real store, and with a Lua state machine", function()
     local few = math.max(4, SEEDS // 8)
     assert.is_true(all({ first = 1, last = few, disk = "sqlite" })["coverage.deploys_done"] > 0)
     local sums = all { first = 1, last = few, machine = "lua", app = "spec/sim/app" }
     assert.is_true(sums["coverage.deploys_done"] > 0 and sums["coverage.deploys_failed"] > 0)
   end)
 
-  it("are in some seeds only, and can be left out or asked for", function()
+  it("can be turned off or on for a seed with the option `deploys`", function()
     local with, without =
       sim.run { seed = 3, deploys = true }, sim.run { seed = 3, deploys = false }
     assert.are.equal(0, without.coverage.deploys_asked)
@@ -164,7 +161,7 @@ describe("an app's next version #seeds", function()
     return count
   end
 
-  it("runs in each seed, and nobody notices where its migrate is right", function()
+  it("is deployed in each seed, without a violation if its migrate is correct", function()
     local code, text = try(SOUND, "--seeds 12")
     assert.are.equal(0, code, text)
     for seed = 1, 3 do
@@ -175,7 +172,7 @@ describe("an app's next version #seeds", function()
   end)
 
   it(
-    "whose migrate raises on some states is found, shrunk to a few steps and replayed",
+    "is reported with a short schedule that replays if its migrate raises on some states",
     function()
       local code, text = try(
         second "if count > 2 then error('too many') end state.counts[name] = { n = count }",
@@ -194,7 +191,7 @@ describe("an app's next version #seeds", function()
   )
 
   it(
-    "that loses something on the way is found by what must always hold of the state",
+    "violates the app's invariant, with a short schedule, if its migrate loses data",
     function()
       local code, text = try(
         second "state.counts[name] = { n = count > 2 and count - 1 or count }",
@@ -207,7 +204,7 @@ describe("an app's next version #seeds", function()
     end
   )
 
-  it("must load, and be another", function()
+  it("is rejected if it does not load, or if it equals the first version", function()
     local code, text = try("nonsense(", "--seeds 1")
     assert.are.equal(1, code, text)
     assert.is_truthy(text:find("v2: ", 1, true), text)
@@ -216,7 +213,7 @@ describe("an app's next version #seeds", function()
     assert.is_truthy(text:find("there is nothing to deploy", 1, true), text)
   end)
 
-  it("is deployed by hand in a spec's cluster", function()
+  it("can be deployed by hand in a cluster of the test kit", function()
     local cluster <close> = sim.cluster { app = folder .. "/v1", nodes = 3, seed = 7 }
     for i = 1, 3 do
       assert.are.equal(i, cluster:propose("add", { name = "a" }))

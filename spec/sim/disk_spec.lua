@@ -1,7 +1,6 @@
--- The store itself (src/store) as every node's disk, on a disk that loses what was not synced: the
--- same seeds, faults and invariants as with the model, and after each crash the store must hold
--- what it reported. And the faults of disks and nodes, on either: each is met, and what it is for
--- is seen.
+-- Seeds with the real store (src/store) under every node, on a disk that loses unsynced writes.
+-- After each crash the store must hold every write that it has reported. The last cases check that
+-- the seeds reach the faults of disks, clocks and memory.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -20,48 +19,51 @@ local function complain(found)
 end
 
 describe("clusters on the real store #seeds", function()
-  it("keep every invariant, and their stores what they have reported", function()
-    local found = search.seeds { first = 1, last = SEEDS, jobs = 2, disk = "sqlite" }
-    assert.are.equal(0, #found.violations, complain(found))
-    local sums = found.sums
-    print(
-      (
-        "    %d seeds on the real store: %.2f virtual hours, %d steps, %d opens, "
-        .. "%.0f s of processor time"
-      ):format(
-        SEEDS,
-        sums.virtual_us / 3.6e9,
-        sums.steps,
-        sums["coverage.starts"],
-        found.cpu
+  it(
+    "keep every invariant, and their stores keep every write that they have reported",
+    function()
+      local found = search.seeds { first = 1, last = SEEDS, jobs = 2, disk = "sqlite" }
+      assert.are.equal(0, #found.violations, complain(found))
+      local sums = found.sums
+      print(
+        (
+          "    %d seeds on the real store: %.2f virtual hours, %d steps, %d opens, "
+          .. "%.0f s of processor time"
+        ):format(
+          SEEDS,
+          sums.virtual_us / 3.6e9,
+          sums.steps,
+          sums["coverage.starts"],
+          found.cpu
+        )
       )
-    )
-    if SEEDS < 200 then return end -- too few to reach everything
-    for _, name in ipairs {
-      "store_crashes",
-      "store_failed_opens",
-      "store_kept_doubts",
-      "store_checkpoints",
-      "store_power_cuts",
-      "store_rots_refused",
-      "store_rots_harmless",
-      "store_rots_undetectable",
-      "store_rots_dropped",
-      "store_tears_dropped",
-      "refusals",
-      "disk_errors",
-      "lost_writes",
-      "rots",
-      "rots_read",
-      "lost_tails",
-      "disks_abandoned",
-    } do
-      assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
+      if SEEDS < 200 then return end -- too few to reach everything
+      for _, name in ipairs {
+        "store_crashes",
+        "store_failed_opens",
+        "store_kept_doubts",
+        "store_checkpoints",
+        "store_power_cuts",
+        "store_rots_refused",
+        "store_rots_harmless",
+        "store_rots_undetectable",
+        "store_rots_dropped",
+        "store_tears_dropped",
+        "refusals",
+        "disk_errors",
+        "lost_writes",
+        "rots",
+        "rots_read",
+        "lost_tails",
+        "disks_abandoned",
+      } do
+        assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
+      end
+      assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
     end
-    assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
-  end)
+  )
 
-  it("replay to the byte: every call of the disk is part of the trace", function()
+  it("replay to the byte, with every call of the disk in the trace hash", function()
     local seen = {}
     for seed = 1, 12 do
       local first, again =
@@ -74,7 +76,7 @@ describe("clusters on the real store #seeds", function()
     end
   end)
 
-  it("can be left out", function()
+  it("are not the default, and an unknown kind of disk is rejected", function()
     assert.are.equal(
       sim.run({ seed = 4 }).trace_hash,
       sim.run({ seed = 4, disk = "model" }).trace_hash
@@ -119,8 +121,8 @@ describe("a broken store #extra", function()
   end
 end)
 
-describe("faults #seeds", function()
-  -- What one fault alone brings about: all the others are left out of the seeds.
+describe("under all faults #seeds", function()
+  -- Runs seeds, which must have no violation and must meet each of these counters.
   local function met(options, counters)
     options.first, options.last = 1, options.last or 150
     local found = search.seeds(options)
@@ -131,18 +133,17 @@ describe("faults #seeds", function()
   end
 
   it(
-    "of the model's disk: what has rotted is noticed by a read or the next start, "
-      .. "and never cut off",
+    "a node notices bit rot in a read or at its next start, and never cuts the damage off",
     function() met({ last = 200 }, { "rots", "rots_read", "disks_abandoned" }) end
   )
 
   it(
-    "of clocks: rates change for a while, walls jump both ways",
+    "a cluster keeps every invariant while clock rates change and wall clocks jump",
     function() met({ last = 40 }, { "clock_rates", "clock_jumps" }) end
   )
 
   it(
-    "of memory: a state machine that gets none ends its node, and differs nowhere",
+    "a state machine that runs out of memory stops its node, and does not diverge",
     function() met({ last = 40, machine = "lua", app = "spec/sim/app" }, { "fsm_exhausted" }) end
   )
 end)

@@ -1,4 +1,4 @@
--- Closed and refused connections, true and false, in clusters driven by hand.
+-- Leaders that seem to be gone because they refuse connections, in clusters of the test kit.
 local sim = require "moonclave.sim"
 
 -- body(cluster, leader, followers, term), for several seeds and sizes.
@@ -26,7 +26,7 @@ local function until_misled(cluster, node, leader)
 end
 
 describe("refused connections", function()
-  it("of one follower never cost the leader its term", function()
+  it("of one follower never cause an election", function()
     each_cluster(function(cluster, leader, followers, term)
       for _, follower in ipairs(followers) do
         cluster:refuse(leader, follower)
@@ -40,7 +40,7 @@ describe("refused connections", function()
   end)
 
   it(
-    "of all followers cost one election, and the previous leader answers nothing stale",
+    "of all followers cause one election, and the previous leader gives no stale answer",
     function()
       each_cluster(function(cluster, leader, followers, term)
         for _, follower in ipairs(followers) do

@@ -1,5 +1,4 @@
--- The generator for `make mutants`, on a small program: without a number its copy does what the
--- program does, with any number it does something else, and it knows what is not a check.
+-- The generator for `make mutants`, tested on a small program.
 local c = dofile "scripts/verify/mutants/c.lua"
 local patch = dofile "scripts/verify/mutants/patch.lua"
 local shell = require "support.shell"
@@ -66,7 +65,7 @@ describe("the generator of mutants", function()
   end)
   teardown(function() os.execute("rm -rf " .. folder) end)
 
-  it("changes nothing where no number is given, and something where one is", function()
+  it("changes the program's behaviour only when a mutant's number is given", function()
     local expected = output(plain)
     assert.equal(expected, output(copy))
     for _, m in ipairs(mutants) do
@@ -76,46 +75,52 @@ describe("the generator of mutants", function()
     end
   end)
 
-  it("notes what would have answered otherwise, and ends what goes round in circles", function()
-    local path = folder .. "/met"
-    output(("MOONCLAVE_MUTANTS_MET=%s %s"):format(path, copy))
-    local met = {}
-    for number in read(path):gmatch "\n(%d+)" do
-      met[math.tointeger(number)] = true
+  it(
+    "records the mutants that would change a condition, and ends a run that loops forever",
+    function()
+      local path = folder .. "/met"
+      output(("MOONCLAVE_MUTANTS_MET=%s %s"):format(path, copy))
+      local met = {}
+      for number in read(path):gmatch "\n(%d+)" do
+        met[math.tointeger(number)] = true
+      end
+      for _, m in ipairs(mutants) do
+        assert.is_true(met[m.number], m.kind .. " " .. m.text)
+      end
+      assert.matches("circles", output(("MOONCLAVE_MUTANTS_TICKS=10 %s"):format(copy)))
     end
-    for _, m in ipairs(mutants) do
-      assert.is_true(met[m.number], m.kind .. " " .. m.text)
-    end
-    assert.matches("circles", output(("MOONCLAVE_MUTANTS_TICKS=10 %s"):format(copy)))
-  end)
+  )
 
-  it("takes assertions, what is only logged, and the larger of two for no checks", function()
-    local kinds, texts = {}, {}
-    for _, m in ipairs(mutants) do
-      kinds[m.kind] = (kinds[m.kind] or 0) + 1
-      texts[m.kind .. " " .. m.text] = true
+  it(
+    "does not mutate assertions, conditions for logging, or the choice of a maximum",
+    function()
+      local kinds, texts = {}, {}
+      for _, m in ipairs(mutants) do
+        kinds[m.kind] = (kinds[m.kind] or 0) + 1
+        texts[m.kind .. " " .. m.text] = true
+      end
+      assert.same({ negate = 5, never = 4, remove = 7, invert = 7, bound = 6 }, kinds)
+      for _, there in ipairs {
+        "negate a < b || (a == 3 && !both) || b == -3",
+        "remove !both",
+        "bound i < a",
+        "never i < a",
+        "bound a > b + 2",
+        "negate b != a",
+      } do
+        assert.is_true(texts[there], there)
+      end
+      for name in pairs(texts) do
+        assert.is_nil(name:find "-9" or name:match "^%a+ both$", name)
+      end
+      local most =
+        "int most(int a, int b)\n{\n    if (a > b) b = a;\n    return a > b ? a : b;\n}\n"
+      local _, none = c.mutate(most, "most.c", 1)
+      for _, m in ipairs(none) do
+        assert.not_equal("bound", m.kind)
+      end
     end
-    assert.same({ negate = 5, never = 4, remove = 7, invert = 7, bound = 6 }, kinds)
-    for _, there in ipairs {
-      "negate a < b || (a == 3 && !both) || b == -3",
-      "remove !both",
-      "bound i < a",
-      "never i < a",
-      "bound a > b + 2",
-      "negate b != a",
-    } do
-      assert.is_true(texts[there], there)
-    end
-    for name in pairs(texts) do
-      assert.is_nil(name:find "-9" or name:match "^%a+ both$", name)
-    end
-    local most =
-      "int most(int a, int b)\n{\n    if (a > b) b = a;\n    return a > b ? a : b;\n}\n"
-    local _, none = c.mutate(most, "most.c", 1)
-    for _, m in ipairs(none) do
-      assert.not_equal("bound", m.kind)
-    end
-  end)
+  )
 end)
 
 describe("a named mutant", function()
@@ -128,7 +133,7 @@ describe("a named mutant", function()
     return texts["raft/a.c"]
   end
 
-  it("is put where its text is, however that is wrapped", function()
+  it("is inserted at its text, however the lines of that text are wrapped", function()
     assert.equal(
       'if (!MUTANT("late")) if (old(a,\n        b)) return;\n',
       patched("if (old(a, b)) return;", "if (!ON) ...")
@@ -139,7 +144,7 @@ describe("a named mutant", function()
     )
   end)
 
-  it("is refused by name where its text is missing, or is there twice", function()
+  it("is rejected by name if its text is missing or occurs twice", function()
     assert.error_matches(
       function() patched("if (new(a, b))", "ON") end,
       "late, found 0 times: if %(new"

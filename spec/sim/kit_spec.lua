@@ -1,4 +1,4 @@
--- The test kit as a spec of an app uses it: clusters driven by hand.
+-- The test kit, used as in the spec of an app.
 local merged = require "support.merged"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -17,7 +17,7 @@ local function others(cluster, node)
   return list
 end
 
-describe("a cluster by hand", function()
+describe("a cluster of the test kit", function()
   it("passes a user to commands, queries and live queries", function()
     local cluster <close> = sim.cluster { app = "spec/support/inboxes", nodes = 3, seed = 7 }
     local ann, bob = { id = "ann", admin = true }, { id = "bob" }
@@ -60,7 +60,7 @@ describe("a cluster by hand", function()
     end
   end)
 
-  it("serves at any node, and a stale query from what a node has", function()
+  it("serves requests at any node, and a stale query from that node's own state", function()
     local cluster <close> = kv()
     local follower = others(cluster, cluster:leader())[1]
     assert.is_truthy(cluster:propose("put", { key = "a", value = "1" }, { node = follower }))
@@ -77,27 +77,30 @@ describe("a cluster by hand", function()
     assert.linearizable(cluster:history())
   end)
 
-  it("fails over: an isolated leader acknowledges nothing, and gives up what it had", function()
-    local cluster <close> = kv()
-    local old = cluster:leader()
-    cluster:propose("put", { key = "a", value = "1" })
-    cluster:isolate(old)
-    local lost = cluster:start_propose(
-      "put",
-      { key = "a", value = "2" },
-      { node = old, timeout = 2 }
-    )
-    cluster:run(10)
-    assert.is_true(lost.done)
-    assert.not_equal("ok", lost.outcome)
-    assert.not_equal(old, cluster:leader())
-    assert.is_truthy(cluster:propose("put", { key = "a", value = "3" }))
-    cluster:heal()
-    cluster:settle()
-    assert.equal("3", cluster:state(old).items.a.value)
-    assert.equal("follower", cluster:status(old).role)
-    assert.linearizable(cluster:history())
-  end)
+  it(
+    "fails over from an isolated leader, which acknowledges nothing and drops its entries",
+    function()
+      local cluster <close> = kv()
+      local old = cluster:leader()
+      cluster:propose("put", { key = "a", value = "1" })
+      cluster:isolate(old)
+      local lost = cluster:start_propose(
+        "put",
+        { key = "a", value = "2" },
+        { node = old, timeout = 2 }
+      )
+      cluster:run(10)
+      assert.is_true(lost.done)
+      assert.not_equal("ok", lost.outcome)
+      assert.not_equal(old, cluster:leader())
+      assert.is_truthy(cluster:propose("put", { key = "a", value = "3" }))
+      cluster:heal()
+      cluster:settle()
+      assert.equal("3", cluster:state(old).items.a.value)
+      assert.equal("follower", cluster:status(old).role)
+      assert.linearizable(cluster:history())
+    end
+  )
 
   it("makes no progress without a majority, and goes on with one", function()
     local cluster <close> = kv()
@@ -119,7 +122,7 @@ describe("a cluster by hand", function()
     assert.is_truthy(cluster:propose("put", { key = "b", value = "1" }))
   end)
 
-  it("keeps what was acknowledged when all lose their power", function()
+  it("keeps acknowledged commands when all nodes lose power", function()
     local cluster <close> = kv { disk = "model" }
     for i = 1, 20 do
       cluster:propose("append", { key = "a", value = "x" .. i .. ";" })
@@ -137,7 +140,7 @@ describe("a cluster by hand", function()
     assert.linearizable(cluster:history())
   end)
 
-  it("takes a snapshot by hand, and a node starts from it", function()
+  it("takes a snapshot on request, and a node restarts from it", function()
     for _, disk in ipairs { "model", "sqlite" } do
       local cluster <close> = kv { disk = disk }
       for i = 1, 10 do
@@ -161,7 +164,7 @@ describe("a cluster by hand", function()
     end
   end)
 
-  it("parts and cuts: a partition's majority goes on; one way is one way", function()
+  it("goes on in the majority of a partition, and cuts links in one direction only", function()
     local cluster <close> = kv()
     local leader = cluster:leader()
     local rest = others(cluster, leader)
@@ -184,8 +187,7 @@ describe("a cluster by hand", function()
   end)
 
   it(
-    "goes on when its leader's disk stands: leadership is transferred in an "
-      .. "election timeout or two",
+    "transfers leadership within about two election timeouts when the leader's disk stalls",
     function()
       local cluster <close> = kv()
       local old = cluster:leader()
@@ -223,7 +225,7 @@ describe("a cluster by hand", function()
     end
   )
 
-  it("has slow, full and failing disks, pauses, losses and clocks that jump", function()
+  it("survives slow, full and failing disks, pauses, packet loss and clock jumps", function()
     local cluster <close> = kv()
     for _, what in ipairs { "disk_full", "disk_slow", "pause" } do
       local leader = cluster:leader()
@@ -248,7 +250,7 @@ describe("a cluster by hand", function()
     assert.linearizable(cluster:history())
   end)
 
-  it("stops and starts gracefully", function()
+  it("stops a node gracefully and starts it again", function()
     local cluster <close> = kv()
     local leader = cluster:leader()
     cluster:stop(leader)
@@ -260,7 +262,7 @@ describe("a cluster by hand", function()
     assert.is_true(cluster:up(leader))
   end)
 
-  it("runs operations at the same time: their history is judged", function()
+  it("runs concurrent operations, and checks their history", function()
     local cluster <close> = kv { nodes = 5 }
     local ops = {}
     for i = 1, 30 do
@@ -292,7 +294,7 @@ describe("a cluster by hand", function()
     assert.matches('key "a": the model gives another answer', tostring(text), 1, true)
   end)
 
-  it("is the same with the same seed, and another with another", function()
+  it("plays the same run with the same seed, and a different run with another seed", function()
     local function story(seed)
       local cluster <close> = kv { seed = seed }
       for i = 1, 5 do
@@ -304,7 +306,7 @@ describe("a cluster by hand", function()
     assert.not_equal(story(3), story(4))
   end)
 
-  it("gives back what it holds when closed, when collected, and when many are alive", function()
+  it("is freed when it is closed or collected, without affecting other clusters", function()
     local alive = setmetatable({}, { __mode = "k" })
     for seed = 1, 5 do
       alive[kv { seed = seed, settle = false }] = true
@@ -321,7 +323,7 @@ describe("a cluster by hand", function()
     assert.is_true(sim.run({ seed = 1 }).ok)
   end)
 
-  it("refuses misuse, and says what there is", function()
+  it("rejects wrong arguments with an error that lists the valid ones", function()
     assert.error_matches(
       function() sim.cluster { apps = "x" } end,
       "no option apps: did you mean app?",
@@ -368,7 +370,7 @@ describe("a cluster by hand", function()
 end)
 
 describe("assert.linearizable", function()
-  it("is there because busted is; plain Lua gets no side effect", function()
+  it("is not registered in plain Lua, where the kit also sets no globals", function()
     local pipe =
       assert(io.popen [[lua5.4 -e 'local before = {} for k in pairs(_G) do before[k] = true end
       require "moonclave.sim"
@@ -378,7 +380,7 @@ describe("assert.linearizable", function()
     pipe:close()
   end)
 
-  it("needs a history and a model, and takes another than the history's", function()
+  it("needs a history and a model, and accepts a model as its second argument", function()
     assert.error_matches(function() assert.linearizable {} end, "needs a model")
     assert.error_matches(function() assert.linearizable(7) end, "takes a history")
     local answer = { { kind = "query", name = "get", result = 1, invoked = 0, returned = 1 } }

@@ -130,7 +130,7 @@ describe("a live query", function()
   end)
 
   it(
-    "runs once for all who ask the same, and not for writes to other keys or prefixes",
+    "runs once for all clients of the same query, and not for writes to other keys or prefixes",
     function()
       local c <close> = sim.cluster { app = folder, nodes = 1 }
       for i = 1, 5 do
@@ -157,7 +157,7 @@ describe("a live query", function()
     end
   end)
 
-  it("notices a change among more reads than are noted", function()
+  it("notices a change even if it has read more keys than its read set holds", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }
     local many = {}
     for i = 1, 17000 do
@@ -238,7 +238,7 @@ describe("a live query", function()
   end)
 
   for _, role in ipairs { "leader", "follower" } do
-    it("is refused by a " .. role .. " that is cut off", function()
+    it("is rejected by a " .. role .. " that is cut off", function()
       local c <close> = sim.cluster { app = folder }
       local node = role == "leader" and c:leader() or follower(c)
       local next_result = c:live("read", X, { node = node, timeout = 60 })
@@ -249,7 +249,7 @@ describe("a live query", function()
   end
 
   it(
-    "follows the time and expiries on any node, and leaves the log alone afterwards",
+    "follows the time and expiries on any node, and appends no entries after it has ended",
     function()
       local c <close> = sim.cluster { app = folder }
       for _, node in ipairs(c.names) do

@@ -5,7 +5,7 @@ local search = require "sim.search"
 local trims = require "moonclave.sim.trim"
 
 describe("commands and queries that take up to eight election timeouts #seeds", function()
-  it("cause no election by themselves", function()
+  it("cause no election when there is no other fault", function()
     local calm, long = {}, 0
     for _, name in ipairs(trims.calm_names) do
       calm[name] = name ~= "long_calls" or nil

@@ -1,8 +1,9 @@
--- A simulator that lets a known bug live proves nothing. Each mutant is the product with one check
--- switched off; it must die within a budget of the seeds that the product survives: by any rule,
--- and by harm that a client or a disk could notice, unless it does none by itself. Needs a build
--- with MUTANTS=1: scripts/test makes one and names it in MOONCLAVE_MUTANTS_BUILD (or give its cpath
--- in MOONCLAVE_MUTANTS_CPATH). The generated ones are `make mutants`.
+-- The simulator must find known bugs. Each named mutant is Moonclave with one check switched off,
+-- and must be killed within a budget of seeds: once by any rule, and once by harm that a client or
+-- a
+-- disk could notice, unless RULE_ONLY lists it. This needs a build with MUTANTS=1. scripts/test
+-- makes one and names it in MOONCLAVE_MUTANTS_BUILD; MOONCLAVE_MUTANTS_CPATH may give its cpath
+-- instead. `make mutants` runs the generated mutants.
 local merged = require "support.merged"
 local need = require "sim.mutants_need"
 local search = require "sim.search"
@@ -108,7 +109,7 @@ local unreached = {
   proposed_too_late = "a host looks at its role in the very turn in which it proposes",
   transfer_to_learner = "the transfer is given up in the same step: only the refusal differs",
   forgetting_believed = "a node whose disk has lost its end, and cannot tell, "
-    .. "stays down (src/sim/disk/README.md)",
+    .. "stays down (spec/native/sim/disk/rot.c)",
   older_snapshot_installed = "a leader whose snapshot is older does not send it: "
     .. "all of it would have to be late",
   stalled_disk_leads = "no rule says who leads; and a simulated disk seldom stands for so long",
@@ -157,32 +158,35 @@ describe("mutants #extra", function()
     if not mutant.killed_by then names[#names + 1] = mutant[1] end
   end
 
-  it("are all named, those of the numbered bugs among them", function()
-    local known = {}
-    for _, name in ipairs(names) do
-      known[name] = true
+  it(
+    "in the lists of this spec, and those of the well-known Raft bugs, all exist in named.lua",
+    function()
+      local known = {}
+      for _, name in ipairs(names) do
+        known[name] = true
+      end
+      for name in pairs(RULE_ONLY) do
+        assert.is_true(known[name], name)
+      end
+      for name in pairs(unreached) do
+        assert.is_true(known[name], name)
+      end
+      for _, name in ipairs {
+        "ungated_vote",
+        "ungated_vote_request",
+        "counted_prior_term",
+        "double_vote",
+        "stale_read",
+        "truncate_without_conflict",
+        "wiped_believed",
+        "ack_not_durable",
+        "heartbeat_at_match",
+        "vote_forgotten",
+      } do
+        assert.is_true(known[name], name)
+      end
     end
-    for name in pairs(RULE_ONLY) do
-      assert.is_true(known[name], name)
-    end
-    for name in pairs(unreached) do
-      assert.is_true(known[name], name)
-    end
-    for _, name in ipairs {
-      "ungated_vote",
-      "ungated_vote_request",
-      "counted_prior_term",
-      "double_vote",
-      "stale_read",
-      "truncate_without_conflict",
-      "wiped_believed",
-      "ack_not_durable",
-      "heartbeat_at_match",
-      "vote_forgotten",
-    } do
-      assert.is_true(known[name], name)
-    end
-  end)
+  )
 
   for _, mutant in ipairs(names) do
     local spec = unreached[mutant] and pending or it

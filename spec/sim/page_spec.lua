@@ -1,5 +1,4 @@
--- The record of a run says what happened and changes nothing; the page made of it stands alone, and
--- no text gets out of its place there.
+-- The record of a run, and the web page that is made from it.
 local base = require "native.base"
 local body = require "moonclave.sim.body"
 local browser = require "support.browser"
@@ -77,7 +76,7 @@ local function run_of(seed)
   return table.unpack(runs[seed])
 end
 
-describe("a record", function()
+describe("the record of a run", function()
   it("does not change the run", function()
     for _, seed in ipairs(seeds) do
       local plain = sim.run { seed = seed }
@@ -99,8 +98,7 @@ describe("a record", function()
   )
 
   it(
-    "pairs every message that arrives or is lost with one that was sent: "
-      .. "two of them where it was doubled",
+    "has one arrival or loss for each message that was sent, and two if it was duplicated",
     function()
       local arrived = 0
       for _, seed in ipairs(seeds) do
@@ -132,7 +130,7 @@ describe("a record", function()
     end
   )
 
-  it("counts what the coverage counts", function()
+  it("has as many events of each kind as the run's counters say", function()
     local seen =
       { stops = 0, pauses = 0, duplicated = 0, refusals = 0, elections = 0, forwards = 0 }
     for _, seed in ipairs(seeds) do
@@ -193,7 +191,7 @@ describe("a record", function()
     end
   end)
 
-  it("knows the state of every node at the end", function()
+  it("has the final state of every node", function()
     local result, events = run_of(6)
     local fields =
       { "up", "role", "term", "vote", "leader", "commit", "applied", "last", "durable" }
@@ -220,48 +218,45 @@ describe("a record", function()
     assert.are.equal(result.coverage.commits, states[0].commit)
   end)
 
-  it(
-    "keeps the last moments of a run that is too long for it, and begins with how things stood",
-    function()
-      local all, events = run_of(11)
-      local some, last, record = recorded { seed = 11, record_rows = 2000 }
-      assert.are.equal(all.trace_hash, some.trace_hash)
-      assert.is_true(#last >= 1000 and #last <= 2100)
-      local preface = 0 -- rows that are repeated at the beginning, beyond the moments themselves
-      local lasting = { state = true, phase = true, cut = true, impaired = true }
-      while lasting[last[preface + 1].kind] do
-        preface = preface + 1
-      end
-      assert.is_true(preface >= 4)
-      for back = 0, 999, 37 do
-        assert.are.same(events[#events - back], last[#last - back])
-      end
-      local faults, restated = {}, {}
-      for i = 1, #events - #last + preface do
-        local event = events[i]
-        if event.kind == "impaired" or event.kind == "recovered" then
-          faults[event.node .. event.text] = event.kind == "impaired" and event.a == 0 or nil
-        end
-      end
-      for i = 1, preface do
-        if last[i].kind == "impaired" then restated[last[i].node .. last[i].text] = true end
-      end
-      assert.is_truthy(next(faults))
-      assert.are.same(faults, restated)
-      assert.is_true(record.dropped > 0 and record.dropped < #events)
-      assert.is_truthy(page.html(some):find('"dropped":' .. record.dropped, 1, true))
-      assert.error_matches(
-        function() sim.run { seed = 1, record = true, record_rows = 1 } end,
-        "record_rows: 2 to"
-      )
+  it("keeps the last events of a long run, and begins with the state before them", function()
+    local all, events = run_of(11)
+    local some, last, record = recorded { seed = 11, record_rows = 2000 }
+    assert.are.equal(all.trace_hash, some.trace_hash)
+    assert.is_true(#last >= 1000 and #last <= 2100)
+    local preface = 0 -- rows that are repeated at the beginning, beyond the moments themselves
+    local lasting = { state = true, phase = true, cut = true, impaired = true }
+    while lasting[last[preface + 1].kind] do
+      preface = preface + 1
     end
-  )
+    assert.is_true(preface >= 4)
+    for back = 0, 999, 37 do
+      assert.are.same(events[#events - back], last[#last - back])
+    end
+    local faults, restated = {}, {}
+    for i = 1, #events - #last + preface do
+      local event = events[i]
+      if event.kind == "impaired" or event.kind == "recovered" then
+        faults[event.node .. event.text] = event.kind == "impaired" and event.a == 0 or nil
+      end
+    end
+    for i = 1, preface do
+      if last[i].kind == "impaired" then restated[last[i].node .. last[i].text] = true end
+    end
+    assert.is_truthy(next(faults))
+    assert.are.same(faults, restated)
+    assert.is_true(record.dropped > 0 and record.dropped < #events)
+    assert.is_truthy(page.html(some):find('"dropped":' .. record.dropped, 1, true))
+    assert.error_matches(
+      function() sim.run { seed = 1, record = true, record_rows = 1 } end,
+      "record_rows: 2 to"
+    )
+  end)
 end)
 
-describe("a request in words", function()
+describe("the description of a request", function()
   local function words(value) return body.text((base.pack(value))) end
 
-  it("reads as a call", function()
+  it("reads like a function call", function()
     assert.are.equal("put key=a value=1", words { "put", { key = "a", value = 1 } })
     assert.are.equal("clear", body.text(base.pack "clear"))
     assert.are.equal("clear []", words { "clear", {} })
@@ -275,7 +270,7 @@ describe("a request in words", function()
     )
   end)
 
-  it("shows bytes as bytes, and is cut where it gets long", function()
+  it("escapes binary strings, and is truncated if it is long", function()
     assert.are.equal([[put key="\xff\x00z"]], words { "put", { key = "\xff\0z" } })
     assert.are.equal([[put key="\x0a"]], words { "put", { key = "\n" } })
     local long = words {
@@ -308,17 +303,17 @@ local function hostile_app()
   return folder
 end
 
-describe("a page", function()
+describe("the page of a run", function()
   local result = sim.run { seed = 6, record = true }
 
-  it("is there for a result with a record only", function()
+  it("can be made only from a result that has a record", function()
     assert.error_matches(
       function() page.html(sim.run { seed = 6, steps = 100 }) end,
       "record = true"
     )
   end)
 
-  it("needs nothing else", function()
+  it("needs no other file and no network", function()
     local text = page.html(result, { title = "a run", replay = "moonclave sim" })
     assert.is_nil(text:find "https?:")
     assert.is_nil(text:find "//[%w.]+%.%w+/")
@@ -342,7 +337,7 @@ describe("a page", function()
     assert.is_nil(text:find "{{%u+}}")
   end)
 
-  it("shows the violation, the command, and what a shrinker has left", function()
+  it("shows the violation, the replay command and the shrunk schedule", function()
     local bad = {}
     for name, value in pairs(result) do
       bad[name] = value
@@ -376,7 +371,7 @@ describe("a page", function()
     assert.are.equal(4321, about.violation.step)
   end)
 
-  it("lets no text out of its place", function()
+  it("escapes the title, the violation and the schedule", function()
     local bad = {}
     for name, value in pairs(result) do
       bad[name] = value
@@ -391,7 +386,7 @@ describe("a page", function()
     assert.are.equal(hostile:gsub("\xff", "\\xff"), about.schedule[1].text)
   end)
 
-  it("lets no text of an app out of its place", function()
+  it("escapes the text that comes from an app", function()
     local folder = hostile_app()
     local run = sim.run { seed = 6, machine = "lua", app = folder, record = true }
     os.execute("rm -r '" .. folder .. "'")
@@ -409,7 +404,7 @@ describe("a page", function()
     assert.are.equal(3, select(2, text:gsub("</script", "")))
   end)
 
-  it("is written where a trace ends in .html, and says where it cannot be", function()
+  it("is written if the trace's path ends in .html, and a failure names the path", function()
     local path = os.tmpname()
     local traced = sim.run { seed = 6, trace = path .. ".html" }
     local text = shell.read(path .. ".html")
@@ -447,9 +442,9 @@ describe("the page's script", function()
     end
   end)
 
-  it("is a script, where there is something that can tell #extra", function()
+  it("is valid JavaScript according to Node.js #extra", function()
     if not os.execute "node --version >/dev/null 2>&1" then
-      return pending "there is no node here"
+      return pending "Node.js is not installed"
     end
     local path = os.tmpname()
     local file = assert(io.open(path .. ".js", "wb"))
@@ -482,7 +477,7 @@ describe("the page's script", function()
 end)
 
 describe("the record of a mutant #extra", function()
-  it("holds its violation", function()
+  it("contains the violation", function()
     local cpath = search.mutants_cpath()
     if not cpath then
       return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)"

@@ -1,12 +1,11 @@
--- The small parts under `moonclave sim`: what is left out as a text, fields found in a source, the
--- generator.
+-- The small Lua modules under `moonclave sim`: trims, made-up arguments and random numbers.
 local fields = require "moonclave.sim.fields"
 local names = require "moonclave.sim.names"
 local randoms = require "moonclave.sim.random"
 local trims = require "moonclave.sim.trim"
 
-describe("what is left out of a run", function()
-  it("is a text, and the text is that again", function()
+describe("a trim, which lists the parts to leave out of a run,", function()
+  it("is unchanged after it is parsed and printed", function()
     for _, text in ipairs {
       "",
       "nodes=3",
@@ -23,24 +22,21 @@ describe("what is left out of a run", function()
     )
   end)
 
-  it("becomes the simulator's options", function()
+  it("is converted to the simulator's options", function()
     local options = {}
     trims.apply(trims.parse "nodes=5 us=7 kinds=crash calm=drops faults=2", options)
-    assert.same(
-      {
-        nodes = 5,
-        duration_us = 7,
-        kinds = 1,
-        calm = 1,
-        faults = { 2 },
-        only_faults = true,
-        only_asks = false,
-      },
-      options
-    )
+    assert.same({
+      nodes = 5,
+      duration_us = 7,
+      kinds = 1,
+      calm = 1,
+      faults = { 2 },
+      only_faults = true,
+      only_asks = false,
+    }, options)
   end)
 
-  it("of --faults is what the list does not name, or names with a minus", function()
+  it("leaves out the faults that --faults does not name, or names with a minus", function()
     local only = trims.kinds_left_out "crash,disk-full"
     assert.is_nil(only.crash)
     assert.is_nil(only.disk_full)
@@ -74,14 +70,17 @@ describe("the fields of arguments", function()
     end
   )
 
-  it("of arguments that are handed on as a whole are all that any function reads", function()
-    local found = of [[
+  it(
+    "include every field that any function reads if the arguments are passed on whole",
+    function()
+      local found = of [[
       function fsm.commands.put(state, command) return command.key end
       function fsm.commands.other(state, command) return helper(state, command) end]]
-    assert.same({ "key" }, found.commands.other)
-  end)
+      assert.same({ "key" }, found.commands.other)
+    end
+  )
 
-  it("are drawn: each is there sometimes, with strings, numbers and booleans", function()
+  it("are each present in some made-up requests, as strings, numbers and booleans", function()
     local draw, random, kinds = fields.generator { "a" }, randoms.new(1), {}
     for _ = 1, 500 do
       kinds[type(draw(random).a)] = true
@@ -105,28 +104,31 @@ describe("the fields of arguments", function()
   end)
 end)
 
-describe("the generator", function()
-  it("gives the same from the same seed, within its limits, and refuses nonsense", function()
-    local one, two = randoms.new(7), randoms.new(7)
-    for _ = 1, 200 do
-      local n = one(10)
-      assert.equal(n, two(10))
-      assert.is_true(n >= 1 and n <= 10)
-      local share = one()
-      assert.equal(share, two())
-      assert.is_true(share >= 0 and share < 1)
-      assert.equal(one:string(5), two:string(5))
-      assert.equal(one:key(), two:key())
-      assert.equal(one:choice { 1, 2, 3 }, two:choice { 1, 2, 3 })
+describe("the random generator", function()
+  it(
+    "repeats its values for a seed, stays within its limits, and rejects bad arguments",
+    function()
+      local one, two = randoms.new(7), randoms.new(7)
+      for _ = 1, 200 do
+        local n = one(10)
+        assert.equal(n, two(10))
+        assert.is_true(n >= 1 and n <= 10)
+        local share = one()
+        assert.equal(share, two())
+        assert.is_true(share >= 0 and share < 1)
+        assert.equal(one:string(5), two:string(5))
+        assert.equal(one:key(), two:key())
+        assert.equal(one:choice { 1, 2, 3 }, two:choice { 1, 2, 3 })
+      end
+      assert.not_equal(one:unique(), one:unique())
+      assert.error_matches(function() one(3, 1) end, "whole numbers")
+      assert.error_matches(function() one:choice {} end, "not empty")
     end
-    assert.not_equal(one:unique(), one:unique())
-    assert.error_matches(function() one(3, 1) end, "whole numbers")
-    assert.error_matches(function() one:choice {} end, "not empty")
-  end)
+  )
 end)
 
 describe("a mistyped name", function()
-  it("has a nearest one, or none", function()
+  it("gets the nearest known name as a suggestion, if one is close", function()
     assert.equal(": did you mean seeds?", names.hint("sedes", { "nodes", "seeds" }))
     assert.equal(
       ": did you mean disk_full?",

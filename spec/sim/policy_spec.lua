@@ -1,5 +1,5 @@
--- Clusters whose members are a policy's business: whatever it says, the voters stay a majority that
--- can be reached, and in the end all agree.
+-- Membership policies in simulated clusters. Whatever a policy asks for, a majority of the voters
+-- stays reachable, and all nodes agree in the end.
 local cluster = require "support.cluster"
 local search = require "sim.search"
 local sim = require "moonclave.sim"
@@ -18,13 +18,13 @@ local function sound(policy)
 end
 
 describe("a simulated cluster", function()
-  it("with the default policy grows by it, and it never fails", function()
+  it("promotes servers by the default policy, which never raises an error", function()
     local met = sound "script"
     assert.is_true(met "promotions" > 0)
     assert.are.equal(0, met "failed")
   end)
 
-  it("with one that wants anything of anybody does what is safe of it", function()
+  it("carries out only the safe actions of a policy that asks for random changes", function()
     local met = sound "dice"
     for _, name in ipairs { "promotions", "losses", "transfers", "refused", "failed" } do
       assert.is_true(met(name) > 0, name .. " was never met")
@@ -32,7 +32,7 @@ describe("a simulated cluster", function()
     assert.is_true(met "refused" > met "done")
   end)
 
-  it("without one is asked nothing", function()
+  it("calls no policy if the option `policy` is none", function()
     for seed = 1, 10 do
       local result = sim.run { seed = seed, policy = "none" }
       assert.is_true(result.ok, sim.report(result))
@@ -40,7 +40,7 @@ describe("a simulated cluster", function()
     end
   end)
 
-  it("goes the same way twice, and another with another policy", function()
+  it("plays the same run with the same policy, and a different run with another", function()
     local seen = {}
     for _, policy in ipairs { "script", "dice", "none" } do
       local first, again =
@@ -51,7 +51,7 @@ describe("a simulated cluster", function()
     end
   end)
 
-  it("finds that an app's own policy fails", function()
+  it("reports a violation if the app's own policy raises an error", function()
     local folder = cluster.folder()
     cluster.write_file(folder .. "/fsm.lua", cluster.read_file "spec/sim/app/fsm.lua")
     cluster.write_file(
@@ -71,7 +71,7 @@ describe("a simulated cluster", function()
     )
   end)
 
-  it("refuses a policy that is none of these", function()
+  it("rejects an unknown value of the option `policy`", function()
     assert.has_error(
       function() sim.run { seed = 1, policy = "whim" } end,
       "policy is 'none', 'script' or 'dice', not 'whim'"

@@ -1,5 +1,5 @@
--- A seed is a run: the same seed gives the same run, to the byte, in this process, in another one,
--- in another build.
+-- The same seed plays the same run to the byte: in this process, in another one, and in another
+-- build.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -29,7 +29,7 @@ local function here(seeds)
 end
 
 describe("a seed", function()
-  it("gives the same run twice, and other seeds give others", function()
+  it("gives the same run twice, and differs from the runs of other seeds", function()
     local first, second = here(10), here(10)
     assert.are.same(first, second)
     local seen = {}
@@ -44,13 +44,16 @@ describe("a seed", function()
     function() assert.are.same(here(5), elsewhere(package.cpath, 5)) end
   )
 
-  it("gives the same run in the build with mutants while none is on #extra", function()
-    local cpath = search.mutants_cpath()
-    if not cpath then
-      return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)"
+  it(
+    "gives the same run in the build with mutants while no mutant is switched on #extra",
+    function()
+      local cpath = search.mutants_cpath()
+      if not cpath then
+        return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)"
+      end
+      assert.are.same(here(10), elsewhere(cpath, 10))
     end
-    assert.are.same(here(10), elsewhere(cpath, 10))
-  end)
+  )
 
   it("gives the same trace, line by line, and the trace does not change the run", function()
     local plain, traced = sim.run { seed = 3 }, sim.run { seed = 3, trace = true }
@@ -60,7 +63,7 @@ describe("a seed", function()
     assert.is_truthy(traced.trace:find("is leader of term", 1, true))
   end)
 
-  it("can be cut to so many steps, and run for so many virtual seconds", function()
+  it("can be limited to a number of steps, or given a duration in virtual seconds", function()
     local cut = sim.run { seed = 5, steps = 500 }
     assert.is_true(cut.ok and cut.cut and cut.steps >= 500 and cut.steps < 1500)
     local long = sim.run { seed = 5, duration = 5 }
@@ -76,8 +79,8 @@ describe("a seed", function()
   end)
 end)
 
-describe("misuse", function()
-  it("is refused with what is wrong", function()
+describe("sim.run", function()
+  it("rejects wrong options with an error that names the mistake", function()
     assert.has_error(
       function() sim.run { seed = 1, sede = 2 } end,
       "sim.run has no option 'sede'"

@@ -1,5 +1,5 @@
--- Backups restored through the log while everything goes wrong: whole or not at all, to one state
--- at one index, and what clients are told afterwards is true of what was restored.
+-- Backups are restored through the log under all faults. A restore happens entirely or not at all,
+-- at the same index on every node, and later replies must agree with the restored state.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -26,28 +26,25 @@ local function all(options)
   return found.sums
 end
 
-describe("operators who restore backups #seeds", function()
-  it(
-    "never break an invariant: nodes are killed, cut off and started again in the middle",
-    function()
-      local sums = all { first = 1, last = SEEDS, jobs = 2, restores = true }
-      print(
-        ("    %d seeds: %d restores begun, %d done, %d given up, %d refused for damage"):format(
-          SEEDS,
-          sums["coverage.restores_begun"],
-          sums["coverage.restores_done"],
-          sums["coverage.restores_aborted"],
-          sums["coverage.restores_refused"]
-        )
+describe("restores of backups #seeds", function()
+  it("keep every invariant while nodes are killed, cut off and restarted", function()
+    local sums = all { first = 1, last = SEEDS, jobs = 2, restores = true }
+    print(
+      ("    %d seeds: %d restores begun, %d done, %d given up, %d refused for damage"):format(
+        SEEDS,
+        sums["coverage.restores_begun"],
+        sums["coverage.restores_done"],
+        sums["coverage.restores_aborted"],
+        sums["coverage.restores_refused"]
       )
-      if SEEDS < 100 then return end -- too few to reach everything
-      for _, what in ipairs { "begun", "done", "aborted", "left", "refused", "retried", "lost" } do
-        assert.is_true(sums["coverage.restores_" .. what] > 0, what .. " was never met")
-      end
+    )
+    if SEEDS < 100 then return end -- too few to reach everything
+    for _, what in ipairs { "begun", "done", "aborted", "left", "refused", "retried", "lost" } do
+      assert.is_true(sums["coverage.restores_" .. what] > 0, what .. " was never met")
     end
-  )
+  end)
 
-  it("nor on the real store, nor with a Lua state machine", function()
+  it("keep every invariant on the real store, and with a Lua state machine", function()
     local few = math.max(4, SEEDS // 10)
     assert.is_true(
       all({ first = 1, last = few, disk = "sqlite", restores = true })["coverage.restores_begun"]
@@ -62,7 +59,7 @@ describe("operators who restore backups #seeds", function()
     })["coverage.restores_begun"] > 0)
   end)
 
-  it("are left out unless they are wanted", function()
+  it("happen only with the option `restores`", function()
     local without, with = sim.run { seed = 3 }, sim.run { seed = 3, restores = true }
     assert.are.equal(0, without.coverage.restores_begun)
     assert.is_true(with.coverage.restores_begun > 0)

@@ -1,11 +1,10 @@
 -- Searches seeds in child processes: the library for the specs here.
 --
---   local found = search.seeds { first = 1, last = 2000, jobs = 2, mutant = "double_vote", stop =
---   true }
+--   local found = search.seeds { first = 1, last = 2000, mutant = "double_vote", stop = true }
 --   found.violations   array of { seed, invariant, text }, ascending; an assert that ended a
 --                      process counts as one
 --   found.sums         seeds, steps, virtual_us, coverage.*, state.* (the cells of
---                      src/sim/checks/coverage.c)
+--                      spec/native/sim/checks/coverage.c)
 local M = {}
 
 local runner = debug.getinfo(1, "S").source:match "^@(.*)search%.lua$" .. "runner.lua"

@@ -68,7 +68,7 @@ describe("simulated clusters #seeds", function()
           assert.are.equal(
             0,
             met,
-            state .. " was met: src/sim/checks/coverage.c calls it impossible"
+            state .. " was met: spec/native/sim/checks/coverage.c calls it impossible"
           )
         else
           assert.is_true(met > 0, name .. " was never met: the seeds do not reach it")
@@ -78,7 +78,7 @@ describe("simulated clusters #seeds", function()
   )
 
   it(
-    "get past a command that kills any node that applies it, once an operator has it skipped",
+    "recover from a command that kills each node that applies it, once an operator skips it",
     function()
       local count = math.max(1, search.budget() // 20)
       local options = { first = 1, last = count, jobs = 2, poison = true }
@@ -92,7 +92,7 @@ describe("simulated clusters #seeds", function()
     end
   )
 
-  it("do the same when half of all messages come late", function()
+  it("keep every invariant when half of all messages are late", function()
     local count = math.max(1, search.budget() // 20)
     local options = { first = 1, last = count, jobs = 2, late = true }
     local found = search.seeds(options)
@@ -112,7 +112,7 @@ describe("simulated clusters #seeds", function()
     end
   )
 
-  it("do the same with the workload as a Lua state machine", function()
+  it("keep every invariant with the workload's state machine in Lua", function()
     local count = math.max(1, search.budget() // 50)
     local options = { first = 1, last = count, machine = "lua", app = "spec/sim/app" }
     local found = search.seeds(options)

@@ -14,25 +14,28 @@ describe("SELECTs under all faults #seeds", function()
   end)
 end)
 
-describe("a cluster by hand", function()
-  it("answers SELECTs: named, for a user, live, over HTTP and in a handler", function()
-    local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 3, seed = 7 }
-    local mine = cluster:live("mine", {}, { user = { id = "ann" } })
-    assert.same({}, mine())
-    cluster:propose("note", { owner = "ann", n = 1, done = true })
-    assert.same({ { n = 1 } }, mine())
-    assert.same(
-      { { n = 1, done = true } },
-      cluster:query("notes", { owner = "ann", after = 0 })
-    )
-    assert.same({}, cluster:query("mine", {}, { user = { id = "bob" } }))
-    assert.same({ { count = 1 } }, cluster:request { path = "/count?owner=ann" }:json())
-    assert.same({ { n = 1 } }, cluster:sql("SELECT n FROM notes WHERE owner = ?", { "ann" }))
-    assert.equal("bad_request", select(2, cluster:query "notes").code)
-    assert.equal("command_failed", select(2, cluster:query "overflows").code)
-    cluster:crash(cluster:leader())
-    assert.same({ { n = 1 } }, cluster:query("page", { owner = "ann" }))
-  end)
+describe("a cluster of the test kit", function()
+  it(
+    "answers named SELECTs, those of a user, live ones, and those of HTTP routes and handlers",
+    function()
+      local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 3, seed = 7 }
+      local mine = cluster:live("mine", {}, { user = { id = "ann" } })
+      assert.same({}, mine())
+      cluster:propose("note", { owner = "ann", n = 1, done = true })
+      assert.same({ { n = 1 } }, mine())
+      assert.same(
+        { { n = 1, done = true } },
+        cluster:query("notes", { owner = "ann", after = 0 })
+      )
+      assert.same({}, cluster:query("mine", {}, { user = { id = "bob" } }))
+      assert.same({ { count = 1 } }, cluster:request { path = "/count?owner=ann" }:json())
+      assert.same({ { n = 1 } }, cluster:sql("SELECT n FROM notes WHERE owner = ?", { "ann" }))
+      assert.equal("bad_request", select(2, cluster:query "notes").code)
+      assert.equal("command_failed", select(2, cluster:query "overflows").code)
+      cluster:crash(cluster:leader())
+      assert.same({ { n = 1 } }, cluster:query("page", { owner = "ann" }))
+    end
+  )
 
   it("ends a SELECT that is too large or endless", function()
     local cluster <close> = sim.cluster { app = APP, nodes = 1, seed = 7 }
@@ -44,17 +47,20 @@ describe("a cluster by hand", function()
     )
   end)
 
-  it("names the disk if a SELECT waits for rows that cannot be written", function()
-    local cluster <close> =
-      sim.cluster { app = "spec/support/notes", nodes = 1, seed = 7, disk = "sqlite" }
-    -- The writer rests after this row, so the next ones wait.
-    cluster:propose("emit", { count = 1, padding = 1 })
-    cluster:propose("emit", { count = 5, padding = 100000 })
-    cluster:disk_full("n1", 100)
-    local _, err = cluster:query("events", {}, { consistency = "stale" })
-    assert.equal("timeout", err.code)
-    assert.matches("disk is full", err.message)
-  end)
+  it(
+    "blames the disk in the error of a SELECT that waits for rows that cannot be written",
+    function()
+      local cluster <close> =
+        sim.cluster { app = "spec/support/notes", nodes = 1, seed = 7, disk = "sqlite" }
+      -- The writer rests after this row, so the next ones wait.
+      cluster:propose("emit", { count = 1, padding = 1 })
+      cluster:propose("emit", { count = 5, padding = 100000 })
+      cluster:disk_full("n1", 100)
+      local _, err = cluster:query("events", {}, { consistency = "stale" })
+      assert.equal("timeout", err.code)
+      assert.matches("disk is full", err.message)
+    end
+  )
 
   it("shows the rows of a timer to a live SELECT", function()
     local cluster <close> = sim.cluster { app = APP, nodes = 3, seed = 7 }

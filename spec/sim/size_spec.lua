@@ -1,6 +1,5 @@
--- An app whose cluster has a small state_bytes_max, under faults: a command is refused on every
--- node alike, is not done, and may be done when it is sent again. The simulator's invariants hold
--- the nodes to that.
+-- An app with a small state_bytes_max, under faults. A command that would exceed the limit is
+-- rejected on every node, is not applied, and may succeed when it is sent again.
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local workload = require "moonclave.sim.workload"
@@ -31,8 +30,8 @@ local function play(app, seed, configure)
   return refused, done
 end
 
-describe("a state that may not grow #extra", function()
-  it("stays below its limit, the same everywhere, and what is told is true", function()
+describe("a state with a size limit #extra", function()
+  it("stays below the limit and equal on all nodes, and all replies are true", function()
     local app = assert(apps.load "examples/kv")
     local refused, done = 0, 0
     for seed = 1, SEEDS do

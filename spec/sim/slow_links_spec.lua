@@ -7,7 +7,7 @@ local trims = require "moonclave.sim.trim"
 describe("slow links #seeds", function()
   local count = math.max(4, search.budget() // 20)
 
-  it("alone cause no election", function()
+  it("cause no election when there is no other fault", function()
     local trim = trims.parse "kinds=all calm=all"
     trim.calm.bandwidth = nil
     local slow_packets = 0
@@ -28,7 +28,7 @@ describe("slow links #seeds", function()
   end)
 
   it(
-    "under all other faults keep every invariant, and let a healed majority make progress",
+    "keep every invariant under all other faults, and let a healed majority make progress",
     function()
       local found = search.seeds { first = 1, last = count, jobs = 2, slow_links = true }
       assert.same({}, found.violations)

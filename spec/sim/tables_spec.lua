@@ -14,7 +14,7 @@ describe("SQL tables under all faults #seeds", function()
     end
   end)
 
-  it("are restored from backups, with their rows or without", function()
+  it("are restored from backups that have their rows, and from backups that do not", function()
     local seeds = math.max(search.budget() // 80, 4)
     local found = search.seeds {
       first = 1,

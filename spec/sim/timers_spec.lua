@@ -4,7 +4,7 @@ local sim = require "moonclave.sim"
 
 local APP, NODES = "spec/sim/timed/alarms.lua", { "n1", "n2", "n3" }
 
-describe("time in a cluster", function()
+describe("a cluster with timers", function()
   local c
   before_each(function() c = sim.cluster { app = APP } end)
   after_each(function() c:close() end)
@@ -21,25 +21,28 @@ describe("time in a cluster", function()
   end
 
   for _, query in ipairs { "held", "held_by_time" } do
-    it("frees a lease of 2 s on every node, and for good: " .. query, function()
-      c:propose("lease", { ms = 2000, expires = query == "held" })
-      local began, leader = c:now(), c:leader()
-      c:run(1.5)
-      everywhere(true, query)
-      c:run(began + 2.1 - c:now())
-      everywhere(false, query)
-      for _, node in ipairs(NODES) do
-        c:clock_jump(node, -3600)
+    it(
+      "ends a lease of 2 s on every node, and it never returns, as seen by the query " .. query,
+      function()
+        c:propose("lease", { ms = 2000, expires = query == "held" })
+        local began, leader = c:now(), c:leader()
+        c:run(1.5)
+        everywhere(true, query)
+        c:run(began + 2.1 - c:now())
+        everywhere(false, query)
+        for _, node in ipairs(NODES) do
+          c:clock_jump(node, -3600)
+        end
+        c:crash(leader)
+        c:settle()
+        c:restart(leader)
+        everywhere(false, query)
       end
-      c:crash(leader)
-      c:settle()
-      c:restart(leader)
-      everywhere(false, query)
-    end)
+    )
   end
 
   it(
-    "costs no entry while nothing is due, and one for all queries that look at the time",
+    "appends no entry while nothing is due, and one for all queries that read the time",
     function()
       c:propose("set", { ms = 100000 })
       local last, asked = status().last_index, {}
@@ -61,7 +64,7 @@ describe("time in a cluster", function()
   )
 
   it(
-    "runs what was due during 10 s without a leader before the first query, and tells how late",
+    "runs the timers of 10 s without a leader before the first query, and says how late they are",
     function()
       c:propose("set", { ms = 2000, count = 3 })
       c:propose("lease", { ms = 2000, expires = true })
@@ -79,7 +82,7 @@ describe("time in a cluster", function()
   )
 
   it(
-    "gives timers that become due during a deploy to the new version; one without a command ends",
+    "runs timers that are due during a deploy in the new version, or drops them if it lacks them",
     function()
       c:propose("set", { how = "every", ms = 1 })
       c:propose("set", { how = "every", ms = 1, name = "raise" })
@@ -137,7 +140,7 @@ describe("time in a cluster", function()
   )
 
   it(
-    "runs 100,000 timers of one millisecond alike on all nodes, though one crashes among them",
+    "runs 100,000 timers of one millisecond identically on all nodes, even if a node crashes",
     function()
       local due, term = c:query "time" + 1000, status().term
       local victim = c:leader() == "n1" and "n2" or "n1"
