@@ -1,7 +1,7 @@
 /*
  * Configurations: which servers are in the cluster, and which of them vote (§6; Ongaro §4).
- * membership.c decides when they change. Here are majorities, the steps between configurations, and
- * their bytes.
+ * membership.c decides when they change. This file computes majorities and the steps between
+ * configurations, and encodes and decodes configurations.
  *
  * The paper's rule for several changes at once: while a joint configuration is in force, agreement
  * needs a majority of the old voters and a majority of the new ones. Every quorum in this program
@@ -411,7 +411,7 @@ void raft_configuration_next(const struct raft_configuration *from, raft_index p
     for (size_t i = 0; i < from->server_count; i++) {
         const struct raft_server *server = &from->servers[i];
         if (server->role != RAFT_VOTER) continue;
-        /* the servers are in order, and so are these */
+        /* The servers are sorted by id, so the outgoing voters are sorted too. */
         next->outgoing[next->outgoing_count++] = server->id;
         if (!raft_configuration_find(next, &server->id))
             raft_configuration_insert(next, server)->role = RAFT_LEAVING;
@@ -431,10 +431,10 @@ void raft_configuration_settled(const struct raft_configuration *joint, raft_ind
 /* ---- encoding: keys in bytewise order ---- */
 
 /*
- * A configuration's bytes: a canonical msgpack map (configuration.h). They travel in entries, in
- * snapshot metas and in the first hello, and the cluster's id is their hash. So equal
- * configurations must have equal bytes, and bytes that are not exactly what encode would write are
- * refused.
+ * A configuration is encoded as a canonical msgpack map (configuration.h). The encoding is used in
+ * entries, in snapshot metadata and in the hello message, and the cluster's id is the hash of the
+ * first configuration. So equal configurations must have equal bytes, and bytes that are not
+ * exactly what encode would write are rejected.
  */
 
 static void write_address(struct buffer *out, const struct raft_address *address)

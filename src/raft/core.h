@@ -30,7 +30,7 @@ struct raft_flight {
 struct raft_catch_up {
     raft_index target; /* of the round under way; 0: none is */
     uint64_t began_us;
-    uint64_t moved_us; /* when its match last moved up, or the round began */
+    uint64_t moved_us; /* when the peer's match index last increased, or the round began */
     uint64_t rounds;   /* completed rounds */
     uint64_t round_us; /* how long the last one took */
 };
@@ -40,7 +40,7 @@ struct raft_catch_up {
 struct raft_sending {
     raft_index index; /* of the snapshot */
     uint64_t begun_us;
-    uint64_t attempt;    /* the present one: chunks carry it, answers echo it */
+    uint64_t attempt;    /* the current attempt: chunks carry it, responses echo it */
     bool offered;        /* nothing else is sent until the offer is answered or found lost */
     bool offer_due;      /* an offer is sent at the end of this step */
     bool interrupted;    /* the attempt failed for another reason than silence */
@@ -56,33 +56,33 @@ struct raft_peer {
     bool voter;
     bool granted;  /* its vote or pre-vote in the present campaign */
     bool unsure;   /* that vote counts only if all voters grant theirs */
-    bool departed; /* removed from the configuration, and told so for a while: never counts */
+    bool departed; /* removed, but still being informed of that; counts in no quorum */
     uint64_t departed_until_us;
 
     enum raft_progress progress;
     raft_index next;      /* nextIndex: the next entry to send, above match */
     raft_index match;     /* matchIndex: up to here its log is the leader's, and durable */
-    uint64_t match_round; /* the newest heartbeat round when it last moved up */
-    bool forgot;          /* it has lost entries that it acknowledged in this term: never counts */
-    uint64_t forgot_us;   /* when that was found out */
+    uint64_t match_round; /* the newest heartbeat round when `match` last increased */
+    bool forgot;          /* it lost entries acknowledged in this term; counts in no quorum */
+    uint64_t forgot_us;   /* when the loss was detected */
     bool paused; /* probing: an append is in flight, or nothing may be sent until it answers */
     bool send_heartbeat;    /* at the end of this step */
     uint64_t round;         /* the newest heartbeat round that it has echoed */
     uint64_t answered_us;   /* when it last answered in this term; 0: never */
-    uint64_t contact_us;    /* that, or a later sign of life (slow_link.c) */
+    uint64_t contact_us;    /* answered_us, or a later sign of life (slow_link.c) */
     bool declines;          /* its last answer said that it would not take over leadership */
     uint64_t ignored_us;    /* when it last failed to take over leadership in this term; 0: never */
     raft_index commit_sent; /* the newest commit index it was told */
     bool eager;             /* it wants to hear of commits at once */
     uint64_t log_read_token; /* of its outstanding READ_LOG; 0: none */
-    uint64_t lease_until_us; /* it helps no other candidate before this; 0: no promise */
+    uint64_t lease_until_us; /* it supports no other candidate until then; 0: no promise */
     struct raft_catch_up catch_up;
 
     struct raft_flight *flights; /* oldest first */
     size_t flight_count, flight_capacity;
     size_t flight_bytes;
     struct raft_sending sending;
-    bool returning; /* a snapshot has arrived, and it needs the log after it: do not compact that */
+    bool returning; /* it has installed a snapshot, so the log after that must be kept for it */
 };
 
 struct raft_peers {
@@ -106,7 +106,7 @@ struct raft_contexts {
 /* Reads at a leader (reads.c). A read is confirmed by any round that began after it. */
 #define RAFT_ROUNDS_KEPT 32
 struct raft_reads {
-    uint64_t round; /* the newest round; numbers ascend while the process runs */
+    uint64_t round; /* the newest round; numbers increase while the process runs */
     /* when the newest rounds began, by their number modulo the size */
     uint64_t began_us[RAFT_ROUNDS_KEPT];
     uint64_t asked_round;         /* the round that confirms `asked` */
@@ -117,7 +117,7 @@ struct raft_reads {
 
 /* Reads at a follower, which asks its leader for an index. One request is outstanding at a time. */
 struct raft_asking {
-    uint64_t identity;                       /* of the newest request; 0: none is out */
+    uint64_t identity;                       /* of the newest request; 0 if none is outstanding */
     uint64_t since_us;                       /* the oldest read has waited since then */
     uint64_t again_us;                       /* when a new request replaces an unanswered one */
     struct raft_contexts asked;              /* the reads that the outstanding request serves */
@@ -131,15 +131,15 @@ struct raft_transfer {
     uint64_t resend_us;    /* when TIMEOUT_NOW is sent again, if the target has the whole log */
     uint64_t deadline_us;
     uint64_t next_us;      /* when another voter replaces the target; 0: never */
-    uint64_t priority_min; /* of that voter */
+    uint64_t priority_min; /* the minimum priority of that other voter */
 };
-#define RAFT_OFFER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
+#define RAFT_OFFER_TIMEOUTS 4 /* election timeouts before a leader offers a transfer */
 
-/* An early election: the server believes that nobody leads, and does not wait for its timeout
+/* An early election: the server believes that there is no leader, and does not wait for its timeout
  * (election.c). */
 struct raft_early_election {
     bool just_started;    /* it has met neither a leader nor a candidate since its start */
-    uint64_t campaign_us; /* its turn to ask for pre-votes */
+    uint64_t campaign_us; /* when it asks for pre-votes */
     uint64_t until_us;    /* after that only the election timeout counts */
 };
 
@@ -159,7 +159,7 @@ struct raft_snapshots {
     size_t count;
     uint64_t token;       /* of the last CHUNK_READ, CHUNK_WRITE or SNAPSHOT_INSTALL */
     uint64_t attempt;     /* the number of the last attempt to send a snapshot */
-    raft_index keep_from; /* the owner allows the log before this index to go; 0: no limit given */
+    raft_index keep_from; /* entries before this index may be removed; 0 if not given */
 };
 
 /* A snapshot being received from the leader of a term (install.c). */
@@ -167,15 +167,15 @@ struct raft_incoming {
     struct raft_snapshot_meta meta; /* its configuration is owned; index 0: none */
     struct raft_id from;
     raft_term leader_term;
-    uint64_t attempt;     /* the newest of the leader's */
+    uint64_t attempt;     /* the leader's newest attempt */
     uint64_t offer_token; /* of the CHUNK_WRITE that asked how much has been written */
     bool asking;          /* that CHUNK_WRITE has not been answered */
     uint64_t given;       /* bytes handed to the disk */
-    bool complete;        /* all are written: from now on the log must not change */
+    bool complete;        /* all bytes are written, and the log is frozen */
     uint64_t token;       /* of the SNAPSHOT_INSTALL; 0: not emitted yet */
 };
 
-/* What the effects point into: valid until the next step. */
+/* The memory that effects point into. It is valid until the next step. */
 struct raft_arena {
     struct raft_effect *effects;
     size_t count, capacity;
@@ -191,7 +191,7 @@ struct raft_emitted {
     struct raft_role_state part;
     uint64_t configuration_changes;
     raft_index applied;   /* APPLY was emitted up to here */
-    uint64_t deadline_us; /* 0: none, or it has come */
+    uint64_t deadline_us; /* 0 if there is none, or it has passed */
     raft_index snapshot_from;
 };
 
@@ -203,7 +203,7 @@ struct raft {
     struct random random;
     bool started;
     uint64_t now_us;
-    struct error *error; /* the caller's, during a step: takes the text of a failure; may be null */
+    struct error *error; /* receives the message of a failure during a step; may be null */
 
     /* persistent on all servers, by way of the gate */
     struct raft_hard_state hard_state; /* currentTerm, votedFor */
@@ -223,9 +223,9 @@ struct raft {
     struct raft_incoming incoming;
     struct raft_asking asking;
     struct raft_early_election early;
-    bool own_vote;            /* its own vote counts: it is durable, or need not be */
+    bool own_vote;            /* its own vote counts: it is durable, or only a pre-vote */
     bool by_transfer;         /* the candidate got TIMEOUT_NOW, so voters accept it at once */
-    uint64_t silent_until_us; /* a promise made before a restart may bind it until then */
+    uint64_t silent_until_us; /* no voting until then, because of a promise before a restart */
     /* the leader's last message or sign of life, while `leader` is another server */
     uint64_t heard_us;
     uint64_t waiting_since_us;    /* the election timeout runs from here */
@@ -237,7 +237,7 @@ struct raft {
     raft_index term_start; /* index of this term's NOOP */
     uint64_t leader_since_us;
     uint64_t heartbeat_due_us;
-    uint64_t quorum_check_us; /* the quorum cannot be out of reach before then */
+    uint64_t quorum_check_us; /* when contact with a quorum is next checked */
     uint64_t commit_push_us;  /* idle followers are told of a new commit then; 0: nothing to tell */
     raft_index settled_index; /* entries up to here are committed and durable here */
     size_t uncommitted_bytes; /* of the entries in memory after settled_index */
@@ -259,13 +259,13 @@ typedef enum error_code raft_message_handler(struct raft *raft, const struct raf
 /* All functions that return a deadline return 0 if there is none. */
 
 /* ---- raft.c: effects ---- */
-/* fill it before emitting another */
+/* Adds an effect and returns it. The pointer is valid only until the next call. */
 struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type);
 void raft_send(struct raft *raft, const struct raft_message *message);
 struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type,
                                     const struct raft_id *to);
-/* These two keep entries or a chunk alive for this step's messages. Each may be called once in a
- * step. */
+/* These two functions keep entries or a chunk alive for this step's messages. Each may be called
+ * once in a step. */
 const struct raft_entry *raft_arena_entries(struct raft_arena *arena,
                                             const struct raft_entry *entries, size_t count);
 struct raft_payload raft_arena_chunk(struct raft_arena *arena, const struct raft_payload *bytes);
@@ -275,7 +275,7 @@ raft_event_handler raft_gone, raft_reached;
 raft_message_handler raft_receive_request_vote, raft_receive_vote;
 /* `term` is this server's or a higher one. `leader` is null if it is unknown. */
 void raft_become_follower(struct raft *raft, raft_term term, const struct raft_id *leader);
-bool raft_may_campaign(const struct raft *raft); /* true for a voter whose disk takes writes */
+bool raft_may_campaign(const struct raft *raft); /* true for a voter whose disk accepts writes */
 void raft_campaign(struct raft *raft);
 void raft_campaign_at_once(struct raft *raft); /* after TIMEOUT_NOW, without a pre-vote */
 void raft_count_votes(struct raft *raft);
@@ -286,7 +286,7 @@ void raft_dropped_remember(struct raft *raft, struct raft_position dropped); /* 
 void raft_dropped_forget(struct raft *raft); /* called after each step */
 void raft_lease_remember(struct raft *raft); /* called at START */
 void raft_lease_promise(struct raft *raft);  /* called on hearing the leader */
-/* the duration of a promise in microseconds; 0: no leases */
+/* Returns the duration of a voter's promise in microseconds, or 0 if leases are disabled. */
 uint64_t raft_lease_promised(const struct raft *raft);
 
 /* ---- follower.c ---- */
@@ -307,18 +307,18 @@ struct raft_peer *raft_peers_find(const struct raft_peers *peers, const struct r
  * entries. */
 const struct raft_peer *raft_peers_counted(const struct raft_peers *peers,
                                            const struct raft_id *id);
-/* Forgets what is in flight: sending begins again at `next`, in this progress. */
+/* Forgets the appends in flight, and resumes sending at `next` in the state `progress`. */
 void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft_index next);
 void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
-/* assigns the entry's term, index and chain */
+/* Appends an entry to the leader's log, and assigns its term, index and chain. */
 void raft_append_own(struct raft *raft, struct raft_entry *entry);
 void raft_replicate(struct raft *raft);     /* sends what every peer may be sent */
 void raft_heartbeat_all(struct raft *raft); /* the heartbeats leave at the end of this step */
-/* `match` is durable at the peer */
+/* Records that the peer durably has the leader's log up to `match`. */
 void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match);
 void raft_advance_commit(struct raft *raft);
-/* up to where a server has the leader's log */
+/* Returns the index up to which a server durably has the leader's log. `context` is the core. */
 raft_index raft_durable_at(void *context, const struct raft_id *id);
 void raft_leader_timer(struct raft *raft);
 uint64_t raft_leader_deadline(const struct raft *raft);
@@ -338,22 +338,22 @@ void raft_reads_deinit(struct raft *raft);
 
 /* ---- membership.c ---- */
 raft_event_handler raft_configure;
-/* it decides every quorum */
+/* Returns the effective configuration: the newest in the log, which determines every quorum. */
 const struct raft_configuration *raft_effective(const struct raft *raft);
-bool raft_configuration_pending(const struct raft *raft); /* it is not committed, or joint */
-/* the leader's next step after a configuration is committed */
+bool raft_configuration_pending(const struct raft *raft); /* it is uncommitted or joint */
+/* Takes the leader's next step after a configuration is committed. */
 void raft_follow_membership(struct raft *raft);
-/* makes the peers those of the effective configuration */
+/* Updates the list of peers to match the effective configuration. */
 void raft_follow_configuration(struct raft *raft);
 void raft_peers_deinit(struct raft_peers *peers);
-/* the last entry it may be sent */
+/* Returns the index of the last entry that may be sent to the peer. */
 raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer);
-/* it may not get the whole log */
+/* Returns true if the end of the log is being withheld from the peer. */
 bool raft_held_back(const struct raft *raft, const struct raft_peer *peer);
 /* Begins a round of catching up that ends at `last`, if the peer lacks entries and no round is
  * under way. */
 void raft_catch_up_begin(struct raft *raft, struct raft_peer *peer, raft_index last);
-/* called when the peer's match has grown */
+/* Called when the peer's match index has increased. */
 void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer);
 bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer);
 bool raft_stuck(const struct raft *raft, const struct raft_peer *peer);
@@ -361,29 +361,29 @@ bool raft_stuck(const struct raft *raft, const struct raft_peer *peer);
 /* ---- transfer.c ---- */
 raft_event_handler raft_request_transfer;
 raft_message_handler raft_receive_timeout_now;
-/* sends TIMEOUT_NOW once the target has the whole log */
+/* Sends TIMEOUT_NOW once the target has the whole log. */
 void raft_advance_transfer(struct raft *raft);
-/* abandons a transfer, or begins one to a preferred server */
+/* Abandons a transfer that has timed out, or begins a transfer to a preferred server. */
 void raft_transfer_timer(struct raft *raft);
 uint64_t raft_transfer_deadline(const struct raft *raft);
-/* to the best server that has at least `match` */
+/* Sends TIMEOUT_NOW to the best voter whose match index is at least `match`, if there is one. */
 void raft_transfer_at_once(struct raft *raft, raft_index match);
 bool raft_declines(const struct raft *raft); /* this server would not take over leadership now */
-/* it is expected to take over if asked */
+/* Returns true if the peer is expected to accept a leadership transfer. */
 bool raft_willing(const struct raft *raft, const struct raft_peer *peer);
 
 /* ---- slow_link.c ---- */
 raft_event_handler raft_arriving;
 raft_message_handler raft_receive_receiving;
-/* such a message should overtake data now */
+/* Returns true if a message of this type should currently overtake data. */
 bool raft_is_urgent(const struct raft *raft, enum raft_message_type type);
-/* only while a link is slow */
+/* Sends an additional heartbeat that overtakes data. Does nothing unless a link is slow. */
 void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer);
 
 /* ---- snapshot.c ---- */
 raft_event_handler raft_snapshot_taken;
 void raft_snapshots_deinit(struct raft_snapshots *snapshots);
-/* copies it as the newest */
+/* Records a copy of `meta` as the newest snapshot. */
 void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta);
 const struct raft_snapshot_meta *raft_snapshots_newest(const struct raft *raft); /* null: none */
 /* `index` must be that of the newest snapshot, or of one that is being sent. */
@@ -394,11 +394,11 @@ void raft_compact(struct raft *raft);
 raft_event_handler raft_chunk_was_read, raft_chunk_was_written, raft_snapshot_was_installed,
     raft_snapshot_failed;
 raft_message_handler raft_receive_install_snapshot, raft_receive_snapshot_result;
-/* begins or continues sending */
+/* Begins or continues sending a snapshot to the peer. */
 void raft_send_snapshot(struct raft *raft, struct raft_peer *peer);
 void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer);
 void raft_sending_done(struct raft_peer *peer); /* the peer can continue from the log */
-/* it has been silent for long */
+/* Returns true if the peer has been silent for so long that nothing is kept for it any more. */
 bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer);
 void raft_install(struct raft *raft); /* emits SNAPSHOT_INSTALL once no write is outstanding */
 void raft_incoming_forget(struct raft_incoming *incoming);

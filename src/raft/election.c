@@ -1,6 +1,6 @@
 /*
- * Elections: who leads, and in which term (§5.1, §5.2, §5.4.1; "RequestVote RPC" and "Rules for
- * Servers" in Figure 2).
+ * Elections: roles, terms and votes (§5.1, §5.2, §5.4.1; "RequestVote RPC" and "Rules for Servers"
+ * in Figure 2).
  *
  *   follower ──timeout──▶ pre-candidate ──quorum──▶ candidate ──quorum──▶ leader
  *      ▲                        │  ▲                   │  │                 │
@@ -9,28 +9,28 @@
  *            a quorum out of reach, a full disk, a configuration without it
  *
  * The paper's rules:
- * - A follower that hears neither a leader nor a candidate that it votes for, for an election
- *   timeout, campaigns.
+ * - A follower campaigns if, for an election timeout, it neither hears from a leader nor grants a
+ *   vote.
  * - A candidate enters the next term, votes for itself and asks all others. A majority makes it the
  *   leader, a message from a leader makes it a follower, and another timeout begins another
  *   election.
  * - A server votes once in a term, first come, first served, and only for a log that is at least as
- *   good as its own.
+ *   up-to-date as its own.
  *
  * Where this differs from the paper:
  * - Pre-vote (Ongaro §9.6): a server first asks whether it could win. A server that was cut off
  *   thus raises no term.
  * - A server that hears a leader ignores other candidates (Ongaro §4.2.3), unless the leader has
- *   sent them (§3.10): a server that was removed, and does not know it, must not depose the leader
- *   of the others.
+ *   told them to campaign (§3.10). A server that was removed, and does not know it, must not depose
+ *   the leader of the others.
  * - With leases, a voter keeps its promise to a leader even after hearing of a later term, or after
  *   a restart (§6.4.1).
  * - A server holds an early election when its leader's process seems to have ended, and after its
  *   own start: it asks for pre-votes before its timeout. If it is wrong, the servers that hear the
  *   leader ignore it. An early election raises one term at most.
  * - A vote request, like a vote, waits until term, vote *and log* are durable. A candidate that
- *   asks earlier can crash, come back with less of a log, campaign in the same term and use a vote
- *   that was given to what it has lost.
+ *   asks earlier can crash, come back with a shorter log, campaign in the same term, and use a vote
+ *   that was granted because of entries that it has lost.
  * - A server whose disk has dropped the end of its log gives only an unsure vote to a log that may
  *   lack those entries.
  */
@@ -40,7 +40,8 @@
 #include <string.h>
 
 #define PREFERRED_MAX 2 /* a server waits for at most this many voters of higher priority */
-/* per heartbeat interval; a step should be long enough for a pre-vote and a write */
+/* The number of steps of an early election per heartbeat interval. A step should be long enough for
+ * a pre-vote and a write. */
 #define EARLY_STEPS 5
 
 const char *raft_role_name(enum raft_role role)
@@ -70,8 +71,8 @@ static void assign_role(struct raft *raft, enum raft_role role)
     raft->role = role;
 }
 
-/* A new term begins without a vote, or with one's own: both change together, and so are one
- * write. */
+/* Enters a new term, with no vote or with a vote for this server. The term and the vote change
+ * together, so they are stored by one write. */
 static void enter_term(struct raft *raft, raft_term term, const struct raft_id *vote)
 {
     assert(term > raft->hard_state.term);
@@ -107,15 +108,15 @@ void raft_restart_election_timeout(struct raft *raft)
 
 /* ---- a voter's promise to its leader ---- */
 
-/* For this long after it has heard its leader, this server helps no other candidate. 0: it promises
- * nothing. */
+/* Returns how long after hearing its leader this server supports no other candidate, or 0 if it
+ * makes no such promise. */
 uint64_t raft_lease_promised(const struct raft *raft)
 {
     return raft->settings.leases ? raft->settings.election_timeout_us : 0;
 }
 
-/* The server has heard its leader. The promise is durable before the server answers. A longer
- * promise made before a restart is kept while it may still bind. */
+/* Records the promise when the server hears its leader. The promise is durable before the server
+ * answers. A longer promise made before a restart is kept while it may still be in force. */
 void raft_lease_promise(struct raft *raft)
 {
     uint64_t promise_us = raft_lease_promised(raft);
@@ -145,7 +146,7 @@ void raft_lease_remember(struct raft *raft)
  * that still exists is lost. That lets a cluster go on after a power loss that has torn the last
  * write on every server.
  *
- * To hear a leader is not enough to end this state, because the leader may fail before it has sent
+ * Hearing a leader is not enough to end this state, because the leader may fail before it has sent
  * the entries again. It ends when the log reaches the position: with the same entries, or with an
  * entry of a later term.
  */
@@ -205,8 +206,8 @@ static uint64_t early_step_us(const struct raft *raft)
     return (raft->settings.heartbeat_us + EARLY_STEPS - 1) / EARLY_STEPS;
 }
 
-/* Servers begin an early election together. To avoid a split vote they take turns: by priority,
- * then by id. */
+/* Servers begin an early election together. To avoid a split vote they campaign one after another,
+ * ordered by priority and then by id. */
 static bool goes_before(const struct raft *raft, const struct raft_id *one,
                         const struct raft_id *other)
 {
@@ -226,8 +227,8 @@ static size_t rank(const struct raft *raft)
     return count;
 }
 
-/* Schedules this server's turn `steps` after its promises have ended. Until then the leader may be
- * alive, and may answer reads by its lease. */
+/* Schedules this server's campaign for `steps` steps after its promises have ended. Until then the
+ * leader may be alive, and may answer reads by its lease. */
 static void schedule_early(struct raft *raft, size_t steps)
 {
     uint64_t free_us = raft_max(raft->silent_until_us, raft->heard_us + raft_lease_promised(raft));
@@ -246,8 +247,8 @@ enum error_code raft_gone(struct raft *raft, const struct raft_event *event)
     return ERROR_OK;
 }
 
-/* A leader makes itself known at once. A server that has just started leaves it one step to do
- * so. */
+/* Handles a new connection to a peer. A leader sends a heartbeat at once. A server that has just
+ * started therefore waits one extra step for such a heartbeat before it campaigns. */
 enum error_code raft_reached(struct raft *raft, const struct raft_event *event)
 {
     struct raft_peer *peer = raft_peers_find(&raft->peers, &event->peer);
@@ -256,7 +257,7 @@ enum error_code raft_reached(struct raft *raft, const struct raft_event *event)
     return ERROR_OK;
 }
 
-/* ---- the side that asks for votes ---- */
+/* ---- requesting votes ---- */
 
 static bool votes_in(const struct raft *raft, const struct raft_configuration *configuration)
 {
@@ -265,7 +266,7 @@ static bool votes_in(const struct raft *raft, const struct raft_configuration *c
     return !server || raft->incarnation == 0 || server->incarnation == raft->incarnation;
 }
 
-/* Only voters campaign, and only while their disk takes writes. Two cases need care:
+/* Only voters campaign, and only while their disk accepts writes. Two cases need care:
  * - A configuration that takes this server's vote away may not be committed. The server then
  *   campaigns as a voter of the one before it, since it may be the only one that has that entry
  *   (membership.c); its own vote does not count.
@@ -295,7 +296,7 @@ static void ask(struct raft *raft, const struct raft_peer *peer)
 /* Requests are repeated until they are answered (§5.1): one may be lost, or may arrive while a
  * voter is still bound by its promise to the old leader. A voter grants its vote again to the same
  * candidate. In an early election all voters are asked again, so that they keep deferring their own
- * turns. */
+ * campaigns. */
 static void ask_for_votes(struct raft *raft)
 {
     raft->ask_again_us =
@@ -384,8 +385,9 @@ void raft_campaign_at_once(struct raft *raft)
     campaign(raft, RAFT_CANDIDATE, true);
 }
 
-/* A granted pre-vote is of the term that was asked for, which nobody has entered yet. A refusal is
- * of the voter's own term: a higher one has made this server a follower by now (raft.c). */
+/* A granted pre-vote carries the requested term, which no server has entered yet. A rejection
+ * carries the voter's own term. If that term is higher, raft.c has already made this server a
+ * follower. */
 enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *message)
 {
     const struct raft_vote *vote = &message->vote;
@@ -427,17 +429,18 @@ uint64_t raft_election_deadline(const struct raft *raft)
     return raft->role == RAFT_FOLLOWER ? due_us : raft_min(due_us, raft->ask_again_us);
 }
 
-/* ---- the side that votes ---- */
+/* ---- granting votes ---- */
 
 /* A server that hears a leader ignores a vote request, including its term. Otherwise a server that
- * was cut off or removed could depose that leader. If the leader itself asks, it no longer leads.
+ * was cut off or removed could depose that leader. If the request comes from the leader itself,
+ * that server is no longer the leader.
  *
  * With leases the voter's promise counts, even if the voter no longer knows to whom it was given:
  * it may have heard of a higher term since, or have restarted. */
 static bool ignores_candidate(const struct raft *raft, const struct raft_message *message)
 {
     if (message->request_vote.transfer) return false;
-    /* it has a quorum, or will notice within an election timeout */
+    /* A leader either has a quorum, or will step down within an election timeout. */
     if (raft->role == RAFT_LEADER) return true;
     if (raft->now_us < raft->silent_until_us) return true;
     if (raft_id_none(&raft->leader) && !raft->settings.leases) return false;
@@ -464,8 +467,8 @@ static bool free_to_vote(const struct raft *raft, const struct raft_id *candidat
     return raft_id_none(vote) && raft_id_none(&raft->leader);
 }
 
-/* Of two servers with equal logs in an early election, only the one whose turn is first gets the
- * other's pre-vote. */
+/* Of two servers with equal logs in an early election, only the server that is first in the order
+ * of goes_before gets the other's pre-vote. */
 static bool goes_first(const struct raft *raft, const struct raft_message *message)
 {
     const struct raft_request_vote *request = &message->request_vote;
@@ -475,7 +478,7 @@ static bool goes_first(const struct raft *raft, const struct raft_message *messa
            goes_before(raft, &raft->id, &message->from);
 }
 
-/* In an early election a server defers its own turn after it has granted a pre-vote. */
+/* In an early election a server defers its own campaign after it has granted a pre-vote. */
 static void yield_to_candidate(struct raft *raft)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, raft->hard_state.term, NULL);
@@ -512,7 +515,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
 {
     const struct raft_request_vote *request = &message->request_vote;
 
-    /* 1. A candidate of an older term is refused. A pre-candidate must learn the newer term. */
+    /* 1. A candidate of an older term is rejected. A pre-candidate must learn the newer term. */
     if (message->term < raft->hard_state.term) {
         answer(raft, message, false);
         return ERROR_OK;
@@ -528,7 +531,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
         return ERROR_OK;
     }
 
-    /* 2. A candidate gets the vote if its log is at least as good, and this term's vote is free. */
+    /* 2. A candidate gets the vote if its log is up-to-date and no other has this term's vote. */
     if (message->term > raft->hard_state.term) raft_become_follower(raft, message->term, NULL);
     raft->early = (struct raft_early_election){0}; /* an election is under way */
     bool granted = free_to_vote(raft, &message->from) && up_to_date(raft, request);

@@ -1,6 +1,7 @@
 /*
- * An entry's bytes: entry.h has the layout, and what each hash covers. Decoding borrows: the
- * payload stays where it is, and the caller that keeps the entry keeps the payload's blob alive.
+ * Encodes, decodes and hashes log entries. entry.h describes the layout and what each hash covers.
+ * Decoding does not copy the payload, so a caller that keeps the entry must keep the payload's blob
+ * alive.
  */
 #include "raft/entry.h"
 
@@ -54,7 +55,7 @@ static uint64_t known_digest(const struct raft_entry *entry)
     return entry->digest != 0 ? entry->digest : digest_of(entry);
 }
 
-/* Bytes 0 ... 55: what the chain covers. */
+/* Writes bytes 0 to 55 of the header, which are the fields that the chain covers. */
 static void put_fields(const struct raft_entry *entry, uint8_t *out)
 {
     size_t payload_size = raft_entry_size(entry) - RAFT_ENTRY_HEADER_SIZE;

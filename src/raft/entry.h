@@ -1,6 +1,6 @@
 /*
- * An entry's bytes, the same on disk, on the wire and for the hash chain. Little-endian, 72 bytes
- * and the payload:
+ * The encoding of a log entry, which is the same on disk, on the wire and in the hash chain. It is
+ * a little-endian header of 72 bytes, followed by the payload:
  *
  *    0  u8   format level        24  u64  time_ms
  *    1  u8   type                32  u64  seed
@@ -31,21 +31,22 @@
 uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous);
 /* Sets the chain value and the digest of a new entry. */
 void raft_entry_link(struct raft_entry *entry, uint64_t previous);
-/* Is entry->chain right? Uses the digest if it is known, while raft_entry_chain always reads the
- * payload. */
+/* Returns true if entry->chain is correct after an entry with chain `previous`. Uses the cached
+ * digest if there is one, whereas raft_entry_chain always hashes the payload. */
 bool raft_entry_follows(const struct raft_entry *entry, uint64_t previous);
 
-static inline size_t raft_entry_size(const struct raft_entry *entry) /* of all its bytes */
+/* the encoded size, in bytes */
+static inline size_t raft_entry_size(const struct raft_entry *entry)
 {
     size_t provenance = entry->flags & RAFT_ENTRY_PROVENANCE ? RAFT_ENTRY_PROVENANCE_SIZE : 0;
     return RAFT_ENTRY_HEADER_SIZE + provenance + entry->payload.bytes.size;
 }
-/* appends all its bytes */
+/* Appends the encoded entry to `out`. */
 void raft_entry_encode(const struct raft_entry *entry, struct buffer *out);
 
-/* Reads one entry from the start of `bytes`; *size is what it took. The payload points into `bytes`
- * (blob null). OK; CORRUPT: checksum or length wrong; VERSION: unknown version or type (the text
- * says which). */
+/* Decodes one entry from the start of `bytes`, and sets *size to its encoded size. The payload
+ * points into `bytes`, and its blob is null. Returns CORRUPT if the checksum or the length is
+ * wrong, and VERSION if the format level or the type is unknown (the message says which). */
 enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, size_t *size,
                                   struct error *error);
 

@@ -1,10 +1,10 @@
 /*
  * The follower: what a server does with AppendEntries (§5.3; "AppendEntries RPC" in Figure 2).
  *
- * The paper gives the receiver five rules. raft_receive_append keeps them in this order:
- *   1. Refuse a leader of an older term.
- *   2. Refuse where this log has no entry of prev_term at prev_index. Logs that agree there agree
- *      in all before it.
+ * The paper gives the receiver five rules. raft_receive_append applies them in this order:
+ *   1. Reject a leader of an older term.
+ *   2. Reject the append if this log has no entry of prev_term at prev_index. Logs that agree there
+ *      also agree in all earlier entries.
  *   3. Where an entry contradicts the leader's (same index, other term), remove it and everything
  *      after it.
  *   4. Append the entries that are new.
@@ -12,11 +12,11 @@
  *      has verified.
  *
  * Where this differs from the paper:
- * - A refusal carries a hint, so that the leader goes back term by term, not entry by entry (§5.3
+ * - A rejection carries a hint, so that the leader goes back term by term, not entry by entry (§5.3
  *   suggests it).
- * - The disk works in the background. An answer covers durable entries only. While some are not
- *   durable yet it waits, and then covers all that became durable together. A heartbeat is answered
- *   at once.
+ * - The disk works in the background, and a response covers durable entries only. The response
+ *   waits while entries are being written, and then covers all entries that became durable
+ *   together. A heartbeat is answered at once.
  * - The paper proves that no leader contradicts a committed entry. The proof needs disks that keep
  *   what they have written, and some do not. So this node checks, and stops rather than remove such
  *   an entry.
@@ -45,7 +45,7 @@ enum error_code raft_hear_leader(struct raft *raft, const struct raft_message *m
     return ERROR_OK;
 }
 
-/* ---- what is committed stays ---- */
+/* ---- committed entries are never removed ---- */
 
 /* The result includes what was known to be committed before the last start. */
 raft_index raft_known_commit(const struct raft *raft)
@@ -67,8 +67,8 @@ enum error_code raft_contradicted(const struct raft *raft, raft_index index, raf
 
 /* ---- answers ---- */
 
-/* While entries are being written, the answer names the last of them. A leader that probes would
- * otherwise take the answer to each heartbeat as a sign that they were lost, and send them
+/* While entries are being written, the response names the last of them. A probing leader would
+ * otherwise take the response to each heartbeat as a sign that the entries were lost, and send them
  * again. */
 static void answer_success(struct raft *raft)
 {
@@ -89,8 +89,8 @@ static void answer_success(struct raft *raft)
 /* The hint is the last entry here that the leader's log could also have: at prev_index that log has
  * prev_term, so no entry before it is of a later term.
  *
- * The answer is in the present term. A round of an older term is not echoed: its leader may have
- * restarted, lead again, and count its rounds from the beginning. */
+ * The response carries the current term. A round of an older term is not echoed, because its sender
+ * may have restarted, become the leader again, and be counting its rounds from the beginning. */
 static void answer_failure(struct raft *raft, const struct raft_message *request)
 {
     const struct raft_append *append = &request->append;
@@ -112,8 +112,8 @@ static void answer_failure(struct raft *raft, const struct raft_message *request
 
 /* ---- the five rules ---- */
 
-/* No leader sends entries that are not contiguous, or of a later term than the message: these are
- * dropped. */
+/* No leader sends entries that are not contiguous, or of a later term than the message. Such a
+ * message is dropped. */
 static bool well_formed(const struct raft_message *message)
 {
     const struct raft_append *append = &message->append;
@@ -127,9 +127,9 @@ static bool well_formed(const struct raft_message *message)
     return term <= message->term;
 }
 
-/* Rule 2: does this log agree with the leader's up to prev_index? What a snapshot covers here is
- * committed, so every later leader has it (Leader Completeness, Figure 3): it need not be
- * compared. */
+/* Rule 2: sets *agreed if this log agrees with the leader's up to prev_index. Entries that this
+ * server's snapshot covers are committed, so every later leader has them (Leader Completeness,
+ * Figure 3) and they need not be compared. */
 static enum error_code agree(struct raft *raft, const struct raft_append *append, bool *agreed)
 {
     raft_index prev = append->prev_index;
@@ -141,7 +141,8 @@ static enum error_code agree(struct raft *raft, const struct raft_append *append
 }
 
 /* Rule 3: counts the entries that this log already has, up to the first contradiction. Equal terms
- * at equal indexes must mean equal entries (Log Matching, Figure 3): the hash chain proves it. */
+ * at equal indexes must mean equal entries (Log Matching, Figure 3): the hash chain verifies
+ * that. */
 static enum error_code skip_known(const struct raft *raft, const struct raft_append *append,
                                   size_t *known)
 {
@@ -165,8 +166,8 @@ static enum error_code skip_known(const struct raft *raft, const struct raft_app
     return ERROR_OK;
 }
 
-/* Rule 4: appends. Right after a truncation only the disk may know the chain. Then the first entry
- * is accepted by its checksum alone, and the following ones are checked again. */
+/* Rule 4: appends the new entries. Right after a truncation only the disk may know the chain. Then
+ * the first entry is accepted by its checksum alone, and the following ones are checked again. */
 static enum error_code append_new(struct raft *raft, const struct raft_append *append, size_t known)
 {
     struct raft_log *log = &raft->log;
@@ -211,7 +212,7 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     const struct raft_append *append = &message->append;
     struct raft_following *following = &raft->following;
 
-    /* 1. A stale leader is refused: the answer tells it the newer term. */
+    /* 1. A stale leader is rejected: the answer tells it the newer term. */
     if (message->term < raft->hard_state.term) {
         answer_failure(raft, message);
         return ERROR_OK;
@@ -227,7 +228,7 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     following->prev_index = append->prev_index;
     following->round = raft_max(following->round, append->round);
 
-    /* 2. Refuse if the logs do not agree at prev_index. */
+    /* 2. Reject if the logs do not agree at prev_index. */
     bool agreed;
     code = agree(raft, append, &agreed);
     if (code) return code;
@@ -243,7 +244,7 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     raft_index verified = append->prev_index + taken;
     following->verified = raft_max(following->verified, verified);
 
-    /* 5. Entries after that one may still be another leader's: this message does not commit
+    /* 5. Entries after `verified` may still be another leader's, so this message does not commit
      *    them. */
     raft->commit_index = raft_max(raft->commit_index, raft_min(append->commit, verified));
 
@@ -255,7 +256,7 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     return ERROR_OK;
 }
 
-/* The disk has written more: sends the answer that waited for it. */
+/* Sends the response that was waiting for entries to become durable. */
 void raft_ack_durable(struct raft *raft)
 {
     struct raft_following *following = &raft->following;

@@ -3,7 +3,7 @@
  * storage before responding to RPCs" (Figure 2). Here the disk works in the background, so the
  * messages wait for it, not the server.
  *
- * A step emits at most one PERSIST. Numbers ascend by one and are never reused.
+ * A step emits at most one PERSIST. Sequence numbers increase by one and are never reused.
  */
 #include "raft/gate.h"
 
@@ -38,7 +38,7 @@ bool raft_gate_stalled(const struct raft *raft)
 bool raft_gate_idle(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
-    /* the last flush has emitted all that was unwritten */
+    /* The last flush has emitted everything that was unwritten. */
     return gate->write_count == 0 && !gate->refused;
 }
 
@@ -63,7 +63,7 @@ static void fill_entries(struct raft_write *write, const struct raft_log *log, r
     }
 }
 
-/* Does the core hold anything that no write covers yet? */
+/* Returns true if the core has changes that no write covers yet. */
 static bool has_unwritten(struct raft *raft)
 {
     const struct raft_disk_state *given = newest_disk_state(&raft->gate);
@@ -115,8 +115,8 @@ void raft_gate_hold(struct raft *raft, const struct raft_message *message)
     gate->held[position] = (struct raft_held){*message, raft->hard_state.term, true, 0};
 }
 
-/* Tells each message held in this step which write it waits for. On a full disk that is the next
- * write. */
+/* Assigns to each message held in this step the write that it must wait for. On a full disk that is
+ * the next write. */
 static void number_fresh(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
@@ -128,7 +128,7 @@ static void number_fresh(struct raft *raft)
     }
 }
 
-/* A message of an older term is void, and so is a vote request of a finished campaign. */
+/* A message of an older term is obsolete, and so is a vote request of a finished campaign. */
 static bool is_obsolete(const struct raft *raft, const struct raft_held *held)
 {
     if (held->own_term != raft->hard_state.term) return true;
@@ -155,7 +155,7 @@ static void release(struct raft *raft)
 void raft_gate_flush(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
-    assert(!gate->retry_due || has_unwritten(raft)); /* what was refused is still to be written */
+    assert(!gate->retry_due || has_unwritten(raft)); /* a rejected write is still unwritten */
     if (has_unwritten(raft) && (!gate->refused || gate->retry_due)) emit_persist(raft);
     number_fresh(raft);
     release(raft);

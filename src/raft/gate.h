@@ -2,14 +2,15 @@
  * The gate between the core and its disk tracks which writes are outstanding and what is durable.
  * It holds back the messages that must wait until something is durable.
  *
- * A disk state is what the disk holds after a write: the hard state, and up to where its log agrees
- * with the core's. The durable state moves with PERSISTED; the newest state is that of the last
- * write emitted. The next write is always the difference between the core's memory and the newest
- * state. So no list of changes can become inconsistent, and after a refusal (refused writes are
- * forgotten) the difference covers everything again.
+ * A disk state is what the disk holds after a write: the hard state, and the index up to which its
+ * log agrees with the core's. The durable state advances with PERSISTED; the newest state is that
+ * of the last write emitted. The next write is always the difference between the core's memory and
+ * the newest state. There is therefore no list of changes that could become inconsistent. When the
+ * disk rejects a write, the gate forgets that write, and the next difference includes its changes
+ * again.
  *
- * A truncation lowers the index of every disk state, so a late completion never vouches for a
- * replaced entry.
+ * A truncation lowers the index of every disk state, so a late completion never marks a replaced
+ * entry as durable.
  *
  * Writes keep copies of their entries with references to the payloads, so the log may change in the
  * meantime.
@@ -23,8 +24,9 @@ struct raft;
 
 struct raft_disk_state {
     struct raft_hard_state hard_state;
-    raft_index index; /* every entry up to here is the core's */
-    /* where the disk's log ends; after `index` it holds what was truncated since */
+    raft_index index; /* the disk's log equals the core's up to here */
+    /* The end of the disk's log. The entries after `index` have since been truncated in the
+     * core. */
     raft_index last;
 };
 
@@ -46,8 +48,8 @@ struct raft_gate {
     struct raft_disk_state durable;
     struct raft_write *writes; /* the outstanding writes, oldest first */
     size_t write_count, write_capacity;
-    uint64_t waiting_us;          /* while writes are outstanding: the time of the last report */
-    uint64_t took_us;             /* how long the last report took */
+    uint64_t waiting_us;          /* when the wait for the next completion began */
+    uint64_t took_us;             /* how long the wait for the last completion took */
     uint64_t stalled_us;          /* when the last stall of the disk ended; 0: never */
     uint64_t sequence;            /* of the last write emitted */
     uint64_t persisted;           /* the sequence of the last write reported as durable */
@@ -74,7 +76,7 @@ void raft_gate_flush(struct raft *raft);
 
 /* Notes that the core has removed its entries from `from` on. */
 void raft_gate_truncated(struct raft_gate *gate, raft_index from);
-/* Returns true if no write is outstanding or refused, so that the disk's log equals the core's. */
+/* Returns true if no write is outstanding or rejected, so that the disk's log equals the core's. */
 bool raft_gate_idle(const struct raft *raft);
 /* Notes that the disk's log is now the empty one after `index`. No write of entries is
  * outstanding. */

@@ -26,7 +26,8 @@ struct identity {
 
 /* The releases that a node runs. */
 struct platform {
-    /* "5.4.4". A peer with another minor version is refused; another patch level gives a warning */
+    /* "5.4.4". A peer with another minor version is rejected; another patch level gives a
+     * warning */
     char lua[16];
     char version[32]; /* of the program */
 };
@@ -39,16 +40,17 @@ struct hello {
     uint32_t format_level;         /* base/format.h */
     struct platform platform;
     uint64_t peers_hash; /* hash of the sorted list of addresses given at the start; 0: none */
-    bool joining;        /* uninitialized, and wants to join the other node's cluster */
-    /* index + 1 of the newest configuration in its log that contains it; 0: none */
+    bool joining;        /* the node is uninitialized, and wants to join the cluster */
+    /* 1 + the index of the newest configuration in the node's log that lists the node; 0 if
+     * none. */
     uint64_t member_until;
     uint64_t boot_id;      /* random, drawn at each start of the process; never 0 */
-    uint64_t memory_bytes; /* that the node may use; 0: unknown */
+    uint64_t memory_bytes; /* the memory that the node may use; 0: unknown */
     uint64_t term; /* its present term; 0, like the next three, while uninitialized or unknown */
     uint64_t committed;      /* its log is committed at least up to this index */
     uint64_t committed_term; /* of the entry there */
-    uint64_t leads_until;    /* the end of its log, if it leads in that term; 0: it does not lead */
-    /* at index 0, encoded (raft/configuration.h); empty while uninitialized */
+    uint64_t leads_until;    /* its last index if it is the leader of that term, otherwise 0 */
+    /* The configuration at index 0, encoded (raft/configuration.h); empty while uninitialized */
     struct slice configuration;
 };
 

@@ -10,15 +10,15 @@
  * - The leader first offers the snapshot, by a chunk without bytes. The follower answers with the
  *   offset from which it wants the rest: an earlier attempt, leader or process may have left a part
  *   on its disk.
- * - Chunks follow each other without waiting, as many as the window holds. A lost chunk shows as an
- *   answer without progress, or as silence. Then a new attempt begins, with a new offer, and
+ * - Chunks follow each other without waiting, as many as the window holds. A lost chunk shows up as
+ *   an answer without progress, or as silence. Then a new attempt begins, with a new offer, and
  *   answers to the old one are ignored. A slow disk or network must not be mistaken for silence, or
  *   no answer would ever count: the leader measures how long answers take, and waits longer after
  *   each failed attempt.
- * - A follower that has all that the snapshot covers says so and installs nothing. So an install
- *   always replaces a log that lacks the snapshot's last entry, or has another one there. Nothing
- *   of that log may remain: no entry, and no configuration. Where the other entry was committed,
- *   the snapshot contradicts it, and the node stops.
+ * - A follower that has every entry that the snapshot covers says so and installs nothing. So an
+ *   install always replaces a log that lacks the snapshot's last entry, or has another one there.
+ *   Nothing of that log may remain: no entry, and no configuration. Where the other entry was
+ *   committed, the snapshot contradicts it, and the node stops.
  */
 #include "raft/core.h"
 #include "raft/snapshot_meta.h"
@@ -44,8 +44,8 @@ void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer)
     sending->heard_us = raft->now_us;
 }
 
-/* The follower has all that only the snapshot held. The log after it is kept for the follower
- * (snapshot.c). */
+/* Ends the sending once the follower has every entry that the leader's log no longer holds. The log
+ * after the snapshot is kept for the follower (snapshot.c). */
 void raft_sending_done(struct raft_peer *peer)
 {
     raft_peer_restart(peer, RAFT_REPLICATE, peer->match + 1);
@@ -254,7 +254,7 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
     return ERROR_OK;
 }
 
-/* ---- the follower: what it has, and what it answers ---- */
+/* ---- the follower's state and responses ---- */
 
 void raft_incoming_forget(struct raft_incoming *incoming)
 {
@@ -276,7 +276,7 @@ static void answer(struct raft *raft, const struct raft_id *to,
 static void answer_progress(struct raft *raft, enum raft_snapshot_status status, uint64_t offset)
 {
     const struct raft_incoming *incoming = &raft->incoming;
-    if (incoming->leader_term != raft->hard_state.term) return; /* the sender no longer leads */
+    if (incoming->leader_term != raft->hard_state.term) return; /* the sender was deposed */
     answer(raft, &incoming->from, &incoming->meta,
            (struct raft_snapshot_result){
                .attempt = incoming->attempt, .status = status, .offset = offset});
@@ -291,8 +291,8 @@ static bool log_covers(const struct raft *raft, const struct raft_snapshot_meta 
     return raft_log_term_at(&raft->log, meta->index) == meta->term;
 }
 
-/* What a snapshot covers is committed. The answer waits until all of it is durable: the leader asks
- * again. */
+/* The entries that a snapshot covers are committed. No response is sent until all of them are
+ * durable; the leader will ask again. */
 static void answer_installed(struct raft *raft, const struct raft_id *to,
                              const struct raft_snapshot_meta *meta)
 {
@@ -318,7 +318,8 @@ static bool well_formed(const struct raft_message *message)
     return raft_chunk_checksum(install->offset, bytes) == install->checksum;
 }
 
-/* The snapshot's configuration must be valid before anything is given up for it. */
+/* Checks the snapshot's configuration first, so that nothing is discarded for an invalid
+ * snapshot. */
 static enum error_code begin_incoming(struct raft *raft, const struct raft_message *message)
 {
     struct raft_incoming *incoming = &raft->incoming;
@@ -378,7 +379,7 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
     const struct raft_snapshot_meta *meta = &install->meta;
     struct raft_incoming *incoming = &raft->incoming;
 
-    /* A stale leader is refused: the answer tells it the newer term. */
+    /* A stale leader is rejected: the answer tells it the newer term. */
     if (message->term < raft->hard_state.term) {
         answer(raft, &message->from, meta,
                (struct raft_snapshot_result){.attempt = install->attempt,
@@ -415,9 +416,9 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
 
 /* ---- the follower installs ---- */
 
-/* All bytes are written. A server that campaigns by now must not lose its log: a leader, if there
- * is one, will offer again. Meanwhile a delayed append may have brought the snapshot's last
- * entry. */
+/* Called when all bytes are written. A server that has begun to campaign in the meantime must not
+ * lose its log; a leader, if there is one, will offer the snapshot again. A delayed append may also
+ * have brought the snapshot's last entry. */
 static void written(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;
@@ -451,8 +452,8 @@ enum error_code raft_chunk_was_written(struct raft *raft, const struct raft_even
     return ERROR_OK;
 }
 
-/* Runs at the end of a step. The snapshot replaces the log only once all writes to that log are
- * done. */
+/* Runs at the end of a step. The snapshot replaces the log only once all writes to that log have
+ * completed. */
 void raft_install(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;
@@ -465,7 +466,8 @@ void raft_install(struct raft *raft)
     effect->chunk.snapshot = incoming->meta;
 }
 
-/* Now the log is the empty one after the snapshot. Later entries are applied from there. */
+/* Handles SNAPSHOT_INSTALLED. The log is now empty and follows the snapshot, and later entries are
+ * applied from there. */
 enum error_code raft_snapshot_was_installed(struct raft *raft, const struct raft_event *event)
 {
     struct raft_incoming *incoming = &raft->incoming;
@@ -482,7 +484,8 @@ enum error_code raft_snapshot_was_installed(struct raft *raft, const struct raft
     return ERROR_OK;
 }
 
-/* The log stays as it was. What was written may still exist: the next offer finds out. */
+/* Handles SNAPSHOT_FAILED. The log is unchanged. The written part of the snapshot may still exist,
+ * and the next offer finds out how much of it does. */
 enum error_code raft_snapshot_failed(struct raft *raft, const struct raft_event *event)
 {
     struct raft_incoming *incoming = &raft->incoming;

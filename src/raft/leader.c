@@ -5,9 +5,9 @@
  * The paper's rules:
  * - Upon election, and whenever nothing else is sent, send heartbeats, so that nobody campaigns.
  * - Append a client's command to the log, and answer once it is applied.
- * - Send each follower what it lacks, from nextIndex (`next`) on. Once it has that, nextIndex and
- *   matchIndex (`match`) move up. If its log disagrees before nextIndex, nextIndex moves down, and
- *   the leader tries again.
+ * - Send each follower the entries that it lacks, from nextIndex (`next`) on. Once it has them,
+ *   nextIndex and matchIndex (`match`) increase. If its log disagrees before nextIndex, nextIndex
+ *   decreases, and the leader tries again.
  * - An entry *of the present term* that is on a majority is committed, and everything before it is,
  *   too.
  *
@@ -18,11 +18,11 @@
  *   leader counts itself like any other server: up to what is durable.
  * - While the logs are not known to agree, a follower is probed: one append at a time. Then appends
  *   follow each other without waiting, while the window (messages and bytes) is open. Entries
- *   proposed while it is full are then sent as one append. A follower that needs what the log no
- *   longer holds is sent a snapshot (install.c).
- * - A heartbeat is an append without entries, after all that was sent. A follower that lacks some
- *   of that refuses it, and says where to continue. So a lost append is noticed even if it was the
- *   last.
+ *   proposed while it is full are then sent as one append. A follower that needs entries that the
+ *   log no longer holds is sent a snapshot (install.c).
+ * - A heartbeat is an append without entries, whose prev_index is the last entry sent. A follower
+ *   that lacks any of the sent entries rejects the heartbeat, and says where to continue. So a lost
+ *   append is noticed even if it was the last.
  * - A leader that has not heard from a quorum for an election timeout steps down (Ongaro §6.2).
  */
 #include "raft/core.h"
@@ -33,9 +33,11 @@
 #include <assert.h>
 
 #define WINDOW_FULL_APPENDS 16 /* the window in bytes, as appends of append_bytes_max */
-/* of a heartbeat: an idle follower may learn of a commit this late */
+/* An idle follower is told of a commit within heartbeat_us divided by this. */
 #define COMMIT_PUSH_FRACTION 8
-#define EAGER_UNDER_WAY_MAX  8 /* entries; with more, the next append or commit is not far */
+/* With more uncommitted entries than this, eager followers get no extra heartbeat, because the next
+ * append or commit will come soon. */
+#define EAGER_UNDER_WAY_MAX 8
 
 /* ---- what a leader knows about its followers ---- */
 
@@ -53,7 +55,7 @@ const struct raft_peer *raft_peers_counted(const struct raft_peers *peers, const
     return peer && !peer->forgot ? peer : NULL;
 }
 
-/* Forgets what is in flight: sending begins again at `next`. */
+/* Forgets the appends in flight, so that sending begins again at `next`. */
 void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft_index next)
 {
     assert(next > peer->match);
@@ -107,7 +109,7 @@ static size_t bytes_of(const struct raft_entry *entries, size_t count)
     return bytes;
 }
 
-/* A batch is appended as a whole or not at all. An overloaded leader refuses it, to limit its
+/* A batch is appended as a whole or not at all. An overloaded leader rejects it, to limit its
  * memory. */
 enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
 {
@@ -257,11 +259,11 @@ static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
     effect->read_log.max_bytes = raft->settings.append_bytes_max;
 }
 
-/* Sends what the follower lacks, from nextIndex to `last` (§5.3). */
+/* Sends the entries that the follower lacks, from nextIndex to `last` (§5.3). */
 static void send_entries(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     while (peer->log_read_token == 0 && sendable(raft, peer, last)) {
-        /* otherwise the peer gets a snapshot, or is paused */
+        /* A peer that needs an earlier entry is being sent a snapshot, or is paused. */
         assert(peer->next > raft->log.base.index);
         if (peer->next < raft_log_tail_first(&raft->log)) {
             ask_disk(raft, peer, last);
@@ -341,13 +343,14 @@ enum error_code raft_unreachable(struct raft *raft, const struct raft_event *eve
     return ERROR_OK;
 }
 
-/* ---- followers that lose what they acknowledged ---- */
+/* ---- followers that lose acknowledged entries ---- */
 
 /* A follower that has lost entries has also forgotten its later promises: maybe a vote in a later
- * term, for a log that contradicts what it acknowledges now. So in this term it counts in no
- * quorum: for entries, rounds, leases or contact. It is sent the log again, because others rely on
- * its having it. A leader without a quorum steps down an election timeout later (which leaves time
- * to send), and the next term begins with what is on the disks. */
+ * term, for a log that contradicts what it acknowledges now. So for the rest of this term it counts
+ * in no quorum, whether for entries, rounds, leases or contact. It is sent the log again, because
+ * others rely on its having it. A leader without a quorum steps down an election timeout later
+ * (which leaves time to send), and the next term begins with the entries that are really on the
+ * disks. */
 static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     if (!peer->forgot) {
@@ -358,7 +361,7 @@ static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
         peer->forgot_us = raft->now_us;
     }
     peer->forgot = true;
-    /* its later acknowledgements are recorded, but do not count: it may lose more */
+    /* Its later acknowledgements are recorded but do not count, because it may lose more. */
     peer->match = 0;
     peer->catch_up = (struct raft_catch_up){0};
     peer->returning = false;
@@ -367,9 +370,10 @@ static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
 
 /* The paper trusts disks. Here a leader notices when a follower's disk has lost the end of its log
  * without reporting an error (bug 39). Within a term, a follower's log never ends before what it
- * acknowledged to that term's leader. An answer that says so may just be old; but not if it echoes
- * a heartbeat round that began after the acknowledgement arrived. So if an answer looks like a
- * loss, the leader begins such a round: its answer is proof. */
+ * acknowledged to that term's leader. A response that reports a shorter log may simply be old,
+ * unless it echoes a heartbeat round that began after the acknowledgement arrived. So if a response
+ * suggests a loss, the leader begins such a round, and the response to that round proves or
+ * disproves the loss. */
 static void notice_loss(struct raft *raft, struct raft_peer *peer,
                         const struct raft_append_result *result)
 {
@@ -382,9 +386,9 @@ static void notice_loss(struct raft *raft, struct raft_peer *peer,
     }
 }
 
-/* ---- what followers answer ---- */
+/* ---- responses from followers ---- */
 
-/* matchIndex only moves up: answers come late, twice and out of order. */
+/* matchIndex never decreases, because responses can be late, duplicated and out of order. */
 void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match)
 {
     if (match <= peer->match) return;
@@ -417,13 +421,13 @@ static void succeeded(struct raft *raft, struct raft_peer *peer,
 }
 
 /* nextIndex moves back to where the logs may agree. The hint says that the follower has nothing of
- * the leader's log from conflict_index on, and no term above conflict_term before it. A refusal
- * counts only if it is about what was sent last (probing), or about what is not matched yet
- * (replicating).
+ * the leader's log from conflict_index on, and no term above conflict_term before it. A rejection
+ * counts only if it refers to the last append sent (when probing), or to entries that are not
+ * matched yet (when replicating).
  *
  * A probe that makes no progress waits for the next heartbeat. Otherwise a follower that asks again
- * for what it has acknowledged would be answered in an endless loop. Where the log begins later, a
- * snapshot is due. */
+ * for what it has acknowledged would be answered in an endless loop. If the leader's log begins
+ * after the new nextIndex, the follower needs a snapshot. */
 static void refused(struct raft *raft, struct raft_peer *peer,
                     const struct raft_append_result *result)
 {
@@ -459,7 +463,7 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     } else {
         refused(raft, peer, result);
     }
-    /* the follower answers, and needs a snapshot */
+    /* A follower that needs a snapshot can be sent one, now that it has responded. */
     if (peer->next <= raft->log.base.index) peer->paused = false;
     if (raft_reads_wait(raft)) raft_advance_reads(raft);
     return ERROR_OK;

@@ -1,6 +1,6 @@
 /*
- * The log (log.h): arithmetic on indexes and terms, all of it in memory. The paper's rules for logs
- * (§5.3, "Log Matching" in Figure 3) are kept by follower.c and leader.c, which append.
+ * The core's in-memory record of the log (see log.h). The paper's rules for logs (§5.3, "Log
+ * Matching" in Figure 3) are enforced by follower.c and leader.c, which append.
  */
 #include "raft/log.h"
 
@@ -15,8 +15,8 @@
 
 /* ---- terms ---- */
 
-/* The run that holds `index`, an index within the log. Nearly every question is about the newest
- * run. */
+/* Returns the run that holds `index`, which must be within the log. Nearly every lookup is for the
+ * newest run. */
 static size_t run_of(const struct raft_log *log, raft_index index)
 {
     assert(log->run_count > 0 && log->runs[0].first <= index);

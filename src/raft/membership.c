@@ -4,10 +4,10 @@
  *
  * The paper's rules:
  * - A server uses the newest configuration in its log, committed or not.
- * - One voter more or less is one entry: majorities before and after it overlap (Ongaro §4.1).
- *   Several at once go through a joint configuration, which needs a majority of the old voters and
- *   one of the new (§6).
- * - Only one change is under way at a time, and a leader takes none before it has committed an
+ * - Adding or removing one voter takes one entry, because the majorities before and after it
+ *   overlap (Ongaro §4.1). Changes of several voters at once go through a joint configuration,
+ *   which needs a majority of the old voters and one of the new (§6).
+ * - Only one change is under way at a time, and a leader accepts none before it has committed an
  *   entry of its term. Without the latter rule, leaders of different terms could make two
  *   majorities that do not overlap (2015).
  * - A new server first catches up without a vote (Ongaro §4.2.1).
@@ -17,9 +17,9 @@
  * Where this differs from the paper:
  * - An entry that takes a server's vote away reaches that server only once it is committed. If the
  *   leader died earlier, the server could be the only one with the entry: no other server could win
- *   against its log, and it could not win without the dead leader, whose vote it may now need (two
- *   of two). A server that has the entry anyway still campaigns while the entry may be undone
- *   (Ongaro §4.2.2).
+ *   against its log, and it could not win without the dead leader, whose vote it may now need (in a
+ *   cluster of two voters). A server that has the entry anyway still campaigns while the entry may
+ *   be undone (Ongaro §4.2.2).
  * - Removed servers are told so, and stop campaigning. In the paper they campaign until they are
  *   shut down.
  */
@@ -31,7 +31,7 @@
 
 /* election timeouts during which a removed server still gets messages */
 #define DEPARTED_TIMEOUTS 4
-#define STUCK_TIMEOUTS    4 /* election timeouts without an entry taken */
+#define STUCK_TIMEOUTS    4 /* election timeouts without an accepted entry */
 
 const struct raft_configuration *raft_effective(const struct raft *raft)
 {
@@ -60,10 +60,10 @@ static bool new_majority_has(const struct raft *raft, const struct raft_configur
     return have > voters / 2;
 }
 
-/* Returns the last entry that the server may be sent. A server that loses its vote gets the entry
- * that takes it, and later ones, only once that entry is committed. A joint configuration cannot be
- * committed without the outgoing voters: they get it once a majority of the remaining voters has
- * it. */
+/* Returns the last entry that the server may be sent. A server that loses its vote gets that
+ * configuration entry, and later entries, only once that entry is committed. A joint configuration
+ * cannot be committed without the outgoing voters: they get it once a majority of the remaining
+ * voters has it. */
 raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer)
 {
     raft_index index;
@@ -104,8 +104,8 @@ void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer)
 }
 
 /* A server whose last round took less than an election timeout may become a voter: it would delay a
- * commit no longer than an election does. So may one that lacks nothing: no further round begins
- * until something is proposed. */
+ * commit no longer than an election does. So may a server that has the whole log, because no
+ * further round begins until something is proposed. */
 bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
@@ -202,7 +202,7 @@ static void append_configuration(struct raft *raft, struct raft_configuration *n
     struct buffer bytes = {0};
     raft_configuration_encode(next, &bytes);
     entry->type = RAFT_CONFIGURATION;
-    /* the log makes its own copy */
+    /* The log makes its own copy of the payload. */
     entry->payload = (struct raft_payload){NULL, buffer_slice(&bytes)};
     raft_append_own(raft, entry);
     buffer_deinit(&bytes);
@@ -227,7 +227,7 @@ enum error_code raft_configure(struct raft *raft, const struct raft_event *event
     return ERROR_OK;
 }
 
-/* ---- what follows from a change ---- */
+/* ---- the consequences of a change ---- */
 
 /* Once a joint configuration is committed, the leader appends the final one (§6). Once a final one
  * is committed, a leader that is no longer a voter steps down. Both need a committed entry of this
@@ -243,7 +243,8 @@ void raft_follow_membership(struct raft *raft)
         raft_configuration_settled(effective, index, &next);
         append_configuration(raft, &next, &entry);
     } else if (!raft_configuration_stays_voter(effective, &raft->id)) {
-        /* other servers may have been removed with it: only this leader can tell them */
+        /* Other servers may have been removed together with this leader, and only it can tell
+         * them. */
         raft_replicate(raft);
         raft_transfer_at_once(raft, raft->log.last_index);
         raft_become_follower(raft, raft->hard_state.term, NULL);
@@ -267,8 +268,8 @@ static void add_peer(struct raft *raft, const struct raft_peers *before, const s
     peer->voter = raft_configuration_is_voter(raft_effective(raft), id);
 }
 
-/* The most recently removed come first, then those removed earlier: so the ones that expire first
- * come last. */
+/* Appends the removed peers to the list, the most recently removed first, so that the peers that
+ * expire first are at the end. */
 static void keep_departed(struct raft_peers *peers, struct raft_peers *before, uint64_t until_us)
 {
     for (size_t i = 0; i < before->count; i++) {

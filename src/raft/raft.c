@@ -7,9 +7,9 @@
  *   follow_term.
  * - Committed entries are applied, in order: see emit_apply.
  *
- * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c,
- * membership.c, transfer.c, snapshot.c and install.c, slow_link.c, gate.h (what waits for the
- * disk), log.h.
+ * Continue with election.c, leader.c and follower.c (AppendEntries), reads.c, membership.c,
+ * transfer.c, snapshot.c and install.c, slow_link.c, gate.h (messages that wait for the disk) and
+ * log.h.
  */
 #include "raft/core.h"
 
@@ -92,7 +92,7 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event,
     reset(&raft->arena);
     enum error_code code = handlers[event->type](raft, event);
     raft->error = NULL;
-    /* else the node stops: nothing more goes out */
+    /* After CORRUPT or VERSION the node stops, so no further effects are emitted. */
     if (code != ERROR_CORRUPT && code != ERROR_VERSION) finish(raft);
     *effects = (struct raft_effects){raft->arena.effects, raft->arena.count};
     return code;
@@ -114,7 +114,7 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     raft->commit_index = raft->applied_index = raft->emitted.applied = durable->snapshot.index;
     raft->stored_commit_index = durable->committed;
     if (durable->snapshot.index > 0) raft_snapshots_add(raft, &durable->snapshot);
-    /* the store deletes older ones when it opens */
+    /* The store deletes older snapshots when it opens. */
     raft->emitted.snapshot_from = durable->snapshot.index;
     raft->settled_index = raft->commit_index;
     raft_lease_remember(raft);
@@ -166,8 +166,9 @@ static enum error_code on_persisted(struct raft *raft, const struct raft_event *
     return ERROR_OK;
 }
 
-/* A server that cannot write must not lead: it would hold up the others. It tells the best of them
- * to campaign, so that they need not wait for an election timeout. */
+/* A server that cannot write must not remain the leader, because it would delay the others. It
+ * tells the best follower to campaign, so that the cluster need not wait for an election
+ * timeout. */
 static enum error_code on_persist_refused(struct raft *raft, const struct raft_event *event)
 {
     uint64_t retry_us = raft->now_us + raft->settings.disk_retry_us;
@@ -184,15 +185,17 @@ static enum error_code on_applied(struct raft *raft, const struct raft_event *ev
     return ERROR_OK;
 }
 
-/* ---- messages: what their term means, and who handles them ---- */
+/* ---- messages: term checks and dispatch ---- */
 
 struct message_row {
-    /* a higher term makes a follower before the handler runs; else the handler decides */
+    /* If true, a higher term makes this server a follower before the handler runs. Otherwise the
+     * handler decides. */
     bool raises;
     raft_message_handler *handle;
 };
 
-/* A granted pre-vote is of a term that nobody has entered. */
+/* Returns true if the message raises this server's term. A granted pre-vote does not, because it
+ * carries a term that no server has entered. */
 static bool raises(const struct raft *raft, const struct message_row *row,
                    const struct raft_message *message)
 {
@@ -208,9 +211,10 @@ static bool from_nonmember(const struct raft *raft, const struct raft_message *m
            !raft_configuration_is_voter(raft_effective(raft), &message->from);
 }
 
-/* A server without a vote may be in a later term, because it campaigned before it was demoted. Only
- * a leader of a still later term can lead it. So its leader campaigns again at once, before others
- * time out (bug 20). */
+/* Becomes a follower in the message's term. A non-voter may be in a later term than its leader,
+ * because it campaigned before it was demoted, and it accepts only a leader of a term at least that
+ * late. A leader that is deposed by a non-voter therefore campaigns again at once, before the other
+ * servers time out (bug 20). */
 static void follow_term(struct raft *raft, const struct raft_message *message)
 {
     bool led = raft->role == RAFT_LEADER;
@@ -245,7 +249,7 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
     return row->handle(raft, message);
 }
 
-/* ---- what follows from the state ---- */
+/* ---- effects that follow from the state ---- */
 
 static void emit_role(struct raft *raft)
 {
@@ -303,7 +307,7 @@ static void check(const struct raft *raft)
     assert(raft->commit_index >= raft->log.base.index);
     assert(raft->commit_index <= raft->log.last_index);
     assert(raft->gate.durable.index <= raft->log.last_index);
-    /* what is not durable is in memory */
+    /* Every entry that is not durable is in memory. */
     assert(raft_log_tail_first(&raft->log) <= raft->gate.durable.index + 1);
     assert(raft_log_last_term(&raft->log) <= raft->hard_state.term);
     assert(raft->emitted.applied <= raft->commit_index);
@@ -320,9 +324,9 @@ static void check(const struct raft *raft)
     }
 }
 
-/* Of the applied entries that no follower lacks, only the newest stay: for a follower that is a
- * little slow when this server begins to lead. So new entries reuse memory that is still in the
- * processor's caches. */
+/* Drops from memory the applied entries that no follower lacks, so that new entries reuse memory
+ * that is still in the processor's caches. The newest of these entries are kept, in case this
+ * server becomes the leader and a follower is slightly behind. */
 static void trim_unneeded(struct raft *raft)
 {
     enum { SPARE_ENTRIES = 1024, SPARE_BYTES = 8 << 20 };
@@ -338,7 +342,7 @@ static void trim_unneeded(struct raft *raft)
 static void finish(struct raft *raft)
 {
     /* The tail is trimmed first, because messages will point into it. Applied entries are durable,
-     * so they may go. */
+     * so they may be dropped from memory. */
     raft_log_trim(&raft->log, raft->applied_index, raft->settings.log_cache_bytes_max);
     trim_unneeded(raft);
     raft_dropped_forget(raft);

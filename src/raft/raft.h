@@ -1,19 +1,21 @@
 /*
- * The Raft core: the protocol as a pure function of its events. No I/O, no clock, no randomness but
- * the seed it is started with, no threads, no globals. The same object runs in production and in
- * the simulator.
+ * The Raft core: the protocol as a pure function of its events. It uses no I/O, clock, threads or
+ * global variables, and its only randomness comes from the seed that it is started with. The same
+ * code runs in production and in the simulator. The code that calls the core and carries out its
+ * effects is called its owner.
  *
  * The contract:
- * - Every effect may be carried out at once, in the order given. Messages that may only leave once
- *   something is durable (votes, vote requests, append results) are held inside and released by
- *   PERSISTED: the host cannot send them early.
- * - Persists are numbered. PERSISTED n says that every write up to n is durable. A truncation
- *   clamps what earlier numbers stand for. The leader sends entries while its own disk writes them
- *   (Ongaro §10.2.1), and counts itself only as far as they are durable.
- * - An event is borrowed for the call, except that payload references of entries are taken where
- *   they are kept. Effects point into the core's arena and are valid until the next raft_step on
- *   it.
- * - Not durable, rebuilt at start: role, leader, commit, progress. Durable: term, vote, log.
+ * - Every effect may be carried out at once, in the order given. The core holds back the messages
+ *   that must wait until something is durable (votes, vote requests, append results) and releases
+ *   them on PERSISTED, so the owner cannot send them early.
+ * - Writes are numbered. PERSISTED n reports that every write up to n is durable. After a
+ *   truncation, the completion of an earlier write does not make the replaced indexes durable. The
+ *   leader sends entries while its own disk writes them (Ongaro §10.2.1), and counts itself only as
+ *   far as they are durable.
+ * - An event is borrowed for the call, but the core takes its own reference to each payload that it
+ *   keeps. Effects point into the core's arena and are valid until the next call of raft_step.
+ * - The term, the vote and the log are durable. The role, the leader, the commit index and the
+ *   followers' progress are volatile, and are rebuilt after a start.
  * - Snapshots are the owner's files. The core says what to read, write, install and delete, and
  *   never holds more than a chunk. This folder's README.md lists what the owner does for each
  *   effect.
@@ -28,17 +30,17 @@
 struct raft; /* one server's core */
 
 struct raft_settings {
-    uint64_t election_timeout_us; /* each timeout is drawn between this and twice this */
+    uint64_t election_timeout_us; /* each timeout is random, from 1 to 2 times this */
     uint64_t heartbeat_us;
     uint64_t disk_retry_us;
     size_t append_bytes_max;
     size_t append_window; /* messages in flight per follower while replicating; one while probing */
     size_t uncommitted_bytes_max;
     size_t log_cache_bytes_max;
-    /* reads may be answered by the leader's lease. Voters also keep their promise to a leader
-     * across a new term or a restart: other leaders' leases rely on it */
+    /* Allows the leader to answer reads under its lease. Voters then keep their promise to a leader
+     * even across a new term or a restart, because that leader's lease relies on it. */
     bool leases;
-    /* how far any server's clock rate may be off, in millionths: shortens the lease */
+    /* The maximum error of any server's clock rate, in parts per million. It shortens the lease. */
     uint32_t clock_drift_ppm;
     size_t snapshot_chunk_bytes; /* of a snapshot in one message */
     size_t snapshot_window;      /* chunks in flight per follower */
@@ -46,60 +48,64 @@ struct raft_settings {
     /* The owner is short of disk space, so no older snapshot and no log is kept for a follower that
      * is catching up. Such a follower gets the newest snapshot instead. */
     bool keeps_nothing;
-    /* a newer snapshot does not replace one that is offered: a follower is preparing for it */
+    /* Keep offering the same snapshot even if a newer one exists, because a follower is preparing
+     * to receive it. */
     bool holds_offers;
-    /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
+    /* A server whose writes take this long may be too slow to be the leader. 0 disables the
+     * check. */
     uint64_t slow_write_us;
 };
 
 /* ---- events ---- */
 
 enum raft_event_type {
-    RAFT_EVENT_START, /* first, once */
+    RAFT_EVENT_START, /* must be the first event, and occurs once */
     RAFT_EVENT_TIMER, /* the last DEADLINE has passed; harmless when early */
     RAFT_EVENT_RECEIVE,
     RAFT_EVENT_PROPOSE,
     RAFT_EVENT_READ,
     RAFT_EVENT_PERSISTED,
-    /* disk full, rolled back: this write and every later one outstanding was not done */
+    /* The disk is full: this write and every later outstanding write were rolled back. */
     RAFT_EVENT_PERSIST_REFUSED,
     RAFT_EVENT_LOG_READ,    /* answers READ_LOG */
     RAFT_EVENT_APPLIED,     /* the machine has applied up to index */
     RAFT_EVENT_UNREACHABLE, /* the connection to a peer broke: messages may be lost */
-    /* a peer has closed its connections and refuses new ones; it may still be alive */
+    /* A peer has closed its connections and refuses new ones. It may still be alive. */
     RAFT_EVENT_GONE,
-    RAFT_EVENT_REACHED, /* a new connection to a peer takes messages */
-    /* bytes of a peer keep arriving, and its later messages wait behind them */
+    RAFT_EVENT_REACHED, /* a new connection to a peer is ready for messages */
+    /* A message from a peer is arriving slowly, and delays that peer's later messages. */
     RAFT_EVENT_ARRIVING,
     RAFT_EVENT_CONFIGURE, /* a change of membership, at the leader */
     RAFT_EVENT_TRANSFER,  /* a transfer of leadership, at the leader */
-    /* the owner's snapshot at an applied index is complete and synced, and the node would start
-     * from it: the log before it may be removed. Ignored when not newer */
+    /* The owner's snapshot at an applied index is complete and synced, and the node would start
+     * from it, so the log before it may be removed. Ignored unless it is the newest snapshot. */
     RAFT_EVENT_SNAPSHOT_TAKEN,
     RAFT_EVENT_CHUNK_READ,         /* answers CHUNK_READ */
     RAFT_EVENT_CHUNK_WRITTEN,      /* answers CHUNK_WRITE */
     RAFT_EVENT_SNAPSHOT_INSTALLED, /* answers SNAPSHOT_INSTALL: durable */
-    /* answers CHUNK_WRITE or SNAPSHOT_INSTALL: not done (disk full, or damaged bytes) */
+    /* CHUNK_WRITE or SNAPSHOT_INSTALL failed, because the disk is full or the data is damaged. */
     RAFT_EVENT_SNAPSHOT_FAILED,
 };
 
-/* How a read is confirmed. Both are linearizable. Without a valid lease, LEASE works like ROUND. */
+/* How a read is confirmed. Both modes are linearizable. Without a valid lease, LEASE works like
+ * ROUND. */
 enum raft_read_mode {
     RAFT_READ_ROUND, /* by a quorum that answers a round begun after the read (Ongaro §6.4) */
     RAFT_READ_LEASE, /* at once, while the leader's lease holds (§6.4.1) */
 };
 
-/* Why a change of membership was refused. Nothing was appended. */
+/* Why a change of membership was rejected. Nothing was appended. */
 enum raft_refusal {
     RAFT_REFUSAL_NONE,
     RAFT_REFUSAL_NOT_LEADER,
     RAFT_REFUSAL_DISK_FULL,
     RAFT_REFUSAL_PENDING, /* another change is not committed yet, or still needs two majorities */
-    /* this term has not committed an entry yet (Ongaro 2015): try again soon */
+    /* The leader has not committed an entry of its term yet (Ongaro 2015). Try again soon. */
     RAFT_REFUSAL_TOO_EARLY,
     RAFT_REFUSAL_TRANSFER, /* leadership is being transferred */
     RAFT_REFUSAL_STALE,    /* the configuration has changed since: read it again */
-    /* ids invalid, duplicate or out of order; no address or incarnation; a leaving role */
+    /* An id is invalid, duplicated or out of order, a server lacks an address or an incarnation, or
+     * a server has the role LEAVING. */
     RAFT_REFUSAL_MALFORMED,
     RAFT_REFUSAL_NO_VOTERS, /* no voter would be left */
     RAFT_REFUSAL_NO_CHANGE,
@@ -110,12 +116,12 @@ enum raft_refusal {
 
 /*
  * CONFIGURE. `wanted` is the whole new configuration: servers that are voters or learners, sorted
- * by id; its `previous` and `outgoing` are ignored. One voter more or less is one step (Ongaro
- * §4.1); where several change at once the core goes through a joint configuration (§4.3), and the
- * leader at that time appends the final one automatically.
+ * by id; its `previous` and `outgoing` are ignored. Adding or removing one voter takes one step
+ * (Ongaro §4.1). If several voters change at once, the core goes through a joint configuration
+ * (§4.3), and the leader at that time appends the final one automatically.
  *
  * After OK the change is entry `index` of `term`. As with a proposal, it is committed once that
- * index is applied with that term, and not done if that index is applied with another term. Until
+ * index is applied with that term, and has failed if that index is applied with another term. Until
  * then the outcome is unknown. A joint change is decided when its joint entry is committed, and
  * complete when the next configuration is.
  */
@@ -131,21 +137,23 @@ struct raft_configure {
 
 struct raft_event {
     enum raft_event_type type;
-    uint64_t now_us; /* never less than in the event before */
-    /* SNAPSHOT_TAKEN: the log before it may go, despite trailing_entries; 0: not given */
+    uint64_t now_us; /* never less than in the previous event */
+    /* SNAPSHOT_TAKEN: entries before this index may be removed despite trailing_entries; or 0. */
     raft_index keep_from;
     union {
         struct {
             const struct raft_durable *durable;
             uint64_t seed;
-            /* of this server: another one means an earlier server with its id. 0: not checked */
+            /* This server's incarnation. A configuration that lists its id with another incarnation
+             * refers to an earlier server. 0 disables the check. */
             uint64_t incarnation;
         } start;
         const struct raft_message *message; /* RECEIVE; message->to is this server */
         /* PROPOSE: the caller sets type, flags, time_ms, seed, session, sequence and payload; the
-         * core assigns term, index and chain, and may raise time_ms so that stamps never go back */
+         * core assigns term, index and chain, and may raise time_ms so that timestamps never
+         * decrease */
         struct {
-            /* all accepted or all refused; assigned fields written back */
+            /* Accepted or rejected as a whole. The core writes the assigned fields back. */
             struct raft_entry *entries;
             size_t entry_count;
         } propose;
@@ -155,24 +163,24 @@ struct raft_event {
             /* a follower may ask its leader for an index; otherwise the read fails at once */
             bool ask;
         } read;
-        uint64_t persisted; /* PERSISTED, PERSIST_REFUSED: the number */
+        uint64_t persisted; /* PERSISTED, PERSIST_REFUSED: the write's sequence number */
         struct {
             uint64_t token;
-            /* from `first` on, as many as fit; 0: no longer in the log */
+            /* The entries from `first` on, as many as fit. None if they have left the log. */
             const struct raft_entry *entries;
             size_t entry_count;
         } log_read;
         raft_index applied;
         struct raft_id peer;              /* UNREACHABLE, GONE, REACHED, ARRIVING */
         struct raft_configure *configure; /* CONFIGURE: written back */
-        struct raft_id target; /* TRANSFER: a voter, or "" for the best that takes over */
-        /* SNAPSHOT_TAKEN; raft_snapshot_prepare has begun it */
+        struct raft_id target;            /* TRANSFER: a voter, or "" to let the core choose */
+        /* SNAPSHOT_TAKEN: the metadata that raft_snapshot_prepare began. */
         const struct raft_snapshot_meta *snapshot;
         struct {
-            uint64_t token; /* as given; a late answer is harmless */
-            /* CHUNK_READ: from the requested offset on; none: cannot be read */
+            uint64_t token; /* copied from the effect; a late answer is harmless */
+            /* CHUNK_READ: the bytes from the requested offset on; empty if they cannot be read. */
             struct raft_payload bytes;
-            uint64_t offset; /* CHUNK_WRITTEN: all bytes before it are there, in order */
+            uint64_t offset; /* CHUNK_WRITTEN: all bytes before it have been written */
         } chunk;             /* CHUNK_READ, CHUNK_WRITTEN, SNAPSHOT_INSTALLED, SNAPSHOT_FAILED */
     };
 };
@@ -184,33 +192,39 @@ enum raft_role { RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER 
 const char *raft_role_name(enum raft_role role);
 
 enum raft_effect_type {
-    /* report PERSISTED or PERSIST_REFUSED with its number later; after a failed write or sync the
-     * process must stop, without asking the core */
+    /* Write to the disk, and later report PERSISTED or PERSIST_REFUSED with the sequence number.
+     * After any other failure of a write or a sync the process must stop, without asking the
+     * core. */
     RAFT_EFFECT_PERSIST,
     RAFT_EFFECT_SEND, /* best effort: may be lost */
-    /* entries first ... last are committed and durable here; each once, in order */
+    /* Apply the entries from `first` to `last`, which are committed and durable on this server.
+     * Each entry is emitted once, in order. */
     RAFT_EFFECT_APPLY,
-    /* answer with LOG_READ: from first on, at most to last and max_bytes, but at least one */
+    /* Read entries from `first` on, up to `last` and max_bytes but at least one entry, and answer
+     * with LOG_READ. */
     RAFT_EFFECT_READ_LOG,
     RAFT_EFFECT_READ_READY,    /* the state at `index` or later answers the read linearizably */
-    RAFT_EFFECT_READ_FAILED,   /* not the leader (any more): ask elsewhere */
+    RAFT_EFFECT_READ_FAILED,   /* this server cannot confirm the read: ask another */
     RAFT_EFFECT_ROLE,          /* role, term or known leader changed */
     RAFT_EFFECT_CONFIGURATION, /* the effective configuration changed (on append, on truncation) */
-    /* raise TIMER at this time; a later DEADLINE replaces it. Emitted only when it must be earlier
-     * than the last one: a TIMER may find nothing to do and set the next deadline */
+    /* Raise TIMER at this time, replacing any earlier DEADLINE. The effect is emitted only if the
+     * new time is earlier than the pending one, so a TIMER may find nothing to do and only set the
+     * next deadline. */
     RAFT_EFFECT_DEADLINE,
-    /* the target did not take over in time: this server keeps leading */
+    /* The target did not take over in time, and this server remains the leader. */
     RAFT_EFFECT_TRANSFER_FAILED,
     /* a follower has lost entries that it acknowledged in this term: tell the operator */
     RAFT_EFFECT_FORGOT,
     RAFT_EFFECT_CHUNK_READ, /* answer with CHUNK_READ: at least one byte, at most max_bytes */
-    /* answer with CHUNK_WRITTEN or SNAPSHOT_FAILED. Without bytes: keep what has been written of
-     * this snapshot, delete any other, and report its size. With bytes: append them if they
-     * continue what has been written, otherwise drop them, and report the offset */
+    /* Write a chunk, and answer with CHUNK_WRITTEN or SNAPSHOT_FAILED. If the chunk is empty, keep
+     * the part of this snapshot that has been written, delete any other partial snapshot, and
+     * report the size. Otherwise append the bytes if they continue the written part, discard them
+     * if not, and report the offset. */
     RAFT_EFFECT_CHUNK_WRITE,
-    /* all bytes are written: sync them. In one transaction, make it the snapshot this node starts
-     * from, and its log the empty one after it. Answer with SNAPSHOT_INSTALLED or SNAPSHOT_FAILED.
-     * Restore the machine from it before any later APPLY */
+    /* The whole snapshot has been written. Sync it. Then, in one transaction, make it the snapshot
+     * that this node starts from, and replace the log with an empty log that follows it. Answer
+     * with SNAPSHOT_INSTALLED or SNAPSHOT_FAILED. Restore the machine from it before any later
+     * APPLY */
     RAFT_EFFECT_SNAPSHOT_INSTALL,
     /* the log up to up_to, and snapshots before snapshot_from, may be removed at any time */
     RAFT_EFFECT_COMPACT,
@@ -226,7 +240,7 @@ struct raft_role_state {
 struct raft_effect {
     enum raft_effect_type type;
     union {
-        /* borrowed until reported: the core keeps entries and references alive */
+        /* Valid until its completion is reported: the core keeps the entries and payloads alive. */
         struct raft_persist persist;
         /* SEND: to message.to; append entries valid until the next step only */
         struct raft_message message;
@@ -257,7 +271,7 @@ struct raft_effect {
         } forgot;
         struct {
             uint64_t token;
-            /* its configuration, and the bytes: valid until the next step */
+            /* Its configuration, like `bytes` below, is valid until the next step. */
             struct raft_snapshot_meta snapshot;
             uint64_t offset;
             size_t max_bytes;          /* CHUNK_READ */
@@ -286,30 +300,30 @@ void raft_free(struct raft *raft); /* drops every payload reference */
 void raft_adjust(struct raft *raft, const struct raft_settings *settings);
 
 /*
- * One event in, one set of effects out. Returns
- *   OK
- *   NOT_LEADER, OVERLOADED (uncommitted bytes), DISK_FULL   PROPOSE: nothing was appended
- *   UNAVAILABLE   PROPOSE: leadership is being transferred, nothing was appended: to be tried
- *                 again, here or elsewhere, after ROLE or TRANSFER_FAILED
- *   NOT_LEADER, DISK_FULL, UNAVAILABLE (in a moment), CONFLICT (stale), BAD_REQUEST   CONFIGURE:
- *   nothing was appended;
- *                 configure->refusal says why
- *   NOT_LEADER, UNAVAILABLE (no voter is fit, or a transfer is under way), NOT_FOUND (no such
- *   voter)   TRANSFER
- *   CORRUPT       what was received contradicts what is committed or chained: the node must stop
- * With an error the effects may still hold some that must be carried out (a DEADLINE, say).
+ * Processes one event, and fills in the effects that the owner must carry out. Returns:
+ * - OK, if the event was handled.
+ * - For PROPOSE: NOT_LEADER, OVERLOADED (too many uncommitted bytes), DISK_FULL, or UNAVAILABLE
+ *   (leadership is being transferred; try again, here or on another server, after ROLE or
+ *   TRANSFER_FAILED). Nothing was appended.
+ * - For CONFIGURE: NOT_LEADER, DISK_FULL, UNAVAILABLE (try again soon), CONFLICT (`expected` is
+ *   stale) or BAD_REQUEST. Nothing was appended, and configure->refusal gives the reason.
+ * - For TRANSFER: NOT_LEADER, UNAVAILABLE (no voter is suitable, or a transfer is under way) or
+ *   NOT_FOUND (the target is not another voter).
+ * - CORRUPT, if the input contradicts committed entries or the hash chain. The node must stop.
+ *
+ * Even after an error there may be effects that must be carried out, such as a DEADLINE.
  */
 enum error_code raft_step(struct raft *raft, const struct raft_event *event,
                           struct raft_effects *effects, struct error *error);
 
-/* Is one disk so much slower at writing than another that the other's server should lead? Never
- * when its writes take less than min_us. There is a margin, so that leadership does not alternate
- * between equals. */
+/* Returns true if a server whose writes take slow_us should leave leadership to a server whose
+ * writes take quick_us. Returns false if slow_us is below min_us. The comparison has a margin, so
+ * that leadership does not alternate between similar disks. */
 bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us);
 
 /* Returns the entry at an index while it is in memory (the tail), or null if it must be read from
- * the disk. Everything not yet applied that was received since the start is in memory. Borrowed
- * until the next step. */
+ * the disk. Every unapplied entry that was received since the start is in memory. Borrowed until
+ * the next step. */
 const struct raft_entry *raft_entry_at(const struct raft *raft, raft_index index);
 
 /* What a peer is in the effective configuration. */
@@ -317,7 +331,7 @@ enum raft_membership {
     RAFT_MEMBERSHIP_VOTER,
     RAFT_MEMBERSHIP_LEARNER,
     RAFT_MEMBERSHIP_LEAVING,  /* an outgoing voter: the next configuration drops it */
-    RAFT_MEMBERSHIP_DEPARTED, /* removed: the leader keeps telling it so for a while */
+    RAFT_MEMBERSHIP_DEPARTED, /* removed, but the leader still sends it that entry */
 };
 struct raft_peer_status {
     struct raft_id id;
@@ -333,7 +347,7 @@ struct raft_peer_status {
     bool caught_up;
     bool stuck;  /* it lacks entries, but has accepted none for several election timeouts */
     bool forgot; /* it has lost entries that it acknowledged in this term: it counts in no quorum */
-    bool willing; /* it neither declines leadership nor has recently ignored an offer of it */
+    bool willing; /* it does not decline leadership, and has not recently ignored a transfer */
     raft_index snapshot_index; /* of the snapshot being sent to it; 0: none */
     uint64_t snapshot_offset;  /* bytes that have arrived */
     uint64_t snapshot_size;
@@ -370,13 +384,13 @@ struct raft_status {
     const struct raft_peer_status *peers;
     size_t peer_count;
 };
-/* Fills in the core's view, for status pages, metrics and the simulator. Pointers are valid until
- * the next step. */
+/* Fills in the core's current state, for status reports, metrics and the simulator. Pointers are
+ * valid until the next step. */
 void raft_status(const struct raft *raft, struct raft_status *status);
 size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposals */
 
-/* Begins the meta of a snapshot at an applied index, not before the newest snapshot. Sets index,
- * term, chain (0 when only the disk knows it: take it from the entry applied) and
+/* Begins the metadata of a snapshot at an applied index, not before the newest snapshot. Sets
+ * index, term, chain (0 when only the disk knows it: take it from the entry applied) and
  * configuration_index. The configuration's bytes go into *configuration, and meta->configuration
  * points to them. The owner sets hashes and size. */
 void raft_snapshot_prepare(const struct raft *raft, raft_index index,

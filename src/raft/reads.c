@@ -1,24 +1,24 @@
 /*
- * Reads without the log (§8; ReadIndex and leases: Ongaro §6.4). Linearizable: a read sees every
- * write that was acknowledged before it was asked.
+ * Reads without the log (§8; ReadIndex and leases: Ongaro §6.4). Reads are linearizable: a read
+ * sees every write that was acknowledged before the read began.
  *
  * A leader may answer from its state when it knows two things:
- * 1. What is committed. A new leader has it in its log, but does not know how far it is committed
- *    before an entry of its own term is. So it answers nothing before that, even as the only
- *    server.
- * 2. That it still leads. It begins a heartbeat round after the read was asked. Once a quorum has
- *    answered that round, no newer leader had been elected when it began, and its commit index then
- *    covers all acknowledged writes.
+ * 1. Which entries are committed. A new leader has all committed entries, but does not know the
+ *    commit index until it has committed an entry of its own term. So it answers no read before
+ *    that, even if it is the only server.
+ * 2. That it is still the leader. It begins a heartbeat round after the read arrives. Once a quorum
+ *    has answered that round, no newer leader had been elected when it began, and its commit index
+ *    then covers all acknowledged writes.
  *
  * Reads are batched: reads that arrive during a round wait for the next. Heartbeats carry the
  * round's number.
  *
- * The lease saves the round (§6.4.1). After hearing its leader, a follower helps no other candidate
- * for a while (election.c). So when a quorum has answered a heartbeat, no other server can lead for
- * that long after the heartbeat *was sent*. The paper uses the leader's own election timeout; here
- * each answer says how long the follower's promise lasts, because settings differ during a rolling
- * restart. Clocks need only run at nearly the same rate: the lease is shortened by the bound that
- * is set.
+ * The lease saves the round (§6.4.1). After hearing its leader, a follower supports no other
+ * candidate for a while (election.c). So when a quorum has answered a heartbeat, no other server
+ * can lead for that long after the heartbeat *was sent*. The paper uses the leader's own election
+ * timeout; here each answer says how long the follower's promise lasts, because settings differ
+ * during a rolling restart. Clocks need only run at nearly the same rate: the lease is shortened by
+ * the configured bound, clock_drift_ppm.
  *
  * A follower asks its leader for an index, and answers from its own state once it has applied that
  * index.

@@ -11,10 +11,11 @@
  * A sign of life only delays elections, which is always safe. It acknowledges no entry, confirms no
  * read and extends no lease. It counts for a limited time after the last complete message, so a
  * leader whose link does not even carry heartbeats is still replaced. A leader whose link does
- * stays leader, however long its entries take.
+ * carry them remains the leader, however long its entries take.
  *
  * Reads and leases need real heartbeats and answers. So for an election timeout after a sign of
- * life these are marked as urgent, and the transport lets them overtake the data.
+ * life, heartbeats and their responses are marked as urgent, and the transport lets them overtake
+ * the data.
  */
 #include "raft/core.h"
 
@@ -76,8 +77,8 @@ bool raft_is_urgent(const struct raft *raft, enum raft_message_type type)
 }
 
 /* An ordinary heartbeat follows all entries that were sent, to reveal a lost append. If it overtook
- * them, it would be refused, and they would be sent again. So the leader sends a second one, which
- * follows what is acknowledged. */
+ * them, it would be rejected, and they would be sent again. So the leader sends a second heartbeat,
+ * whose prev_index is the last acknowledged entry. */
 void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer)
 {
     if (raft->now_us >= raft->slow_until_us) return;

@@ -12,7 +12,7 @@
  * - a snapshot that is being sent, however many newer ones are taken, so that sending completes
  *   under load (bug 32);
  * - the log after such a snapshot, until its receiver has caught up by appends or is gone.
- *   Otherwise it would need the next one.
+ *   Otherwise the receiver would need the next snapshot too.
  *
  * A disk that is short of space cannot afford these exceptions (enum raft_keep).
  */
@@ -33,7 +33,7 @@ static bool is_being_sent(const struct raft *raft, raft_index index)
 }
 
 /* Adds the newest snapshot, and forgets others that are not being sent. Effects of the last step
- * may point to these. */
+ * may point to the forgotten metadata. */
 void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta)
 {
     struct raft_snapshots *snapshots = &raft->snapshots;
@@ -111,8 +111,8 @@ static void keep_nothing_for(struct raft_peer *peer, raft_index newest)
     peer->paused = true;
 }
 
-/* Emits COMPACT when something is no longer needed. What is applied is durable: no such entry is
- * being written. */
+/* Emits COMPACT when something is no longer needed. Applied entries are durable, so none of the
+ * removed entries is being written. */
 void raft_compact(struct raft *raft)
 {
     const struct raft_snapshot_meta *newest = raft_snapshots_newest(raft);

@@ -1,4 +1,5 @@
-/* A snapshot meta's bytes: snapshot_meta.h has the layout. Decoding borrows, as for entries. */
+/* Encodes and decodes a snapshot's metadata. snapshot_meta.h describes the layout. Decoding does
+ * not copy the configuration. */
 #include "raft/snapshot_meta.h"
 
 #include "base/hash.h"

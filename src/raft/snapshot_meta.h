@@ -1,5 +1,6 @@
 /*
- * A snapshot meta's bytes. Little-endian, 80 bytes and the configuration:
+ * The encoding of a snapshot's metadata: a little-endian header of 80 bytes, followed by the
+ * configuration:
  *
  *    0  u8   format level          40  u64  state_hash
  *    1  u24  1: has_tables, or 0   48  u64  size of the data
@@ -19,11 +20,12 @@
 
 #define RAFT_SNAPSHOT_META_HEADER_SIZE 80
 
-/* Appends the meta's bytes to `out`. */
+/* Appends the encoded metadata to `out`. */
 void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buffer *out);
 
-/* Decodes `bytes`, which must be exactly one meta; meta->configuration points into them. CORRUPT:
- * they are damaged, cut short or too long. VERSION: they have another format level. */
+/* Decodes `bytes`, which must be exactly one encoded value. meta->configuration points into
+ * `bytes`. Returns CORRUPT if the input is damaged, truncated or too long, and VERSION if it has
+ * another format level. */
 enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapshot_meta *meta,
                                           struct error *error);
 

@@ -1,21 +1,21 @@
 /*
  * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a preferred one, or
- * because a leader must go.
+ * because a leader must step down.
  *
  * The paper's steps:
  * 1. The leader accepts no more proposals, so that the target can catch up.
  * 2. Once the target has the whole log, it is told to campaign at once (TimeoutNow), as if its
  *    election timeout had expired.
- * 3. If it does not lead an election timeout later, the old leader continues.
+ * 3. If the target has not become the leader within an election timeout, the old leader continues.
  *
  * Step 2 has a consequence: a server that was told to campaign may do so at any later time, and the
  * voters accept it. So no lease holds in the rest of that term, even if the transfer is abandoned
  * (bugs 5, 6).
  *
  * Followers say in their answers whether they would take over, and the leader chooses among those
- * that would. If the target that it has chosen does not lead after half an election timeout, the
- * next best voter gets the other half. A voter that has ignored an offer is the last choice for the
- * next one.
+ * that would. If the target that it has chosen is not the leader after half an election timeout,
+ * the next best voter gets the other half. A voter that has ignored an offer is the last choice for
+ * the next one.
  *
  * Preference is not in the paper. A leader that has led for a while offers leadership to a voter of
  * higher priority that has caught up; preferred servers also campaign first (election.c). Neither
@@ -24,10 +24,10 @@
  */
 #include "raft/core.h"
 
-/* election timeouts after a stall of its disk: a server does not take over */
+/* For this many election timeouts after a stall of its disk, a server does not take over. */
 #define STALLED_TIMEOUTS         8
 #define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
-/* the margin, so that leadership does not alternate between equal disks */
+/* The margin of raft_much_slower, so that leadership does not alternate between similar disks. */
 #define SLOWER_FACTOR 4
 
 /* ---- choosing the target ---- */
@@ -58,9 +58,10 @@ bool raft_willing(const struct raft *raft, const struct raft_peer *peer)
     return !peer->declines && ignored_us(raft, peer) == 0;
 }
 
-/* Servers that have ignored offers come last, and take turns. Before them come those that decline.
- * Of the others, those that keep up come first, or the transfer would take too long; then preferred
- * ones; then longer logs. */
+/* Returns true if `a` is a better target than `b`. Servers that have ignored an offer come last,
+ * the most recent at the very end. Before them come servers that decline. The others are ordered by
+ * whether they have caught up (otherwise the transfer would take too long), then by priority, then
+ * by the length of their logs. */
 static bool better(const struct raft *raft, const struct raft_peer *a, const struct raft_peer *b)
 {
     if (ignored_us(raft, a) != ignored_us(raft, b))
@@ -103,7 +104,7 @@ static enum error_code choose(const struct raft *raft, const struct raft_id *wan
 
 /* ---- the steps ---- */
 
-/* 1. From now on proposals are refused (leader.c). */
+/* 1. From now on proposals are rejected (leader.c). */
 static void begin(struct raft *raft, const struct raft_id *target)
 {
     raft->transfer = (struct raft_transfer){
@@ -135,7 +136,7 @@ static void note_ignored(struct raft *raft)
     if (target) target->ignored_us = raft->now_us;
 }
 
-/* Turns to the next best voter, if that one can take over in the time that is left. */
+/* Switches to the next best voter, if that one can take over in the time that is left. */
 static void try_next(struct raft *raft)
 {
     struct raft_transfer *transfer = &raft->transfer;
@@ -206,7 +207,7 @@ bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us)
     return min_us > 0 && slow_us >= min_us && slow_us / SLOWER_FACTOR >= quick_us;
 }
 
-/* Was the peer much slower than this leader in its recent writes? */
+/* Returns true if the peer's recent writes were much slower than this leader's. */
 static bool was_slow_recently(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
@@ -244,7 +245,7 @@ void raft_transfer_timer(struct raft *raft)
 uint64_t raft_transfer_deadline(const struct raft *raft)
 {
     const struct raft_transfer *transfer = &raft->transfer;
-    /* otherwise the target still has to catch up */
+    /* If no resend is pending, the target still has to catch up. */
     bool resends = transfer->resend_us > raft->now_us;
     uint64_t deadline_us = raft_min_deadline(transfer->deadline_us, transfer->next_us);
     return resends ? raft_min(deadline_us, transfer->resend_us) : deadline_us;
@@ -252,7 +253,7 @@ uint64_t raft_transfer_deadline(const struct raft *raft)
 
 /* ---- the server that is told to campaign ---- */
 
-/* Returns true if the disk does not answer, or did not until recently. */
+/* Returns true if the disk is stalled, or was stalled recently. */
 static bool stalls(const struct raft *raft)
 {
     uint64_t since_us = raft->gate.stalled_us;
@@ -265,11 +266,11 @@ bool raft_declines(const struct raft *raft)
     return raft->gate.refused || stalls(raft);
 }
 
-/* A TIMEOUT_NOW of an older term is void. The sender may not know everything about this server: it
- * campaigns only if it still may, and if its disk answers. Otherwise the vote request would wait
- * for the disk and later, accepted by all, depose the leader of that time. Nor does the server
- * campaign soon after such a stall, unless the leader's disk is stalled now: leadership would
- * alternate between a preferred server with such a disk and the others. */
+/* A TIMEOUT_NOW of an older term is ignored. The sender may not know everything about this server:
+ * it campaigns only if it still may, and if its disk is not stalled. Otherwise the vote request
+ * would wait for the disk and later, accepted by all, depose the leader of that time. Nor does the
+ * server campaign soon after such a stall, unless the leader's disk is stalled now: leadership
+ * would alternate between a preferred server with such a disk and the others. */
 enum error_code raft_receive_timeout_now(struct raft *raft, const struct raft_message *message)
 {
     if (message->term != raft->hard_state.term) return ERROR_OK;

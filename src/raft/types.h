@@ -1,7 +1,7 @@
 /*
- * Raft's types, shared by the core, the store, the wire and the host. Plain data. `store` and
- * `wire` may include only this header of `raft` and those that define bytes: entry.h,
- * configuration.h and snapshot_meta.h.
+ * Raft's data types, shared by the core, the store, the wire protocol and the host. They are plain
+ * data. Of the headers in this folder, `store` and `protocol` may include only this one and those
+ * that define encodings: entry.h, configuration.h and snapshot_meta.h.
  *
  * Times are in microseconds on this node's monotonic clock (`_us`), or milliseconds on the
  * replicated one (`time_ms`).
@@ -23,7 +23,7 @@ typedef uint64_t raft_term;
 typedef uint64_t raft_index; /* the first entry has index 1; 0 is before the log */
 
 struct raft_id {
-    char text[ID_MAX + 1]; /* "": none */
+    char text[ID_MAX + 1]; /* the empty string means no server */
 };
 
 static inline bool raft_id_equal(const struct raft_id *a, const struct raft_id *b)
@@ -49,14 +49,14 @@ enum raft_entry_type {
     RAFT_DEPLOY = 3,
     RAFT_COMMAND = 4,  /* payload: [name, arguments] */
     RAFT_SESSION = 5,  /* payload: session_body_write (protocol/request.h); `session`: its id */
-    RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of those that change */
+    RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of the changed settings */
     RAFT_SKIP = 7,
     RAFT_RESTORE = 8, /* payload: host/backup/restore_log.c: a part of a backup being restored */
     RAFT_REWIND = 9,  /* payload: host/replica/rewind.c: the replicated time is set back */
 };
 #define RAFT_ENTRY_TYPES 10
 
-/* Flags of an entry (frozen bits). */
+/* Flags of an entry (the bit values are stored, and must not change). */
 #define RAFT_ENTRY_KEYED 1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
 /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
 #define RAFT_ENTRY_PROVENANCE 2
@@ -77,8 +77,9 @@ struct raft_entry {
     uint16_t flags; /* RAFT_ENTRY_* */
     raft_term term;
     raft_index index;
-    /* the leader's stamp, never less than the previous entry's; except for the first entry after a
-     * snapshot, so the replicated clock is the greatest stamp applied so far */
+    /* The leader's timestamp. It is never less than the previous entry's, except possibly in the
+     * first entry after a snapshot. The replicated clock is therefore defined as the greatest
+     * timestamp applied so far. */
     uint64_t time_ms;
     uint64_t seed;    /* for the script's random numbers; drawn by the leader */
     uint64_t session; /* 0: none */
@@ -86,10 +87,10 @@ struct raft_entry {
     struct provenance provenance;
     uint64_t chain; /* hash(previous entry's chain, this): entry.h */
     struct raft_payload payload;
-    uint64_t digest; /* the hash of provenance and payload, kept by entry.c; 0: not known */
+    uint64_t digest; /* the hash of provenance and payload, cached by entry.c; 0 if unknown */
 };
 
-/* one more reference to its payload */
+/* Takes a reference to the entry's payload. raft_entry_drop releases it. */
 static inline void raft_entry_take(const struct raft_entry *entry)
 {
     blob_ref(entry->payload.blob);
@@ -104,8 +105,8 @@ static inline void raft_entry_drop(const struct raft_entry *entry)
 enum raft_server_role {
     RAFT_VOTER = 0,
     RAFT_LEARNER = 1,
-    /* only in a joint configuration: an outgoing voter that the next configuration drops; its
-     * addresses and incarnation are needed until then */
+    /* Occurs only in a joint configuration: an outgoing voter that the next configuration removes.
+     * Its addresses and incarnation are needed until then. */
     RAFT_LEAVING = 2,
 };
 
@@ -133,24 +134,25 @@ struct raft_server {
  * majorities are needed (joint consensus); empty otherwise. Owned: raft_configuration_deinit frees
  * all of it. */
 struct raft_configuration {
-    raft_index previous; /* index of the previous configuration: a compare-and-set names it */
+    raft_index previous; /* index of the previous configuration: for compare-and-set */
     struct raft_server *servers;
     size_t server_count;
     struct raft_id *outgoing;
     size_t outgoing_count;
 };
 
-/* ---- what is durable ---- */
+/* ---- durable state ---- */
 
 struct raft_hard_state {
     raft_term term;
-    struct raft_id vote; /* whom this node voted for in `term`; "" for nobody */
-    /* after a restart a promise to a leader may bind it for this long (election.c); 0: none */
+    struct raft_id vote; /* the candidate this node voted for in `term`, or "" */
+    /* After a restart, the server must neither vote nor campaign for this long, because a leader's
+     * lease may rely on it (election.c). 0 if the server has made no such promise. */
     uint64_t promise_us;
 };
 
-/* What describes a snapshot (snapshot_meta.h has its bytes). At index 0 it is the first
- * configuration of a bootstrapped cluster and no data. */
+/* A snapshot's metadata (snapshot_meta.h defines its encoding). The snapshot at index 0 holds the
+ * first configuration of a bootstrapped cluster, and no data. */
 struct raft_snapshot_meta {
     raft_index index;
     raft_term term;
@@ -160,7 +162,7 @@ struct raft_snapshot_meta {
     uint64_t size;        /* bytes of data; 0 at index 0 */
     raft_index configuration_index;
     struct slice configuration; /* encoded, as of index; empty in an uninitialized node */
-    bool has_tables; /* the state goes with rows of SQL tables, which are not in the snapshot */
+    bool has_tables;            /* the state has SQL tables, whose rows are not in the snapshot */
 };
 
 /* A run of entries of one term. */
@@ -185,7 +187,8 @@ struct raft_position {
 };
 #define RAFT_INDEX_UNKNOWN UINT64_MAX
 
-/* Is a log that ends at `end` at least as up-to-date as one that ends at `other` (§5.4.1)? */
+/* Returns true if a log that ends at `end` is at least as up-to-date as a log that ends at `other`
+ * (§5.4.1). */
 static inline bool raft_position_reaches(struct raft_position end, struct raft_position other)
 {
     return end.term != other.term ? end.term > other.term : end.index >= other.index;
@@ -199,7 +202,7 @@ struct raft_durable {
     struct raft_log_base base;        /* the log begins after it */
     raft_index last_index;            /* never before snapshot.index; base.index for an empty log */
     uint64_t last_chain;              /* of the entry at last_index; base.chain for an empty log */
-    uint64_t last_time_ms;            /* stamp of the entry at last_index; 0 for an empty log */
+    uint64_t last_time_ms;            /* timestamp of the last entry; 0 for an empty log */
     const struct raft_term_run *runs; /* ascending by first; empty for an empty log */
     size_t run_count;
     /* every CONFIGURATION entry in the log, ascending, with payload */
@@ -210,17 +213,17 @@ struct raft_durable {
     size_t skip_count;
     raft_index last_rewind; /* the last REWIND entry in the log, or 0; the core ignores it */
     raft_index committed;   /* the log up to here was known to be committed: a lower bound */
-    /* The disk has dropped entries that this server may have acknowledged, and the log has not
-     * reached this position again: the last of them. Index 0: none. RAFT_INDEX_UNKNOWN: the disk
-     * cannot tell whether or how much it has dropped; the term is then the server's term at the
-     * time when that was found. */
+    /* If the disk has dropped entries that this server may have acknowledged, this is the position
+     * of the last dropped entry, until the log reaches that position again. Index 0 means that
+     * nothing was dropped. RAFT_INDEX_UNKNOWN means that the disk cannot tell whether or how much
+     * it has dropped; the term is then the server's term at the time when the damage was found. */
     struct raft_position dropped;
 };
 
-/* One write to the disk: all of it becomes durable together or none of it. In this order: the hard
- * state (where given), truncation (remove every entry from truncate_from on; 0: none), the entries
- * (contiguous). Numbers ascend by one; writes are carried out in that order. Borrowed until the
- * completion is reported. */
+/* One atomic write to the disk. Its parts take effect in this order: the hard state (if
+ * has_hard_state), the truncation (remove every entry from truncate_from on; 0 means no
+ * truncation), and the entries, which are contiguous. Sequence numbers increase by one, and writes
+ * are carried out in that order. The data is borrowed until the completion is reported. */
 struct raft_persist {
     uint64_t sequence;
     bool has_hard_state;
@@ -228,7 +231,7 @@ struct raft_persist {
     raft_index truncate_from;
     const struct raft_entry *entries;
     size_t entry_count;
-    /* known to be committed, and already durable: to be remembered, without a sync */
+    /* An index that is committed and already durable. The store records it, but needs no sync. */
     raft_index committed;
 };
 
@@ -259,13 +262,13 @@ enum raft_message_type {
  * term, and changes no server's term. */
 struct raft_request_vote {
     bool pre;
-    bool transfer; /* a transfer of leadership: exempt from stickiness */
+    bool transfer; /* a leadership transfer: accepted even by servers that hear a leader */
     raft_index last_index;
     raft_term last_term;
 };
 
-/* The answer. A granted pre-vote carries the requested term as message.term; a refusal carries the
- * voter's term. */
+/* The response to RequestVote. A granted pre-vote carries the requested term as message.term; a
+ * rejection carries the voter's term. */
 struct raft_vote {
     bool pre;
     bool granted;
@@ -273,36 +276,38 @@ struct raft_vote {
     bool unsure;
 };
 
-/* AppendEntries (§5.3); without entries a heartbeat. */
+/* AppendEntries (§5.3). An append without entries is a heartbeat. */
 struct raft_append {
     raft_index prev_index;
     raft_term prev_term;
     raft_index commit; /* never past the last entry that this message verifies */
-    /* the newest heartbeat round: echoed, it confirms leadership for reads (§6.4) */
+    /* The newest heartbeat round. Its echo confirms leadership for reads (§6.4). */
     uint64_t round;
     uint64_t state_index; /* newest index with a state chain, for divergence detection; 0: none */
     uint64_t state_chain;
     /* the time by the wall clocks of a majority, set and read by the core's owner; 0: unknown */
     uint64_t clock_ms;
-    /* with sealed chains; payload references belong to the holder of the message */
+    /* Their chain values are set. The payload references belong to the holder of the message. */
     const struct raft_entry *entries;
     size_t entry_count;
 };
 
-/* The answer. success: every entry up to `match` is the leader's and durable here. Else a conflict
- * hint: the receiver lacks prev_index, or has another term there. */
+/* The response to AppendEntries. If `success` is true, every entry up to `match` equals the
+ * leader's and is durable at the follower. Otherwise the follower lacks prev_index or has another
+ * term there, and the conflict fields tell the leader where to try next. */
 struct raft_append_result {
     bool success;
-    /* of the append answered, or the last entry being written: tells stray answers apart */
+    /* The prev_index of the answered append, or the index of the last entry being written. The
+     * leader uses it to recognize stale responses. */
     raft_index prev_index;
     raft_index match;
     raft_index last_index; /* of the follower's log */
     /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
     raft_term conflict_term;
-    raft_index conflict_index;         /* from here on its log is not the leader's */
+    raft_index conflict_index;         /* the first index known to differ from the leader's */
     uint64_t round;                    /* echo */
     uint64_t state_index, state_chain; /* the follower's, as in raft_append */
-    /* for this long after that round the follower helps no other candidate; 0: no promise */
+    /* For this long after that round, the follower supports no other candidate. 0: no promise. */
     uint64_t promise_us;
     uint64_t clock_ms; /* the follower's wall clock, set and read by the core's owner; 0: unknown */
     bool eager;        /* the follower wants to hear of commits at once; set by the core's owner */
@@ -312,12 +317,12 @@ struct raft_append_result {
 
 /* TimeoutNow (Ongaro §3.10): the leader of message.term asks the receiver to campaign at once. */
 struct raft_timeout_now {
-    /* the leader's disk does not answer, so any server whose disk does is a better leader */
+    /* The leader's disk is stalled, so any server with a working disk is a better leader. */
     bool stalled;
 };
 
-/* RECEIVING has no other fields: a message of the receiver is arriving slowly at the sender
- * (slow_link.c). */
+/* RECEIVING has no fields of its own. It tells a server that one of its messages is still arriving
+ * over a slow link (slow_link.c). */
 
 /* A follower asks for an index to read at (Ongaro §6.4). */
 struct raft_read_index {
@@ -325,8 +330,9 @@ struct raft_read_index {
     bool lease;        /* the leader may answer by its lease, if it has one */
 };
 
-/* The answer. success: a read of the state at `index` or later is linearizable for everything asked
- * before the request was sent. Otherwise the answering server does not lead. */
+/* The response to READ_INDEX. If `success` is true, the state at `index` or later answers
+ * linearizably every read that began before the request was sent. Otherwise the responding server
+ * is not the leader. */
 struct raft_read_index_result {
     uint64_t identity; /* echo */
     bool success;
@@ -336,23 +342,24 @@ struct raft_read_index_result {
 };
 
 /* InstallSnapshot (§7): one chunk of a snapshot. A chunk without bytes is an offer: the receiver
- * answers with the offset from which it wants them. Chunks follow that answer, in order. After a
- * loss the leader makes a new offer. */
+ * answers with the offset from which it wants the data. Chunks follow that answer, in order. After
+ * a loss the leader makes a new offer. */
 struct raft_install_snapshot {
-    /* which snapshot; the same in every chunk. Borrowed as an append's entries are */
+    /* Identifies the snapshot, and is the same in every chunk. Borrowed, like an append's
+     * entries. */
     struct raft_snapshot_meta meta;
-    uint64_t attempt; /* ascends within the sender's term; the answer echoes it */
+    uint64_t attempt; /* increases within the sender's term; the response echoes it */
     uint64_t offset;  /* of the chunk within the snapshot's bytes */
     struct raft_payload chunk;
-    /* raft_chunk_checksum of the above, from the sender's disk to the receiver's */
+    /* raft_chunk_checksum of the offset and the chunk. It protects them in transit. */
     uint64_t checksum;
     bool last; /* the chunk ends the snapshot */
 };
 
 enum raft_snapshot_status {
-    RAFT_SNAPSHOT_WANTED = 0,    /* the bytes from `offset` on */
+    RAFT_SNAPSHOT_WANTED = 0,    /* send the bytes from `offset` on */
     RAFT_SNAPSHOT_INSTALLED = 1, /* the receiver durably has the log up to `match` */
-    RAFT_SNAPSHOT_REFUSED = 2,   /* not now (disk full), or a stale term */
+    RAFT_SNAPSHOT_REFUSED = 2,   /* the receiver's disk is full, or the term is stale */
 };
 
 struct raft_snapshot_result {
@@ -368,7 +375,8 @@ struct raft_message {
     enum raft_message_type type;
     struct raft_id from, to;
     raft_term term;
-    /* for the transport, and not sent: the message should overtake earlier ones (slow_link.c) */
+    /* A hint to the transport, which is not sent: this message should overtake earlier messages
+     * (slow_link.c). */
     bool urgent;
     union {
         struct raft_request_vote request_vote;
