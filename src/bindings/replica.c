@@ -280,7 +280,9 @@ static int query(lua_State *L)
     lua_newtable(L);
     set_text(L, "code",
              error_name(replica->host->machine.query(replica->fsm, check_slice(L, 2), &reply)));
-    if (replica->host->machine.selects(replica->fsm)) set_boolean(L, "selects", true);
+    if (replica->host->machine.find_select(replica->fsm, check_slice(L, 2),
+                                           &(struct select_query){0}))
+        set_boolean(L, "selects", true);
     set_data(L, "answer", buffer_slice(&reply));
     set_list(L, "logged", &replica->logged);
     buffer_deinit(&reply);

@@ -388,7 +388,7 @@ void host_cancel(struct host *host, uint64_t request_id)
     struct waiter *waiter =
         waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
     if (waiter != NULL && waiter->state == WAITER_SELECTING) selects_cancel(host, waiter->number);
-    if (waiter != NULL && waiter->state == WAITER_FORWARDED && selects_desert(host, waiter))
+    if (waiter != NULL && waiter->state == WAITER_FORWARDED && selects_end_soon(host, waiter))
         forward_withdraw(host, waiter);
     if (waiter != NULL && waiter->state == WAITER_WATCHING)
         live_leave(host, waiter, false);
@@ -402,7 +402,7 @@ void host_client_ended(struct host *host, uint64_t request_id)
     if (!enter(host)) return;
     struct waiter *waiter =
         waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
-    if (waiter != NULL) (void)selects_desert(host, waiter);
+    if (waiter != NULL) (void)selects_end_soon(host, waiter);
     leave(host);
 }
 

@@ -123,6 +123,7 @@ struct host_divergence_dump {
 
 /* A SELECT that is to run on the tables' file. Borrowed for the call. */
 struct host_select {
+    uint64_t tag;       /* from machine.find_select */
     uint64_t token;     /* never 0 */
     struct slice bytes; /* see host/sql/select.h */
     size_t bytes_max;   /* of its result */

@@ -12,6 +12,7 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "host/settings.h"
+#include "host/sql/select.h"
 
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -121,15 +122,14 @@ struct machine {
 
     /* Answers one query on the present state; never changes it. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
-    /* Returns whether the last query, which was OK, has replied with a SELECT (host/sql/select.h)
-     * for the host to run. Null if the machine never does that. */
-    bool (*selects)(void *context);
-    /* Returns whether the query of this name replies with a SELECT. It may be called while a call
-     * runs in the background. May be null. */
-    bool (*is_select)(void *context, struct slice name);
-    /* Adds the run of a SELECT to the statistics of its query. It may be called while a call runs
-     * in the background. May be null. */
-    void (*count_select)(void *context, struct slice name, uint64_t took_us, enum error_code code);
+    /* The app's SELECTs, which the host runs (host/sql/selects.c). These two run no script, and may
+     * be called while a call runs in the background. Both are null if the machine has no tables.
+     *
+     * find_select returns whether a query is a SELECT. If its arguments are declared, `query`
+     * checks them, and replies with them in their declared form. count_select adds to the
+     * statistics of that query: a call if `outcome` is null, and otherwise its time and error. */
+    bool (*find_select)(void *context, struct slice body, struct select_query *select);
+    void (*count_select)(void *context, struct slice name, const struct select_outcome *outcome);
 
     /* Timers and expiries, which are part of the state. A machine without them leaves all these
      * functions null.

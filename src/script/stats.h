@@ -34,12 +34,18 @@ static inline void stats_add(struct stats *stats, enum stat_field field, uint64_
     atomic_store_explicit(&stats->of[field], before + amount, memory_order_relaxed);
 }
 
-static inline void stats_count(struct stats *stats, uint64_t took_ns, bool failed, bool refused)
+/* Adds the time and the outcome of a call that is counted already. */
+static inline void stats_end(struct stats *stats, uint64_t took_ns, bool failed, bool refused)
 {
-    stats_add(stats, STAT_CALLS, 1);
     stats_add(stats, STAT_TIME_NS, took_ns);
     if (failed || refused) stats_add(stats, failed ? STAT_ERRORS : STAT_REFUSALS, 1);
     if (took_ns > stats->of[STAT_LONGEST_NS]) stats->of[STAT_LONGEST_NS] = took_ns;
+}
+
+static inline void stats_count(struct stats *stats, uint64_t took_ns, bool failed, bool refused)
+{
+    stats_add(stats, STAT_CALLS, 1);
+    stats_end(stats, took_ns, failed, refused);
 }
 
 #endif

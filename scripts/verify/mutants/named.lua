@@ -110,7 +110,7 @@ return {
   {
     "old_time_read",
     "a query sees the time of the last entry",
-    "`old` && host->machine.saw(",
+    "`old` && machine_saw(",
     "!ON && ...",
   },
   {

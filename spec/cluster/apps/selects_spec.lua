@@ -134,6 +134,11 @@ describe("a named SELECT", function()
     assert.equal('[{"n":3}]', get "page?owner=ann&from=2".body)
     refused(400, "at most 50", get "page?owner=ann&limit=51")
     refused(400, "first: the argument limit is missing", get "first?owner=ann")
+    refused(
+      400,
+      "owner is missing",
+      c:http(follower, "POST", "/v1/query/first", '{"limit":1,"owner":null}')
+    )
     refused(400, "first: LIMIT and OFFSET take only integers", get "first?owner=ann&limit=abc")
     refused(400, "must be an integer", get "notes?owner=ann&after=abc")
     refused(
@@ -350,6 +355,14 @@ describe("an ad hoc statement", function()
         '{"sql":"SELECT 1 AS b, NULL AS a, 2 AS a","columns":true}'
       )
     )
+    for _, body in ipairs {
+      "{}",
+      '{"sql":1}',
+      '{"sql":"SELECT 1","user":"ann"}',
+      '{"sql":"SELECT 1","columns":1}',
+    } do
+      refused(400, "a SELECT}, with", c:http(follower, "POST", "/v1/sql", body))
+    end
     refused(400, "no value for ?2", sql("SELECT ?, ?", { 1 }))
     refused(400, "no such column", sql 'SELECT "nope" FROM notes')
     for _, body in ipairs {

@@ -49,9 +49,7 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
 
 static void port_select(void *context, const struct host_select *select)
 {
-    struct sim_select_origin origin;
-    memcpy(&origin, select->bytes.data + select->bytes.size - sizeof origin, sizeof origin);
-    if (acting(context)) rows_selected(context, origin.applied);
+    if (acting(context)) rows_selected(context, (uint32_t)select->tag);
     node_ports.select(context, select);
 }
 

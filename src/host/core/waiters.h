@@ -71,7 +71,7 @@ struct waiter {
     bool live;   /* a live query, which waits until live_until_us for another hash than live_hash */
     bool prompt; /* request.prompt */
     bool in_select;    /* WATCHING: the SELECT that its live result runs is recent enough for it */
-    bool deserted;     /* a SELECT whose client has probably left: see host_client_ended */
+    bool client_left;  /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;      /* a deploy that has passed ports.check_selects */
     bool transferring; /* a transfer of leadership that has begun */
     uint64_t live_hash, live_until_us;

@@ -594,12 +594,13 @@ static bool keep(struct host *host, struct live_result *result, enum error_code 
     return true;
 }
 
-static void begin_select(struct host *host, struct live_result *result)
+static void begin_select(struct host *host, struct live_result *result,
+                         const struct select_query *select)
 {
     host->requests->live->select_count += result->select == NULL;
     if (result->select == NULL) result->select = memory_alloc(sizeof *result->select);
     *result->select = (struct live_select){.index = shown_index(host)};
-    result->select->token = selects_start(host, buffer_slice(&host->apply->reply), result);
+    result->select->token = selects_start(host, select, result);
     for (struct waiter *waiter = result->waiters.first; waiter != NULL; waiter = waiter->next)
         waiter->in_select = host->apply->timers.due_ms > waiter->live_min_ms;
     move(host, result, STAGE_SELECTING);
@@ -641,20 +642,20 @@ static void end_select(struct host *host, struct live_result *result)
  * is split anyway. */
 static void ran(struct host *host, struct live_result *result, enum error_code code)
 {
-    bool reads_user =
-        host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_USER);
+    struct select_query select;
+    bool selects = code == ERROR_OK && select_find(host, result->query, &select);
+    bool reads_user = selects ? select_has_user(&select) : machine_saw(host, MACHINE_USER);
     host->counters.live_runs++;
     if (code == ERROR_INTERNAL) {
         machine_failed(host, host->apply->applied);
         return;
     }
-    if (machine_selects(host, code) && (result->personal || !reads_user)) {
-        begin_select(host, result);
+    if (selects && (result->personal || !reads_user)) {
+        begin_select(host, result, &select);
         return;
     }
     if (!keep(host, result, code, &host->apply->reply, reads_user)) return;
-    result->timed =
-        host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_TIME);
+    result->timed = !selects && machine_saw(host, MACHINE_TIME);
     host_now(host);
     if (result->reads_user && !result->personal) split(host, result);
     for (struct waiter *waiter = result->waiters.first, *next; waiter != NULL; waiter = next) {
@@ -665,7 +666,10 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
 
 static void run(struct host *host, struct live_result *result)
 {
-    enum error_code code = query(host, result);
+    struct select_query select;
+    bool needs_machine = !select_find(host, result->query, &select) || select.declared;
+    buffer_clear(&host->apply->reply);
+    enum error_code code = needs_machine ? query(host, result) : ERROR_OK;
     if (code == ERROR_TIMEOUT)
         move(host, result, STAGE_LONG);
     else

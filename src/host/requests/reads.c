@@ -184,14 +184,15 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms)
 {
-    bool old = host->system->clock_ms < min_ms && host->machine.saw != NULL;
+    struct select_query select;
+    bool old = host->system->clock_ms < min_ms;
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->apply->applied);
     else if (code == ERROR_TIMEOUT)
         long_queue(host, waiter, min_ms);
-    else if (machine_selects(host, code))
-        selects_queue(host, waiter, buffer_slice(&host->apply->reply));
-    else if (old && host->machine.saw(host->machine.context, MACHINE_TIME))
+    else if (code == ERROR_OK && select_find(host, waiter->body.bytes, &select))
+        selects_queue(host, waiter, &select);
+    else if (old && machine_saw(host, MACHINE_TIME))
         await_time(host, waiter, min_ms);
     else
         answer(host, waiter, code, buffer_slice(&host->apply->reply));
@@ -200,7 +201,12 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
 static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     struct buffer *reply = &host->apply->reply;
+    struct select_query select;
     if (!reads_admit(host, waiter, min_ms)) return;
+    if (select_find(host, waiter->body.bytes, &select) && !select.declared) {
+        selects_queue(host, waiter, &select);
+        return;
+    }
     buffer_clear(reply);
     reads_answer(host, waiter,
                  host->machine.query(host->machine.context, waiter->body.bytes, reply), min_ms);

@@ -61,12 +61,10 @@ static inline bool reads_may_run(const struct host *host)
     return !host->dead && !restoring(host) && !half_applied(host) && !machine_busy(host);
 }
 
-/* Returns whether the machine has answered its last query, which ended with `code`, with a
- * SELECT. */
-static inline bool machine_selects(const struct host *host, enum error_code code)
+/* Returns whether the machine's last query has read this field of ctx. */
+static inline bool machine_saw(const struct host *host, enum machine_seen field)
 {
-    return code == ERROR_OK && host->machine.selects != NULL &&
-           host->machine.selects(host->machine.context);
+    return host->machine.saw != NULL && host->machine.saw(host->machine.context, field);
 }
 
 /* ---- limits.c ---- */
@@ -106,12 +104,16 @@ bool long_turn(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);
 
 /* ---- selects.c ---- */
-/* These two copy a SELECT of the machine. selects_start returns its token, and later calls
- * live_selected. */
-void selects_queue(struct host *host, struct waiter *waiter, struct slice bytes);
-uint64_t selects_start(struct host *host, struct slice bytes, struct live_result *result);
+/* Returns false for any other query. */
+bool select_find(const struct host *host, struct slice body, struct select_query *query);
+bool select_has_user(const struct select_query *query); /* The result may depend on the user. */
+/* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
+ * them. selects_start returns a token, and later calls live_selected. */
+void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
+uint64_t selects_start(struct host *host, const struct select_query *query,
+                       struct live_result *result);
 /* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
-bool selects_desert(struct host *host, struct waiter *waiter);
+bool selects_end_soon(struct host *host, struct waiter *waiter);
 void selects_cancel(struct host *host, uint64_t token);        /* An unknown token is ignored. */
 void selects_expire(struct host *host, struct waiter *waiter); /* Answers it at its deadline. */
 void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);

@@ -344,7 +344,7 @@ static void expire(struct host *host, struct waiter *waiter)
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
     if (state == WAITER_COMMAND && host->batch->awaits_commits)
         answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
-    else if (state == WAITER_SELECTING || waiter->deserted)
+    else if (state == WAITER_SELECTING || waiter->client_left)
         selects_expire(host, waiter);
     else if (state == WAITER_PARKED)
         answer_error(host, waiter, waiter->code, waiter->message);

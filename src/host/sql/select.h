@@ -1,15 +1,15 @@
 /*
- * A SELECT on the app's SQL tables. The machine answers some queries with one instead of a result
- * (machine.selects). The host waits for the tables' file, and has its owner run the SELECT there. A
- * SELECT is a msgpack map:
+ * A SELECT on the app's SQL tables. A query is a SELECT if its name is in fsm.sql.queries, or is
+ * SELECT_NAME. The host gives it to ports.select as a msgpack map:
  *
- *   sql         one statement
+ *   sql         one statement. Missing: the arguments of SELECT_NAME were malformed
  *   arguments   the values of its parameters: a map for `:name`, or a list for `?`. May be missing
  *   declared    true: the app has declared the arguments, so a missing one is optional, and is NULL
  *   user        the value of `:user`. Missing: NULL
  *   name        the name of the app's query. Missing: the statement is ad hoc
  *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise
- *               it is a list of maps, which leave out NULL
+ *               it
+ *               is a list of maps, which leave out NULL
  */
 #ifndef MOONCLAVE_HOST_SQL_SELECT_H
 #define MOONCLAVE_HOST_SQL_SELECT_H
@@ -21,6 +21,15 @@
 
 #define SELECT_ROWS_MAX 100000
 #define SELECT_MS_MAX   60000 /* also if its request has a longer timeout */
+
+/* A query that is a SELECT. The slices are borrowed from the query's body and from the app. */
+struct select_query {
+    struct slice name;
+    struct slice sql;             /* empty: the statement is ad hoc, and is in the arguments */
+    struct slice arguments, user; /* one msgpack value each, or empty */
+    bool declared;                /* the app has declared the types of the arguments */
+    uint64_t tag;                 /* for the owner of the host, which gets it in host_select */
+};
 
 struct select_outcome {
     /* BAD_REQUEST      the arguments are wrong, or an ad hoc statement has failed

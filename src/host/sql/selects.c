@@ -1,8 +1,12 @@
 /*
- * SELECTs on the SQL tables. A query that the machine answers with a SELECT has passed its read
- * round, so the state has all that the result must show. But the tables' file is written in the
- * background. So the SELECT waits here until the file has the rows of all entries that were applied
- * by then, and only then goes to ports.select.
+ * SELECTs on the SQL tables. A query that is a SELECT comes here from its read round, and runs no
+ * script. Only arguments whose types the app has declared go to the machine first, which has the
+ * one implementation of those checks.
+ *
+ * After the read round, the state has all that the result must show. But the tables' file is
+ * written
+ * in the background. So the SELECT waits here until the file has the rows of all entries that were
+ * applied by then, and only then goes to ports.select.
  *
  * The file may have moved on when the SELECT runs. It has only committed rows, so every later read
  * sees them too.
@@ -12,7 +16,7 @@
 #include "base/memory.h"
 
 /* TCP does not tell a client that has left from one that has only stopped sending */
-#define DESERTED_US 1000000
+#define CLIENT_LEFT_US 1000000
 
 struct select {
     struct select *next, **back;
@@ -26,13 +30,75 @@ struct select {
     bool started;
 };
 
-uint64_t selects_start(struct host *host, struct slice bytes, struct live_result *result)
+bool select_find(const struct host *host, struct slice body, struct select_query *query)
+{
+    return host->tables->declared && host->machine.find_select != NULL &&
+           host->machine.find_select(host->machine.context, body, query);
+}
+
+/* This also matches in comments and strings. Users then merely do not share a live query. */
+bool select_has_user(const struct select_query *query)
+{
+    struct slice text = query->sql.size > 0 ? query->sql : query->arguments;
+    return text.size > 0 && memmem(text.data, text.size, ":user", 5) != NULL;
+}
+
+/* Writes the keys of an ad hoc statement, or nothing if its request has other keys. */
+static void write_ad_hoc(struct mp_map *map, struct slice asked)
+{
+    struct mp_reader reader = mp_reader_of(asked);
+    uint32_t count;
+    struct slice sql, arguments, columns = {0};
+    bool has_arguments = mp_map_get(asked, "arguments", &arguments),
+         has_columns = mp_map_get(asked, "columns", &columns);
+    if (!mp_get_string(asked, "sql", &sql) || !mp_read_map(&reader, &count) ||
+        count != 1u + has_arguments + has_columns)
+        return;
+    reader = mp_reader_of(columns);
+    if (has_columns && !mp_read_boolean(&reader, &(bool){false})) return;
+    if (has_arguments) mp_write_raw(mp_put(map, "arguments"), arguments);
+    mp_put_boolean(map, "columns", mp_is_true(asked, "columns"));
+    mp_write_string(mp_put(map, "sql"), sql);
+}
+
+/* Writes the map of select.h into host->scratch. Only one value is taken as the arguments, so that
+ * a malformed request cannot add keys to the map. */
+static void write_select(struct host *host, const struct select_query *query)
+{
+    struct mp_map map = scratch_map(host);
+    struct mp_reader reader =
+        mp_reader_of(query->declared ? buffer_slice(&host->apply->reply) : query->arguments);
+    struct slice value;
+    if (query->sql.size == 0) {
+        write_ad_hoc(&map, query->arguments);
+    } else {
+        if (mp_skip(&reader, &value)) mp_write_raw(mp_put(&map, "arguments"), value);
+        mp_put_boolean(&map, "declared", query->declared);
+        mp_write_string(mp_put(&map, "name"), query->name);
+        mp_write_string(mp_put(&map, "sql"), query->sql);
+    }
+    if (mp_map_get(query->user, "id", &value)) mp_write_raw(mp_put(&map, "user"), value);
+}
+
+static void count(struct host *host, const struct select *select,
+                  const struct select_outcome *outcome)
+{
+    struct slice name;
+    if (host->machine.count_select != NULL && mp_get_string(select->job.bytes, "name", &name))
+        host->machine.count_select(host->machine.context, name, outcome);
+}
+
+uint64_t selects_start(struct host *host, const struct select_query *query,
+                       struct live_result *result)
 {
     struct selects *selects = &host->requests->selects;
-    struct select *select = memory_zero(1, sizeof *select + bytes.size);
+    write_select(host, query);
+    size_t size = host->scratch.size;
+    struct select *select = memory_zero(1, sizeof *select + size);
     select->job = (struct host_select){
+        .tag = query->tag,
         .token = ++selects->token,
-        .bytes = slice_of(memcpy(select + 1, bytes.data, bytes.size), bytes.size),
+        .bytes = slice_of(memcpy(select + 1, host->scratch.data, size), size),
         .bytes_max = host->settings.block_bytes_max,
         .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
     };
@@ -42,27 +108,25 @@ uint64_t selects_start(struct host *host, struct slice bytes, struct live_result
     select->back = selects->first != NULL ? selects->end : &selects->first;
     *select->back = select;
     selects->end = &select->next;
+    if (!query->declared) count(host, select, NULL); /* else the machine has counted the call */
     return select->job.token;
 }
 
-bool selects_desert(struct host *host, struct waiter *waiter)
+bool selects_end_soon(struct host *host, struct waiter *waiter)
 {
-    struct mp_reader reader = mp_reader_of(waiter->body.bytes);
-    struct slice name;
-    if (waiter->kind != REQUEST_QUERY || waiter->live || host->machine.is_select == NULL ||
-        !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name) ||
-        !host->machine.is_select(host->machine.context, name))
+    if (waiter->kind != REQUEST_QUERY || waiter->live ||
+        !select_find(host, waiter->body.bytes, &(struct select_query){0}))
         return false;
-    waiter->deserted = true;
-    waiter_end_by(&host->waiters, waiter, host_now(host) + DESERTED_US);
+    waiter->client_left = true;
+    waiter_end_by(&host->waiters, waiter, host_now(host) + CLIENT_LEFT_US);
     return true;
 }
 
-void selects_queue(struct host *host, struct waiter *waiter, struct slice bytes)
+void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query)
 {
     waiter_move(&host->waiters, waiter, WAITER_SELECTING);
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
-    waiter->number = selects_start(host, bytes, NULL);
+    waiter->number = selects_start(host, query, NULL);
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
 }
 
@@ -88,14 +152,6 @@ static void select_free(struct host *host, struct select *select)
     memory_free(select);
 }
 
-static void count(struct host *host, const struct select *select, uint64_t took_us,
-                  enum error_code code)
-{
-    struct slice name;
-    if (host->machine.count_select != NULL && mp_get_string(select->job.bytes, "name", &name))
-        host->machine.count_select(host->machine.context, name, took_us, code);
-}
-
 void selects_cancel(struct host *host, uint64_t token)
 {
     struct select *select = find(host, token);
@@ -109,7 +165,7 @@ void selects_cancel(struct host *host, uint64_t token)
 static const char *why_late(const struct host *host, const struct waiter *waiter,
                             const struct select *select)
 {
-    if (waiter->deserted)
+    if (waiter->client_left)
         return "the SELECT was ended because the client had shut down its side of the connection: "
                "keep it open";
     if (select != NULL && select->started)
@@ -129,7 +185,8 @@ void selects_expire(struct host *host, struct waiter *waiter)
         waiter->state == WAITER_SELECTING ? find(host, waiter->number) : NULL;
     const char *why = why_late(host, waiter, select);
     if (select != NULL) {
-        count(host, select, select->started ? host->now_us - select->started_us : 0, ERROR_TIMEOUT);
+        uint64_t took_us = select->started ? host->now_us - select->started_us : 0;
+        count(host, select, &(struct select_outcome){.code = ERROR_TIMEOUT, .took_us = took_us});
         selects_cancel(host, waiter->number);
     }
     if (waiter->state == WAITER_FORWARDED) forward_withdraw(host, waiter);
@@ -176,7 +233,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     }
     select->started = false;
     if (!same_file || !host_tables(host).readable) return; /* selects_turn starts it again */
-    count(host, select, outcome->took_us, outcome->code);
+    count(host, select, outcome);
     if (select->result != NULL)
         live_selected(host, select->result, outcome);
     else if (waiter != NULL && !reads_wait_for_peer(host, waiter))

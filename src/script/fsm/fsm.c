@@ -12,7 +12,6 @@
 #include "base/log.h"
 #include "base/memory.h"
 #include "protocol/request.h"
-#include "host/sql/select.h"
 #include "script/bundle.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
@@ -313,10 +312,10 @@ static int run_named(lua_State *L)
     const struct fsm_function *function = call->function =
         fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
     if (!fsm->loaded || !function) {
-        if (query && !call->has_database && slice_equal(call->name, slice_text(SELECT_NAME))) {
-            const char *wrong = fsm_select_ad_hoc(L, call);
-            return wrong ? refuse(call, ERROR_BAD_REQUEST, wrong) : 0;
-        }
+        if (query && !call->has_database && slice_equal(call->name, slice_text(SELECT_NAME)))
+            return refuse(
+                call, ERROR_BAD_REQUEST,
+                "the app has no SQL tables: `moonclave help guide/sql` says how to declare them");
         lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command",
                         value_push_text(L, call->name));
         return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
@@ -392,7 +391,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
 
 /* Reads the msgpack array [name, arguments, user], or returns false. fsm_push_arguments checks the
  * values' bytes. */
-static bool read_body(struct slice body, struct fsm_call *call)
+bool fsm_read_body(struct slice body, struct fsm_call *call)
 {
     struct mp_reader reader = mp_reader_of(body);
     uint32_t count;
@@ -505,7 +504,7 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
     budget_begin_work(&fsm->budget);
     if (fsm_extension.is_request(body))
         code = fsm_extension.run_request(fsm, body, before != NULL, reply);
-    else if (read_body(body, &call))
+    else if (fsm_read_body(body, &call))
         code = before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
     else if (before && import_is(body))
         code = fsm_import(fsm, body, *before, reply);
@@ -540,7 +539,6 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
     struct fsm *fsm = context;
     random_init(&fsm->random, fsm->entry.seed);
     fsm->seen = 0;
-    fsm->selects = false;
     struct budget *budget = &fsm->budget;
     budget->steps_max = fsm->settings.query_steps_max;
     budget->memory_max = fsm->settings.query_memory_max;

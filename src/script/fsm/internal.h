@@ -115,7 +115,6 @@ struct fsm {
     uint64_t reads;      /* The values that were read from the state since the last batch began. */
     uint64_t overdraft_percent; /* What the running command has given to ctx.overdraw, or 0. */
     unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
-    bool selects;  /* The reply of the last query is a SELECT. */
     struct buffer path, carried;  /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
@@ -171,6 +170,7 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
                           uint64_t before, struct buffer *reply);
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before);
 enum error_code fsm_call_query(struct fsm_call *call);
+bool fsm_read_body(struct slice body, struct fsm_call *call); /* false: the body is not a call. */
 /* Raises unless the value is plain data. */
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out);
 /* Commits or rolls back the state and the rows. */
@@ -215,8 +215,6 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer);
 void fsm_check_parameters(lua_State *L);
 /* Adds a function for each query of fsm_sql to that table. */
 void fsm_add_selects(lua_State *L, int queries);
-/* Writes the reply to the query SELECT_NAME. Returns null, or what is wrong with its arguments. */
-const char *fsm_select_ad_hoc(lua_State *L, const struct fsm_call *call);
 
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */

@@ -126,14 +126,9 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
     if (code == ERROR_TIMEOUT) return code;
     struct slice answer = slice_of(reply->data + size, reply->size - size);
-    struct sim_select_origin origin = {number, machine_reply_hash(code, answer), 0};
-    bool selects = code == ERROR_OK && machine->fsm && machine->inner.selects(machine->fsm);
-    if (selects) {
-        origin.applied = host_applied(machine->node->host).index;
-        origin.hash = hash_pair(origin.hash, origin.applied);
-        buffer_append(reply, &origin, sizeof origin);
-    }
-    if (!state_reading) clients_queried(machine->node, number, origin.hash);
+    if (!state_reading)
+        clients_queried(machine->node, number, machine_reply_hash(code, answer),
+                        machine->fsm && machine->inner.saw(machine->fsm, MACHINE_TIME));
     return code;
 }
 
@@ -167,10 +162,17 @@ static enum error_code watch_fire(void *context, const struct machine_entry *ent
     return code;
 }
 
-static bool watch_selects(void *context)
+/* A SELECT counts as a run of its query, with its tag in place of a reply (clients_selected). */
+static bool watch_find_select(void *context, struct slice body, struct select_query *select)
 {
     const struct sim_machine *machine = context;
-    return machine->inner.selects(machine->inner.context);
+    struct sim_node *node = machine->node;
+    bool has_envelope = body.size >= SIM_ENVELOPE && clients_find(node->sim, get_u32(body.data));
+    uint64_t number = has_envelope ? take_envelope(node->sim, &body) : 0;
+    if (!machine->inner.find_select(machine->inner.context, body, select)) return false;
+    select->tag = number << 32 | host_applied(node->host).index;
+    if (has_envelope) clients_queried(node, number, select->tag, false);
+    return true;
 }
 
 static bool watch_saw(void *context, enum machine_seen field)
@@ -286,7 +288,7 @@ const struct machine machine_watch = {
     .advance = watch_advance,
     .fire = watch_fire,
     .saw = watch_saw,
-    .selects = watch_selects,
+    .find_select = watch_find_select,
     .pending = watch_pending,
     .changes = watch_changes,
 };

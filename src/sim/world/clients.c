@@ -428,7 +428,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
 
 #define SLACK_MS 10 /* the time that a query sees may lag by this much */
 
-void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash)
+void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash, bool saw_time)
 {
     struct sim_op *op = clients_find(node->sim, number);
     if (!op && node->sim->options.front) return; /* a front has asked */
@@ -439,26 +439,24 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
     const struct sim_machine *machine = &node->machine;
     bool old =
         machine->fsm && node->term == op->min_term && machine->clock_ms + SLACK_MS < op->min_ms;
-    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS ||
-                          machine->inner.saw(machine->fsm, MACHINE_TIME));
+    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS || saw_time);
     op->runs[op->run_count++ % SIM_QUERY_RUNS] =
         (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, behind};
 }
 
 /* The result replaces the SELECT in the query's run. The file may have later commands than the
  * machine had. */
-void clients_selected(struct sim_node *node, const struct sim_select_origin *origin,
-                      uint64_t reply_hash)
+void clients_selected(struct sim_node *node, uint64_t tag, uint64_t reply_hash)
 {
-    struct sim_op *op = clients_find(node->sim, origin->number);
+    struct sim_op *op = clients_find(node->sim, tag >> 32);
 
     unsigned at = 0;
-    while (op && at < SIM_QUERY_RUNS && op->runs[at].reply_hash != origin->hash)
+    while (op && at < SIM_QUERY_RUNS && op->runs[at].reply_hash != tag)
         at++;
     if (!op || at == SIM_QUERY_RUNS) return;
     struct sim_query_run run = op->runs[at];
     run.reply_hash = reply_hash;
-    for (raft_index index = origin->applied + 1; index <= node->disk.tables.index; index++) {
+    for (raft_index index = (uint32_t)tag + 1; index <= node->disk.tables.index; index++) {
         const struct sim_record *record = history_at(node->sim, index);
         if (record->number == 0) continue;
         run.version = index;

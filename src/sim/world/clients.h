@@ -121,9 +121,8 @@ void clients_node_died(struct sim_node *node);
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body);
 
 /* Called when a machine has run a query, and when the SELECT of a query has its result. */
-void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash);
-void clients_selected(struct sim_node *node, const struct sim_select_origin *origin,
-                      uint64_t reply_hash);
+void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash, bool saw_time);
+void clients_selected(struct sim_node *node, uint64_t tag, uint64_t reply_hash);
 /* Checks the invariants of the app's workload on the node's state. */
 void clients_check_state(struct sim_node *node, raft_index index);
 void clients_check_end(struct sim *sim);

@@ -90,13 +90,6 @@ struct raft_status node_status(const struct sim_node *node);
 
 /* ---- selects.c ---- */
 
-/* The watched machine appends this to the bytes of a SELECT. */
-struct sim_select_origin {
-    uint64_t number;    /* of the operation; 0: there is none */
-    uint64_t hash;      /* stands for the reply in the operation's run */
-    raft_index applied; /* by the host */
-};
-
 void selects_note(void *context, const struct host_select *select); /* host_ports.select */
 void selects_note_cancel(void *context, uint64_t token);            /* host_ports.cancel_select */
 

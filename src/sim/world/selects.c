@@ -1,7 +1,8 @@
 /*
  * SELECTs on a node's SQL tables (host_ports.select). A SELECT is made at once, which is the
- * earliest that the host allows, and is reported later. checks/machine.c has appended to its bytes
- * what the machine knew when it wrote them.
+ * earliest
+ * that the host allows, and is reported later. Its tag (checks/machine.c) has the number of its
+ * operation in the high half, and the index that the host had applied in the low half.
  */
 #include "sim/internal.h"
 
@@ -15,16 +16,15 @@ void selects_note(void *context, const struct host_select *select)
     if (!node) return;
     struct sim *sim = node->sim;
     struct sim_tables *tables = &node->disk.tables;
-    struct sim_select_origin origin;
     struct select_outcome outcome;
-    memcpy(&origin, select->bytes.data + select->bytes.size - sizeof origin, sizeof origin);
     vfs_lossy_seed_sqlite(tables->vfs);
     tables_select_on(store_tables_connection(tables->store), select->bytes, select->bytes_max,
                      &outcome);
     vfs_lossy_seed_sqlite(NULL);
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
           error_name(outcome.code));
-    clients_selected(node, &origin, machine_reply_hash(outcome.code, buffer_slice(&outcome.body)));
+    clients_selected(node, select->tag,
+                     machine_reply_hash(outcome.code, buffer_slice(&outcome.body)));
     outcome.took_us = 1 + draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
     struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);
     memcpy(report->data, &outcome, sizeof outcome);

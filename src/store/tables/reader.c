@@ -22,6 +22,10 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#define AD_HOC_USAGE \
+    "send {\"sql\": a SELECT}, with \"arguments\" for its parameters, and \"columns\": true " \
+    "for rows as lists"
+
 #define BUSY_MS             1000 /* a reader waits only while another connection recovers the WAL */
 #define COLUMNS_MAX         256  /* of a result */
 #define MEMORY_VALUES       4    /* a SELECT may hold this many values of the largest size */
@@ -384,6 +388,12 @@ static uint64_t named_tables(sqlite3 *db, struct slice sql)
     return set;
 }
 
+/* For a named query, as for any query of the app, null means that an argument is missing. */
+static bool is_named_null(struct slice select, struct slice value)
+{
+    return slice_equal(value, slice_text("\xc0")) && mp_map_get(select, "name", &value);
+}
+
 /* Finds the value of a parameter. An empty value means NULL. */
 static enum error_code find_argument(struct slice select, const char *name, int number,
                                      struct slice *value, struct error *error)
@@ -405,7 +415,7 @@ static enum error_code find_argument(struct slice select, const char *name, int 
             return error_set(error, ERROR_BAD_REQUEST,
                              ":user is the signed-in user's id, and cannot be an argument");
         if (!mp_map_get(select, "user", value)) *value = (struct slice){0};
-    } else if (!mp_map_get(arguments, name + 1, value)) {
+    } else if (!mp_map_get(arguments, name + 1, value) || is_named_null(select, *value)) {
         *value = (struct slice){0};
         if (!mp_is_true(select, "declared"))
             return error_set(error, ERROR_BAD_REQUEST, "the argument %s is missing", name + 1);
@@ -552,8 +562,10 @@ void tables_reader_select(struct tables_reader *reader, struct slice select, siz
     struct error error;
     sqlite3_stmt *statement = NULL;
     *outcome = (struct select_outcome){0};
-    (void)mp_get_string(select, "sql", &sql), (void)mp_get_string(select, "name", &name);
-    enum error_code code = prepare(reader, sql, bytes_max, &statement, &error);
+    (void)mp_get_string(select, "name", &name);
+    enum error_code code = mp_get_string(select, "sql", &sql)
+                               ? prepare(reader, sql, bytes_max, &statement, &error)
+                               : error_set(&error, ERROR_BAD_REQUEST, AD_HOC_USAGE);
     for (int i = 1; code == ERROR_OK && i <= sqlite3_bind_parameter_count(statement); i++)
         code = bind(reader, statement, i, select, &error);
     if (code == ERROR_OK)

@@ -294,7 +294,7 @@ void machine_check(const struct sim_machine *machine, struct machine *table)
     table->advance = machine->fsm ? watch_advance : NULL;
     table->fire = machine->fsm ? watch_fire : NULL;
     table->saw = machine->fsm ? machine_watch.saw : NULL;
-    table->selects = machine->fsm ? machine_watch.selects : NULL;
+    table->find_select = machine->fsm ? machine_watch.find_select : NULL;
     table->pending = machine->fsm ? watch_pending : NULL;
     table->changes = machine->fsm ? watch_changes : NULL;
 }
