@@ -246,6 +246,8 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
 bool selects_turn(struct host *host)
 {
     const struct host_tables tables = host_tables(host);
+    /* Live queries pass on a rejection in the next iteration of the event loop. */
+    const bool rejects = tables.lacking && host->requests->selects.first != NULL;
     for (struct select *select = host->requests->selects.first, *next;
          select != NULL && !host->dead; select = next) {
         bool outdated = select->epoch != host->apply->epoch || !state_trusted(host);
@@ -265,5 +267,5 @@ bool selects_turn(struct host *host)
             host->ports.select(host->ports.context, &select->job);
         }
     }
-    return tables.lacking; /* live results take their refusals in the next turn */
+    return rejects;
 }
