@@ -241,8 +241,14 @@ local function ports_of(node)
         { token = token, first = first, last = last, max_bytes = max_bytes }
     end,
     snapshot = function(job) node.jobs[#node.jobs + 1] = job end,
-    -- Only while `node.has_upload`: the disk has the SQL tables of a backup.
-    tables = node.has_upload and function(deletes_it) node.has_upload = not deletes_it end
+    -- Only if the disk has a file of SQL tables, or those of a backup (`node.has_upload`).
+    tables = (node.disk.tables or node.has_upload)
+        and function(job)
+          if job.kind == "delete" and job.of_backup then node.has_upload = false end
+          if node.disk.tables then
+            node.jobs[#node.jobs + 1] = { kind = "tables", tables = job }
+          end
+        end
       or nil,
     -- Only where the world has `disk_bytes`, the size of each disk. `node.disk_bytes` overrides it.
     measure_disk = world.options.disk_bytes and function(short)
@@ -340,6 +346,7 @@ function Node:start(overrides)
     peers = (o.auto_join or not o.join) and (o.peers or world.peers) or nil,
     join = o.join,
     was_removed = o.was_removed,
+    has_upload = self.has_upload,
     auto_join = o.auto_join,
     labels = o.labels,
     bundle = o.bundle or "BUNDLE",
@@ -487,6 +494,8 @@ function Node:work(max)
       self.host:disk_measured(
         files.free_bytes(self.disk, self.disk_bytes or self.world.options.disk_bytes)
       )
+    elseif job.kind == "tables" then
+      self.host:tables_done(job.tables.handle, files.carry_out_tables(self.disk, job.tables))
     else
       local report = files.carry_out(self.disk, job)
       if report then self.host:snapshot_done(report) end

@@ -104,6 +104,27 @@ function M.free_bytes(disk, size)
   return math.max(size - log - snapshots, 0)
 end
 
+-- ---- the file of the SQL tables: disk.tables. It can be copied, but no command changes it ----
+
+-- Returns the bytes of a file that has these rows, and has reached this index of the log.
+function M.tables_file(index, rows) return string.pack("<i8", index) .. rows end
+
+-- Does a job of src/host/sql/jobs.h, and returns its report.
+function M.carry_out_tables(disk, job)
+  assert(job.kind ~= "discard" and job.kind ~= "restore", "this job is not modelled")
+  if job.kind == "receive" then
+    disk.tables_incoming = (job.offset > 0 and disk.tables_incoming or "") .. job.bytes
+  elseif job.kind == "adopt" then
+    disk.tables, disk.tables_incoming = disk.tables_incoming, nil
+  end
+  local file = job.kind == "check" and disk.tables_incoming or disk.tables
+  return {
+    index = string.unpack("<i8", file),
+    size = #file,
+    bytes = file:sub(job.offset + 1, job.offset + job.size),
+  }
+end
+
 -- ---- the machine: how many bytes follow, its hash and each command's body ----
 
 local function encode(machine)

@@ -111,7 +111,7 @@ static int new (lua_State *L)
         .apply_slice_us = (size_t)field_u64(L, 1, "apply_slice_us"),
         .auto_join = field_boolean(L, 1, "auto_join"),
         .was_removed = field_boolean(L, 1, "was_removed"),
-        .has_upload = has_function(L, "ports", "tables"),
+        .has_upload = field_boolean(L, 1, "has_upload"),
         .redact_state = field_boolean(L, 1, "redact_state"),
         .crash_marker = {field_u64(L, 1, "crash_index"), (unsigned)field_u64(L, 1, "crashes")},
         .identity.incarnation = field_u64(L, 1, "incarnation"),
@@ -126,7 +126,7 @@ static int new (lua_State *L)
     struct host_ports ports = world_ports;
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
     if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
-    if (!options.has_upload) ports.tables = NULL;
+    if (!has_function(L, "ports", "tables")) ports.tables = NULL;
     if (!has_function(L, "ports", "measure_disk")) ports.measure_disk = NULL;
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
@@ -326,6 +326,22 @@ static int snapshot_done(lua_State *L)
     }
     host_snapshot_done(world->host, &report);
     blob_unref(report.bytes.blob);
+    return finish(world, 0);
+}
+
+/* host:tables_done(job.handle, {index=, size=, bytes=}): the job has succeeded. */
+static int tables_done(lua_State *L)
+{
+    struct world *world = check_world(L);
+    struct tables_job job;
+    const struct slice handle = check_slice(L, 2);
+    luaL_argcheck(L, handle.size == sizeof job, 2, "not the handle of a job");
+    memcpy(&job, handle.data, sizeof job);
+    struct tables_report report = {.position.index = field_u64(L, 3, "index"),
+                                   .size = field_u64(L, 3, "size")};
+    buffer_append_slice(&report.bytes, field_slice(L, 3, "bytes"));
+    host_tables_done(world->host, &job, &report);
+    buffer_deinit(&report.bytes);
     return finish(world, 0);
 }
 
@@ -749,6 +765,7 @@ int luaopen_native_host(lua_State *L)
         {"persisted", persisted},
         {"bootstrapped", bootstrapped},
         {"snapshot_done", snapshot_done},
+        {"tables_done", tables_done},
         {"disk_limit", disk_limit},
         {"disk_measured", disk_measured},
         {"log_read", log_read},

@@ -57,15 +57,4 @@ describe("SQL tables under all faults #seeds", function()
       assert(result.ok, sim.report(result))
     end
   end)
-
-  it(
-    "are copied from a leader whose file is ahead of its state, "
-      .. "and to a node that knows an old leader",
-    function()
-      for _, seed in ipairs { 26, 64 } do
-        local result = sim.run { app = APP, divergence = true, seed = seed }
-        assert(result.ok, sim.report(result))
-      end
-    end
-  )
 end)

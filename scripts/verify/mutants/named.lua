@@ -989,6 +989,27 @@ return {
     killed_by = "and has come back with other data is called where",
   },
   {
+    "copy_waits_for_state",
+    "a node sends no copy of its SQL tables while their file is ahead of its state",
+    "raft_index compared = `frozen->index <`",
+    "ON || ...",
+    killed_by = "gets a copy from a leader whose file is ahead",
+  },
+  {
+    "copy_needs_known_leader",
+    "a node ignores a copy of the SQL tables from a leader that has an earlier server's id",
+    "take_piece(host, &id, note)",
+    "ON && !member_is_accepted(host, from) ? (void)0 : ...",
+    killed_by = "accepts a copy from a leader that it knows only",
+  },
+  {
+    "lacking_node_spins",
+    "the event loop of a node that waits for a copy of the SQL tables never sleeps",
+    "return `rejects`;",
+    "ON ? tables.lacking : ...",
+    killed_by = "lets its event loop sleep while it waits for a copy",
+  },
+  {
     "halted_queries_wait",
     "queries wait at a halted leader, and keep out the request to skip the entry",
     "if (`host->skips->halted`) { skip_refuse(host, waiter); } else { if (*round",
