@@ -84,18 +84,29 @@ describe("live queries on a busy node", function()
     end
   end)
 
-  it("take at most a third of the node's time, if forty are slow", function()
+  for title, names in pairs { ["forty slow"] = many(40, 6000), ["200 fast"] = many(200, 500) } do
+    it("take at most a third of the node's time, if there are " .. title .. " ones", function()
+      local w <close>, runs = start()
+      follow(w, names, 6)
+      assert.is_true(spent(runs) <= 2, spent(runs))
+      assert.is_true(spent(runs) >= 1.1, spent(runs))
+    end)
+  end
+
+  it("do not make a slow query wait long because many others have run once", function()
     local w <close>, runs = start()
-    follow(w, many(40, 6000), 6)
-    assert.is_true(spent(runs) <= 2, spent(runs))
-    assert.is_true(spent(runs) >= 1.1, spent(runs))
+    for _, name in ipairs(many(100, 1000)) do
+      ask(w, name)
+    end
+    follow(w, { "100000" }, 2)
+    assert.is_true(#runs["100000"] >= 4, #runs["100000"])
   end)
 
   it("neither starve commands nor a slow query, if too many fast ones are due", function()
     local w <close>, runs = start()
     local names = many(200, 500)
     names[#names + 1] = "2000 slow"
-    local longest_wait = follow(w, names, 1)
+    local longest_wait = follow(w, names, 3)
     assert.is_true(longest_wait <= 10000, longest_wait)
     for _, name in ipairs(names) do
       assert.is_true(#runs[name] >= 7, name)
@@ -104,7 +115,13 @@ describe("live queries on a busy node", function()
 
   it("run a new query before the fast ones that are due", function()
     local w <close> = start()
-    follow(w, many(200, 500), 0.3)
+    local names = many(200, 500)
+    follow(w, names, 0.3)
+    w:advance(900)
+    w.n1:submit "x"
+    w.n1.host:turn()
+    w.n1:flush()
+    w.n1.host:turn()
     local request_id = ask(w, "100 new")
     for _ = 1, 3 do
       w.n1.host:turn()

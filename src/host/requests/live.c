@@ -5,8 +5,9 @@
  * All requests for the same query and arguments share a `struct live_result`, which has the newest
  * value of the query and the set of keys that it has read. A write to any of those keys makes the
  * live result dirty, and the query runs again when its minimum interval is over. That interval is
- * INTERVAL_US, or longer after a slow run: see begin_interval. Live queries run in the time that
- * commands and plain queries leave of an event loop iteration, and at least one runs in each, so
+ * INTERVAL_US, or longer if live queries take much time: see begin_interval. Live queries run in
+ * the time that commands and plain queries leave of an event loop iteration, and at least one runs
+ * in each, so
  * neither side can starve the other. A query goes first, and ignores its interval, if a request
  * still has no value after half of its timeout.
  *
@@ -36,7 +37,7 @@
 
 #define INTERVAL_US 20000 /* the minimum interval between two runs of a live result */
 #define SLOW_US     1000  /* a run that takes at least so long is slow */
-#define SLOW_FACTOR 3     /* a slow live result alone waits so many times as long as it ran */
+#define LOAD_FACTOR 3     /* see begin_interval */
 #define TICK_US     80000 /* how long the replicated time may stand still after an interval */
 /* A live result outlives its last request by this time, because the next request usually
  * follows. */
@@ -75,6 +76,7 @@ struct live_result {
     enum live_stage stage;
     uint64_t since_us;          /* when it entered that stage */
     uint64_t interval_ends_us;  /* the earliest time of its next run; 0: its interval is over */
+    uint64_t took_us;           /* the duration of its last run */
     struct live_select *select; /* null: the query is not a SELECT */
     bool dirty, timed;
     bool prompt;     /* a request has set `prompt`, so there is an interval only after a slow run */
@@ -95,12 +97,12 @@ struct live {
     struct state_readers readers;
     struct {
         struct live_result *first, **end;
-        size_t count;
     } queues[STAGE_COUNT];
     struct live_result *running; /* in the background; null: none */
     /* by a command in the background, which owns this list and `readers` until it has ended */
     struct live_result *touched;
     size_t count, bytes;
+    uint64_t fast_us;    /* the sum of took_us in STAGE_INTERVAL */
     size_t select_count; /* of the live results that have a `select` */
     raft_index applied;  /* the applied index and epoch that the live results know */
     uint64_t epoch;
@@ -117,7 +119,6 @@ static void dequeue(struct live *live, struct live_result *result)
 {
     *result->back = result->next;
     *(result->next != NULL ? &result->next->back : &live->queues[result->stage].end) = result->back;
-    live->queues[result->stage].count--;
 }
 
 /* Moves the live result to the end of another queue, or to its place in the one queue that is
@@ -136,7 +137,6 @@ static void move(struct host *host, struct live_result *result, enum live_stage 
     result->back = at;
     *at = result;
     *(result->next != NULL ? &result->next->back : &live->queues[stage].end) = &result->next;
-    live->queues[stage].count++;
 }
 
 /* Moves the live result to the stage that suits it. */
@@ -144,6 +144,7 @@ static void settle(struct host *host, struct live_result *result)
 {
     if (host->now_us < result->interval_ends_us && !(result->needed && result->dirty)) return;
     result->interval_ends_us = 0;
+    if (result->stage == STAGE_INTERVAL) host->requests->live->fast_us -= result->took_us;
     if (result->stage == STAGE_LONG &&
         (result->waiters.count > 0 || result == host->requests->live->running))
         return;
@@ -158,21 +159,35 @@ static void settle(struct host *host, struct live_result *result)
     if (stage != result->stage) move(host, result, stage);
 }
 
+/* Returns the duration of a slow run, plus that of the other slow runs whose intervals are not
+ * over.
+ * None counts as longer than this one, so a very slow query does not hold up the others. */
+static uint64_t slow_runs_us(const struct live *live, uint64_t took_us)
+{
+    uint64_t sum_us = took_us;
+    for (const struct live_result *at = live->queues[STAGE_SLOW_INTERVAL].first; at != NULL;
+         at = at->next)
+        sum_us += at->took_us < took_us ? at->took_us : took_us;
+    return sum_us;
+}
+
 /* Begins the minimum interval after a run, unless the run continues in the background or as a
- * SELECT. After a slow run, the interval grows with the run's duration and with the number of slow
- * live results, so that together they leave most of the node's time to commands. The duration is
- * capped, because the process may have been suspended meanwhile. */
+ * SELECT. The interval is at least LOAD_FACTOR times the duration of all recent runs of the same
+ * kind, fast or slow. So live queries leave most of the node's time to commands, however many there
+ * are. A duration is capped, because the process may have been suspended meanwhile. */
 static void begin_interval(struct host *host, struct live_result *result, uint64_t began_us)
 {
+    struct live *live = host->requests->live;
     if (result->stage == STAGE_LONG || result->stage == STAGE_SELECTING) return;
     uint64_t took_us = host_now(host) - began_us;
     uint64_t took_us_max = host->settings.request_timeout_ms * 1000;
-    uint64_t slow_count = 1 + host->requests->live->queues[STAGE_SLOW_INTERVAL].count;
-    uint64_t interval_us = result->prompt ? 0 : INTERVAL_US;
-    uint64_t slow_us = SLOW_FACTOR * slow_count * (took_us < took_us_max ? took_us : took_us_max);
+    result->took_us = took_us < took_us_max ? took_us : took_us_max;
     bool slow = took_us >= SLOW_US;
-    result->interval_ends_us =
-        host->now_us + (slow && slow_us > interval_us ? slow_us : interval_us);
+    if (!slow) live->fast_us += took_us;
+    uint64_t interval_us =
+        LOAD_FACTOR * (slow ? slow_runs_us(live, result->took_us) : live->fast_us);
+    if (interval_us < INTERVAL_US) interval_us = INTERVAL_US;
+    result->interval_ends_us = result->prompt && !slow ? 0 : host->now_us + interval_us;
     result->needed = false;
     move(host, result, slow ? STAGE_SLOW_INTERVAL : STAGE_INTERVAL);
     settle(host, result);
