@@ -1,30 +1,29 @@
--- Configurations: their bytes (frozen, canonical), their building, and the majorities that fall out
--- of them.
-local base = require "native.base"
-local expect = require "support.expect"
-local formats = require "native.formats"
-local bytes = require "support.bytes"
-local merged = require "support.merged"
+-- Configurations: their canonical encoding, which must not change, how they are built, and their
+-- majorities.
+local base = require("native.base")
+local expect = require("support.expect")
+local formats = require("native.formats")
+local bytes = require("support.bytes")
+local merged = require("support.merged")
 local hex, unhex = bytes.hex, bytes.unhex
 
 local VOTER, LEARNER, LEAVING = 0, 1, 2
 local ID_MAX, ADDRESS_MAX = 64, 271
 
 local function server(id, role, more)
-  return merged(
-    {
-      id = id,
-      incarnation = 1,
-      role = role or VOTER,
-      priority = 0,
-      labels = {},
-      addresses = { { kind = "node", host = "h", port = 5001 } },
-    },
-    more
-  )
+  return merged({
+    id = id,
+    incarnation = 1,
+    role = role or VOTER,
+    priority = 0,
+    labels = {},
+    addresses = { { kind = "node", host = "h", port = 5001 } },
+  }, more)
 end
 
-local function of_servers(...) return { previous = 0, servers = { ... }, outgoing = {} } end
+local function of_servers(...)
+  return { previous = 0, servers = { ... }, outgoing = {} }
+end
 
 local empty = { previous = 0, servers = {}, outgoing = {} }
 
@@ -34,19 +33,15 @@ local full = {
   previous = 300,
   outgoing = { "n1", "n9" },
   servers = {
-    server(
-      "n1",
-      VOTER,
-      {
-        incarnation = 2,
-        priority = 5,
-        labels = { { "rack", "a1" }, { "zone", "eu" } },
-        addresses = {
-          { kind = "node", host = "::1", port = 5001 },
-          { kind = "http", host = "n1.example.org", port = 65535 },
-        },
-      }
-    ),
+    server("n1", VOTER, {
+      incarnation = 2,
+      priority = 5,
+      labels = { { "rack", "a1" }, { "zone", "eu" } },
+      addresses = {
+        { kind = "node", host = "::1", port = 5001 },
+        { kind = "http", host = "n1.example.org", port = 65535 },
+      },
+    }),
     server("n2", LEARNER, { incarnation = 0x1234567890 }),
   },
 }
@@ -73,18 +68,18 @@ local FULL = [[
 local EMPTY =
   "84 a8 6f7574676f696e67 90 a8 70726576696f7573 00 a7 73657276657273 90 a7 76657273696f6e 01"
 
-describe("a configuration's bytes", function()
-  it("are frozen", function()
+describe("an encoded configuration", function()
+  it("equals the golden bytes", function()
     assert.equal(hex(unhex(FULL)), hex(formats.configuration_encode(full)))
     assert.equal(hex(unhex(EMPTY)), hex(formats.configuration_encode(empty)))
   end)
 
-  it("come back as they went", function()
+  it("decodes to the original configuration", function()
     assert.same(full, formats.configuration_decode(unhex(FULL)))
     assert.same(empty, formats.configuration_decode(unhex(EMPTY)))
   end)
 
-  it("hold a server on its way out, by its own role, while its vote is needed", function()
+  it("keeps a leaving server, with its role, in a joint configuration", function()
     local joint = {
       previous = 1,
       outgoing = { "n1", "n2" },
@@ -97,13 +92,12 @@ describe("a configuration's bytes", function()
     assert.is_false(formats.quorum_has(joint, { n1 = true }))
   end)
 
-  it(
-    "are the canonical form of the same map of values",
-    function() assert.equal(hex(unhex(FULL)), hex(base.pack((base.unpack(unhex(FULL)))))) end
-  )
+  it("is canonical msgpack", function()
+    assert.equal(hex(unhex(FULL)), hex(base.pack((base.unpack(unhex(FULL))))))
+  end)
 
-  it("an incarnation may be any 64 bits", function()
-    for _, incarnation in ipairs { 1, 0xffffffff, math.maxinteger, math.mininteger, -1 } do
+  it("can hold any 64-bit incarnation", function()
+    for _, incarnation in ipairs({ 1, 0xffffffff, math.maxinteger, math.mininteger, -1 }) do
       local one = {
         previous = -1,
         servers = { server("n1", VOTER, { incarnation = incarnation }) },
@@ -113,7 +107,7 @@ describe("a configuration's bytes", function()
     end
   end)
 
-  it("cut short anywhere are refused", function()
+  it("is rejected if it is truncated anywhere", function()
     for size, prefix in bytes.prefixes(unhex(FULL)) do
       local decoded, code, text = formats.configuration_decode(prefix)
       assert.is_nil(decoded, "cut at " .. size)
@@ -122,7 +116,7 @@ describe("a configuration's bytes", function()
     end
   end)
 
-  it("with one bit turned are refused, or mean exactly what they say", function()
+  it("with one flipped bit is rejected, or re-encodes to the same bytes", function()
     local understood = 0
     for _, changed in bytes.flips(unhex(FULL)) do
       local decoded, code, text = formats.configuration_decode(changed)
@@ -137,31 +131,31 @@ describe("a configuration's bytes", function()
     assert.is_true(understood > 20, "a turned bit in a host is another host")
   end)
 
-  it(
-    "with bytes after them are refused",
-    function() assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0"))) end
-  )
+  it("is rejected if it has trailing bytes", function()
+    assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0")))
+  end)
 
-  it("claiming four billion servers are refused by what is there", function()
-    for _, key in ipairs { "servers", "outgoing" } do
+  it("is rejected if it claims four billion servers that are not there", function()
+    for _, key in ipairs({ "servers", "outgoing" }) do
       local bomb = "\x82"
         .. base.pack(key)
         .. "\xdd\xff\xff\xff\xff"
-        .. base.pack "version"
+        .. base.pack("version")
         .. "\1"
       expect.failure("corrupt", formats.configuration_decode(bomb))
     end
   end)
 end)
 
--- Bytes of a changed map of values: what a newer or a broken writer would write.
+-- Returns the encoding of a modified configuration, as a newer or a faulty program might write it.
 local function encoded(change)
   local map = base.unpack(unhex(FULL))
   change(map)
   return base.pack(map)
 end
 
--- Ids by kind, for the eye: "n1 n2 / n3 / n4": voters, learners, leaving; and the outgoing.
+-- Formats the ids as "voters / learners / leaving", such as "n1 n2 / n3 / n4". Also returns the
+-- outgoing voters.
 local function show(configuration)
   local kinds = { [VOTER] = {}, [LEARNER] = {}, [LEAVING] = {} }
   for _, one in ipairs(configuration.servers) do
@@ -177,19 +171,21 @@ end
 
 local function of(voters, learners)
   local servers = {}
-  for id in voters:gmatch "%S+" do
+  for id in voters:gmatch("%S+") do
     servers[#servers + 1] = server(id)
   end
-  for id in (learners or ""):gmatch "%S+" do
+  for id in (learners or ""):gmatch("%S+") do
     servers[#servers + 1] = server(id, LEARNER)
   end
-  table.sort(servers, function(a, b) return a.id < b.id end)
+  table.sort(servers, function(a, b)
+    return a.id < b.id
+  end)
   return { previous = 0, servers = servers, outgoing = {} }
 end
 
-describe("the way from one configuration to another", function()
-  -- from, wanted, what is appended, the outgoing: none where majorities overlap by themselves
-  -- (Ongaro §4.1)
+describe("a configuration change", function()
+  -- Each row has the old and the wanted configuration, the appended one, and its outgoing voters.
+  -- There are none if the majorities overlap anyway (Ongaro §4.1).
   local steps = {
     { of("n1 n2 n3"), of("n1 n2 n3 n4"), "n1 n2 n3 n4 /  / ", "" },
     { of("n1 n2 n3"), of("n1 n2"), "n1 n2 /  / ", "" },
@@ -202,18 +198,15 @@ describe("the way from one configuration to another", function()
     { of("n1 n2 n3 n4 n5"), of("n1 n2 n3"), "n1 n2 n3 /  / n4 n5", "n1 n2 n3 n4 n5" },
   }
 
-  it(
-    "is one step where at most one voter differs, else it goes through both majorities",
-    function()
-      for i, row in ipairs(steps) do
-        local next_one = formats.configuration_next(row[1], 7, row[2])
-        local servers, outgoing = show(next_one)
-        assert.same({ i, row[3], row[4], 7 }, { i, servers, outgoing, next_one.previous })
-      end
+  it("takes one step if at most one voter differs, and is joint otherwise", function()
+    for i, row in ipairs(steps) do
+      local next_one = formats.configuration_next(row[1], 7, row[2])
+      local servers, outgoing = show(next_one)
+      assert.same({ i, row[3], row[4], 7 }, { i, servers, outgoing, next_one.previous })
     end
-  )
+  end)
 
-  it("ends, from both majorities, at what was wanted", function()
+  it("that is joint ends in the wanted configuration", function()
     for i, row in ipairs(steps) do
       local next_one = formats.configuration_next(row[1], 7, row[2])
       if next_one.outgoing[1] then
@@ -223,21 +216,18 @@ describe("the way from one configuration to another", function()
     end
   end)
 
-  it(
-    "keeps the address and the incarnation of who is leaving, for as long as its vote is needed",
-    function()
-      local from = of("n1 n2 n3")
-      from.servers[3].incarnation, from.servers[3].addresses[1].port = 77, 7777
-      local joint = formats.configuration_next(from, 1, of("n1 n4"))
-      assert.same(
-        { "n3", LEAVING, 77 },
-        { joint.servers[3].id, joint.servers[3].role, joint.servers[3].incarnation }
-      )
-      assert.equal("h:7777", formats.configuration_address(joint, "n3", "node"))
-    end
-  )
+  it("keeps a leaving server's address and incarnation while it is joint", function()
+    local from = of("n1 n2 n3")
+    from.servers[3].incarnation, from.servers[3].addresses[1].port = 77, 7777
+    local joint = formats.configuration_next(from, 1, of("n1 n4"))
+    assert.same(
+      { "n3", LEAVING, 77 },
+      { joint.servers[3].id, joint.servers[3].role, joint.servers[3].incarnation }
+    )
+    assert.equal("h:7777", formats.configuration_address(joint, "n3", "node"))
+  end)
 
-  it("is asked for as a change of one server", function()
+  it("can remove one server, or set its role, priority or address", function()
     local changed = assert(formats.configuration_change(of("n1 n2"), "role", "n2", LEARNER))
     assert.equal("n1 / n2 / ", (show(changed)))
     assert.equal(
@@ -246,21 +236,17 @@ describe("the way from one configuration to another", function()
     )
     changed = assert(formats.configuration_change(of("n1 n2"), "priority", "n1", 9))
     assert.equal(9, changed.servers[1].priority)
-    changed =
-      assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
+    changed = assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
     changed = assert(formats.configuration_change(changed, "address", "n1", "web:80", "http"))
-    assert.same(
-      { "[::1]:77", "web:80", 2 },
-      {
-        formats.configuration_address(changed, "n1", "node"),
-        formats.configuration_address(changed, "n1", "http"),
-        #changed.servers[1].addresses,
-      }
-    )
+    assert.same({ "[::1]:77", "web:80", 2 }, {
+      formats.configuration_address(changed, "n1", "node"),
+      formats.configuration_address(changed, "n1", "http"),
+      #changed.servers[1].addresses,
+    })
   end)
 
-  it("is not found for a server that is not there, nor to a place that is none", function()
-    for _, what in ipairs { "remove", "role", "priority", "address" } do
+  it("is rejected for an unknown server or a malformed address", function()
+    for _, what in ipairs({ "remove", "role", "priority", "address" }) do
       local value = what == "address" and "h:1" or 1
       local none, code, text = formats.configuration_change(of("n1"), what, "n9", value, "node")
       assert.same({ code = "not_found" }, { none, code = code })
@@ -277,143 +263,220 @@ local function refusal(change)
   return code .. ": " .. text
 end
 
-describe("a configuration that is not ours", function()
-  it("of a newer version is called newer, whatever else is in it", function()
+describe("decoding a configuration", function()
+  it("of a newer format level returns VERSION, whatever else it contains", function()
     local text = refusal(function(map)
       map.version, map.servers = 2, "elsewhere"
     end)
     assert.matches("version: configuration: format level 2, but this program", text, 1, true)
   end)
 
-  it("with an unknown key is called newer, and the key is named", function()
+  it("with an unknown key or role returns VERSION, and names it", function()
     assert.matches(
       'version: configuration: the key "quorum" is not known',
-      refusal(function(map) map.quorum = 3 end),
+      refusal(function(map)
+        map.quorum = 3
+      end),
       1,
       true
     )
     assert.matches(
       'version: configuration: the server key "weight" is not known',
-      refusal(function(map) map.servers[1].weight = 3 end),
+      refusal(function(map)
+        map.servers[1].weight = 3
+      end),
       1,
       true
     )
     assert.matches(
       "version: configuration: server n1 has role 3",
-      refusal(function(map) map.servers[1].role = 3 end),
+      refusal(function(map)
+        map.servers[1].role = 3
+      end),
       1,
       true
     )
   end)
 
-  -- what is wrong, how it comes about, what is said
+  -- Each row has the defect, a function that introduces it, and the expected message.
   local broken = {
-    { "no version", function(map) map.version = nil end, "it has no version" },
+    {
+      "no version",
+      function(map)
+        map.version = nil
+      end,
+      "it has no version",
+    },
     {
       "a version that is no number",
-      function(map) map.version = "1" end,
+      function(map)
+        map.version = "1"
+      end,
       "its version is not a number",
     },
-    { "servers that are no list", function(map) map.servers = 5 end, "servers is not a list" },
+    {
+      "servers that are no list",
+      function(map)
+        map.servers = 5
+      end,
+      "servers is not a list",
+    },
     {
       "outgoing that is no list",
-      function(map) map.outgoing = "n1" end,
+      function(map)
+        map.outgoing = "n1"
+      end,
       "outgoing is not a list",
     },
-    { "previous below 0", function(map) map.previous = -1 end, "previous is not an index" },
+    {
+      "previous below 0",
+      function(map)
+        map.previous = -1
+      end,
+      "previous is not an index",
+    },
     {
       "a server that is no map",
-      function(map) map.servers[1] = 1 end,
+      function(map)
+        map.servers[1] = 1
+      end,
       "a server is not a map",
     },
-    { "a server without id", function(map) map.servers[1].id = nil end, "a server has no id" },
-    { "an id with a blank", function(map) map.servers[1].id = "n 1" end, "an id is not valid" },
+    {
+      "a server without id",
+      function(map)
+        map.servers[1].id = nil
+      end,
+      "a server has no id",
+    },
+    {
+      "an id with a blank",
+      function(map)
+        map.servers[1].id = "n 1"
+      end,
+      "an id is not valid",
+    },
     {
       "an id that is too long",
-      function(map) map.servers[1].id = ("n"):rep(65) end,
+      function(map)
+        map.servers[1].id = ("n"):rep(65)
+      end,
       "an id is not valid",
     },
     {
       "an id with a zero byte",
-      function(map) map.servers[1].id = "n1\0" end,
+      function(map)
+        map.servers[1].id = "n1\0"
+      end,
       "an id is not valid",
     },
-    { "an empty id", function(map) map.outgoing[1] = "" end, "an id is not valid" },
+    {
+      "an empty id",
+      function(map)
+        map.outgoing[1] = ""
+      end,
+      "an id is not valid",
+    },
     {
       "servers out of order",
-      function(map) map.servers[1].id = "n3" end,
+      function(map)
+        map.servers[1].id = "n3"
+      end,
       "servers are not in the order of their ids",
     },
     {
       "a server twice",
-      function(map) map.servers[1].id = "n2" end,
+      function(map)
+        map.servers[1].id = "n2"
+      end,
       "servers are not in the order of their ids",
     },
     {
       "outgoing out of order",
-      function(map) map.outgoing[1] = "nz" end,
+      function(map)
+        map.outgoing[1] = "nz"
+      end,
       "outgoing ids are not in order",
     },
     {
       "an address of two",
-      function(map) map.servers[1].addresses[1] = { "node", "h" } end,
+      function(map)
+        map.servers[1].addresses[1] = { "node", "h" }
+      end,
       "an address is not",
     },
     {
       "an address of four",
-      function(map) map.servers[1].addresses[1][4] = 1 end,
+      function(map)
+        map.servers[1].addresses[1][4] = 1
+      end,
       "an address is not",
     },
     {
       "a port beyond 65535",
-      function(map) map.servers[1].addresses[1][3] = 65536 end,
+      function(map)
+        map.servers[1].addresses[1][3] = 65536
+      end,
       "an address is not",
     },
     {
       "a host with a zero byte",
-      function(map) map.servers[1].addresses[1][2] = "a\0b" end,
+      function(map)
+        map.servers[1].addresses[1][2] = "a\0b"
+      end,
       "an address is not",
     },
     {
       "a label that is a number",
-      function(map) map.servers[1].labels.rack = 1 end,
+      function(map)
+        map.servers[1].labels.rack = 1
+      end,
       "a label is not a text",
     },
     {
       "a priority below 0",
-      function(map) map.servers[1].priority = -1 end,
+      function(map)
+        map.servers[1].priority = -1
+      end,
       "a priority is not a number",
     },
     {
       "a priority beyond 32 bits",
-      function(map) map.servers[1].priority = 1 << 32 end,
+      function(map)
+        map.servers[1].priority = 1 << 32
+      end,
       "a priority is not a number",
     },
     {
       "an incarnation of text",
-      function(map) map.servers[1].incarnation = "x" end,
+      function(map)
+        map.servers[1].incarnation = "x"
+      end,
       "an incarnation is not a number",
     },
     {
       "a missing key",
-      function(map) map.previous = nil end,
+      function(map)
+        map.previous = nil
+      end,
       "its bytes are not in canonical form",
     },
     {
       "a missing key of a server",
-      function(map) map.servers[1].role = nil end,
+      function(map)
+        map.servers[1].role = nil
+      end,
       "its bytes are not in canonical form",
     },
   }
   for _, row in ipairs(broken) do
-    it(
-      "is damaged: " .. row[1],
-      function() assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true) end
-    )
+    it("returns CORRUPT for: " .. row[1], function()
+      assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true)
+    end)
   end
 
-  it("is damaged: keys in another order, a key twice, a longer form of a number", function()
-    for from, to in pairs {
+  it("returns CORRUPT for unsorted keys, duplicate keys and overlong encodings", function()
+    for from, to in pairs({
       ["a87072696f7269747905" .. "a4726f6c6500"] = "a4726f6c6500" .. "a87072696f7269747905",
       ["86" .. "a9616464726573736573" .. "91"] = "87"
         .. "a4726f6c6500"
@@ -421,7 +484,7 @@ describe("a configuration that is not ours", function()
         .. "91",
       ["a87072696f7269747905"] = "a87072696f72697479cc05",
       ["a26e31ab"] = "d9026e31ab",
-    } do
+    }) do
       local changed, count = hex(unhex(FULL)):gsub(from, to)
       assert.equal(1, count, from)
       local text = expect.failure("corrupt", formats.configuration_decode(unhex(changed)))
@@ -431,17 +494,17 @@ describe("a configuration that is not ours", function()
 end)
 
 describe("a configuration", function()
-  it("holds an id of the greatest length, and none longer", function()
+  it("accepts an id of the maximum length, but not one byte more", function()
     local longest = ("i"):rep(ID_MAX)
     local blob = formats.configuration_encode(of_servers(server(longest)))
     assert.equal(longest, formats.configuration_decode(blob).servers[1].id)
-    assert.truthy(formats.configuration_make { { id = longest, address = "h:1" } })
-    assert.is_nil((formats.configuration_make { { id = longest .. "i", address = "h:1" } }))
+    assert.truthy(formats.configuration_make({ { id = longest, address = "h:1" } }))
+    assert.is_nil((formats.configuration_make({ { id = longest .. "i", address = "h:1" } })))
   end)
 
-  it("holds no id longer than that, however long", function()
-    for _, size in ipairs { ID_MAX + 1, ID_MAX + 2, 300, 5000 } do
-      local map = base.unpack(formats.configuration_encode(of_servers(server "n1")))
+  it("with an overlong server or outgoing id cannot be decoded", function()
+    for _, size in ipairs({ ID_MAX + 1, ID_MAX + 2, 300, 5000 }) do
+      local map = base.unpack(formats.configuration_encode(of_servers(server("n1"))))
       map.servers[1].id = ("i"):rep(size)
       assert.is_nil((formats.configuration_decode(base.pack(map))))
       map.servers[1].id, map.outgoing = "n1", { ("i"):rep(size) }
@@ -449,8 +512,8 @@ describe("a configuration", function()
     end
   end)
 
-  it("names nobody twice among its outgoing voters, and no label twice", function()
-    local map = base.unpack(formats.configuration_encode(of_servers(server "n1")))
+  it("with a duplicate outgoing voter or label cannot be decoded", function()
+    local map = base.unpack(formats.configuration_encode(of_servers(server("n1"))))
     map.outgoing = { "n1", "n1" }
     local decoded, code, text = formats.configuration_decode(base.pack(map))
     assert.same({ nil, "corrupt" }, { decoded, code })
@@ -464,8 +527,8 @@ describe("a configuration", function()
   end)
 end)
 
-describe("a configuration's parts", function()
-  local plain = formats.configuration_encode(of_servers(server "n1"))
+describe("the fields of an encoded configuration", function()
+  local plain = formats.configuration_encode(of_servers(server("n1")))
   local function decode_error(blob)
     local decoded, code, text = formats.configuration_decode(blob)
     assert.is_nil(decoded)
@@ -478,20 +541,20 @@ describe("a configuration's parts", function()
       parts[#parts + 1] = base.pack(field[1]) .. field[2]
     end
     return "\x84"
-      .. base.pack "outgoing"
+      .. base.pack("outgoing")
       .. "\x90"
-      .. base.pack "previous"
+      .. base.pack("previous")
       .. "\0"
-      .. base.pack "servers"
+      .. base.pack("servers")
       .. "\x91"
       .. table.concat(parts)
-      .. base.pack "version"
+      .. base.pack("version")
       .. "\1"
   end
   local function fields(change)
     local list = {
-      { "addresses", base.pack { { "node", "h", 1 } } },
-      { "id", base.pack "n1" },
+      { "addresses", base.pack({ { "node", "h", 1 } }) },
+      { "id", base.pack("n1") },
       { "incarnation", "\1" },
       { "labels", "\x80" },
       { "priority", "\0" },
@@ -503,15 +566,15 @@ describe("a configuration's parts", function()
     return of_fields(list)
   end
 
-  it("are each there once", function()
-    assert.truthy(formats.configuration_decode(fields {}))
-    local joint = formats.configuration_encode {
+  it("must not occur twice", function()
+    assert.truthy(formats.configuration_decode(fields({})))
+    local joint = formats.configuration_encode({
       previous = 0,
-      servers = { server "n1" },
+      servers = { server("n1") },
       outgoing = { "n1" },
-    }
-    for _, key in ipairs { "outgoing", "servers" } do
-      local twice = "\x85" .. joint:sub(2) .. base.pack(key) .. "\x91" .. base.pack "n1"
+    })
+    for _, key in ipairs({ "outgoing", "servers" }) do
+      local twice = "\x85" .. joint:sub(2) .. base.pack(key) .. "\x91" .. base.pack("n1")
       assert.matches(
         "corrupt: configuration: " .. key .. " is not a list",
         decode_error(twice),
@@ -519,26 +582,25 @@ describe("a configuration's parts", function()
         true
       )
     end
-    for key, what in pairs {
+    for key, what in pairs({
       addresses = "addresses is not a list",
       labels = "labels is not a map",
-    } do
-      local value = key == "labels" and base.pack { a = "b" }
-        or base.pack { { "node", "h", 1 } }
+    }) do
+      local value = key == "labels" and base.pack({ a = "b" }) or base.pack({ { "node", "h", 1 } })
       assert.matches(
         what,
-        decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }),
+        decode_error(of_fields({ { "id", base.pack("n1") }, { key, value }, { key, value } })),
         1,
         true
       )
     end
   end)
 
-  it("have names that are text", function()
+  it("must have string keys", function()
     assert.matches("a key is not a string", decode_error("\x85\5\5" .. plain:sub(2)), 1, true)
     assert.matches(
       "a server's key is not a string",
-      decode_error(of_fields { { "id", base.pack "n1" }, { 5, "\5" } }),
+      decode_error(of_fields({ { "id", base.pack("n1") }, { 5, "\5" } })),
       1,
       true
     )
@@ -547,24 +609,24 @@ describe("a configuration's parts", function()
     end
   end)
 
-  it("are what they are to be", function()
-    for key, what in pairs {
+  it("must have the right types", function()
+    for key, what in pairs({
       addresses = "addresses is not a list",
       labels = "labels is not a map",
       id = "an id is not valid",
       incarnation = "an incarnation is not a number",
       priority = "a priority is not a number",
       role = "a role is not a number",
-    } do
+    }) do
       assert.matches(
         what,
-        decode_error(fields { [key] = key == "id" and "\5" or base.pack "x" }),
+        decode_error(fields({ [key] = key == "id" and "\5" or base.pack("x") })),
         1,
         true
       )
-      assert.matches(what, decode_error(fields { [key] = "\xC0" }), 1, true)
+      assert.matches(what, decode_error(fields({ [key] = "\xC0" })), 1, true)
     end
-    for _, address in ipairs {
+    for _, address in ipairs({
       { 5 },
       { { 5, "h", 1 } },
       { { "node", 5, 1 } },
@@ -572,8 +634,8 @@ describe("a configuration's parts", function()
       { "node" },
       { { "node", "h" } },
       { { "node", "h", 1, 2 } },
-    } do
-      local text = decode_error(fields { addresses = base.pack(address) })
+    }) do
+      local text = decode_error(fields({ addresses = base.pack(address) }))
       assert.matches("an address is not [kind, host, port]", text, 1, true)
     end
     assert.matches(
@@ -586,21 +648,17 @@ describe("a configuration's parts", function()
 end)
 
 describe("building a configuration", function()
-  it("servers stand in the order of their ids, whatever the order they came in", function()
-    local made = formats.configuration_make {
+  it("sorts the servers by id", function()
+    local made = formats.configuration_make({
       { id = "n3", incarnation = 3, address = "c.example:3" },
       { id = "n1", incarnation = 1, address = "127.0.0.1:1" },
       { id = "n2", incarnation = 2, address = "[fe80::1%eth0]:2", role = LEARNER },
-    }
+    })
     local expected = {
       previous = 0,
       outgoing = {},
       servers = {
-        server(
-          "n1",
-          VOTER,
-          { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }
-        ),
+        server("n1", VOTER, { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }),
         server(
           "n2",
           LEARNER,
@@ -621,17 +679,17 @@ describe("building a configuration", function()
     assert.equal("n1.example.org:65535", formats.configuration_address(full, "n1", "http"))
   end)
 
-  it("an id taken, no id, and no address are refused, each by name", function()
-    for _, row in ipairs {
+  it("rejects a duplicate id, an invalid id and an invalid address, and quotes it", function()
+    for _, row in ipairs({
       { { id = "n1", address = "h:1" }, "the id n1 is taken" },
       { { id = "a b", address = "h:1" }, '"a b" is not a valid id' },
       { { id = "", address = "h:1" }, '"" is not a valid id' },
       { { id = "n2", address = "h" }, '"h" is not an address' },
       { { id = "n2", address = "h:0" }, '"h:0" is not an address' },
-    } do
+    }) do
       local text = expect.failure(
         "bad_request",
-        formats.configuration_make { { id = "n1", address = "h:1" }, row[1] }
+        formats.configuration_make({ { id = "n1", address = "h:1" }, row[1] })
       )
       assert.matches(row[2], text, 1, true)
     end
@@ -639,7 +697,7 @@ describe("building a configuration", function()
 end)
 
 describe("an address", function()
-  it("splits at its last colon, brackets around what has more", function()
+  it("is split at its last colon, with brackets around an IPv6 host", function()
     local good = {
       ["127.0.0.1:5001"] = { "127.0.0.1", 5001 },
       ["n1.example.org:1"] = { "n1.example.org", 1 },
@@ -655,8 +713,8 @@ describe("an address", function()
     end
   end)
 
-  it("malformed is refused", function()
-    for _, text in ipairs {
+  it("is rejected if it is malformed", function()
+    for _, text in ipairs({
       "",
       ":",
       ":80",
@@ -686,34 +744,31 @@ describe("an address", function()
       "h\n:1",
       "é:1",
       ("h"):rep(270) .. ":1",
-    } do
+    }) do
       assert.is_nil(formats.address_split(text), text)
     end
   end)
 
-  it("is as long as it may be, and no longer", function()
+  it("may be exactly ADDRESS_MAX bytes long, but no longer", function()
     local host = ("h"):rep(ADDRESS_MAX - #":5001")
     assert.equal(host, (formats.address_split(host .. ":5001")))
     assert.is_nil((formats.address_split(host .. "h:5001")))
-    local made = formats.configuration_make { { id = "n1", address = host .. ":5001" } }
+    local made = formats.configuration_make({ { id = "n1", address = host .. ":5001" } })
     assert.equal(host .. ":5001", formats.configuration_address(made, "n1", "node"))
   end)
 
-  it("has no byte that is not printed, up to the last of them", function()
-    for _, byte in ipairs { "\0", "\x1f", " ", "\x7f", "\x80", "\xff" } do
-      assert.is_nil(
-        (formats.address_split("a" .. byte .. "b:5001")),
-        ("%02x"):format(byte:byte())
-      )
+  it("must consist of printable ASCII, with only digits in the port", function()
+    for _, byte in ipairs({ "\0", "\x1f", " ", "\x7f", "\x80", "\xff" }) do
+      assert.is_nil((formats.address_split("a" .. byte .. "b:5001")), ("%02x"):format(byte:byte()))
     end
-    assert.truthy((formats.address_split "!~:5001"))
-    for _, port in ipairs { "1/", "1:", "/1", ":1", "1 ", "\xFF" } do
+    assert.truthy((formats.address_split("!~:5001")))
+    for _, port in ipairs({ "1/", "1:", "/1", ":1", "1 ", "\xFF" }) do
       assert.is_nil((formats.address_split("h:" .. port)), port)
     end
   end)
 end)
 
-describe("majorities", function()
+describe("the quorum functions", function()
   local function cluster(voters, outgoing, learners)
     local servers = {}
     for _, id in ipairs(voters) do
@@ -725,22 +780,22 @@ describe("majorities", function()
     return { previous = 0, servers = servers, outgoing = outgoing or {} }
   end
 
-  it("the index a majority has reached", function()
-    local three = cluster { "a", "b", "c" }
+  it("return the highest index that a majority has reached", function()
+    local three = cluster({ "a", "b", "c" })
     assert.equal(5, formats.quorum_index(three, { a = 9, b = 5, c = 1 }))
     assert.equal(1, formats.quorum_index(three, { a = 9, b = 1, c = 1 }))
     assert.equal(0, formats.quorum_index(three, { a = 9 }))
-    assert.equal(9, formats.quorum_index(cluster { "a" }, { a = 9 }))
-    assert.equal(1, formats.quorum_index(cluster { "a", "b" }, { a = 9, b = 1 }))
+    assert.equal(9, formats.quorum_index(cluster({ "a" }), { a = 9 }))
+    assert.equal(1, formats.quorum_index(cluster({ "a", "b" }), { a = 9, b = 1 }))
     assert.equal(
       4,
-      formats.quorum_index(cluster { "a", "b", "c", "d" }, { a = 9, b = 8, c = 4, d = 1 })
+      formats.quorum_index(cluster({ "a", "b", "c", "d" }), { a = 9, b = 8, c = 4, d = 1 })
     )
-    assert.equal(0, formats.quorum_index(cluster {}, { a = 9 }))
+    assert.equal(0, formats.quorum_index(cluster({}), { a = 9 }))
     assert.equal(-1, formats.quorum_index(three, { a = -1, b = -1, c = 0 })) -- unsigned: 2^64 - 1
   end)
 
-  it("learners do not count, wherever they are", function()
+  it("do not count learners", function()
     assert.equal(
       1,
       formats.quorum_index(
@@ -757,7 +812,7 @@ describe("majorities", function()
     assert.is_false(formats.configuration_is_voter(cluster({ "a" }, nil, { "d" }), "d"))
   end)
 
-  it("while joint, both halves must have it", function()
+  it("require both majorities in a joint configuration", function()
     local joint = cluster({ "a", "b", "c" }, { "c", "d", "e" })
     assert.equal(3, formats.quorum_index(joint, { a = 9, b = 9, c = 9, d = 3, e = 1 }))
     assert.equal(2, formats.quorum_index(joint, { a = 2, b = 1, c = 9, d = 9, e = 9 }))
@@ -775,14 +830,18 @@ describe("majorities", function()
     for _, candidate in ipairs(voters) do
       local count = 0
       for _, id in ipairs(voters) do
-        if reached[id] >= reached[candidate] then count = count + 1 end
+        if reached[id] >= reached[candidate] then
+          count = count + 1
+        end
       end
-      if count > #voters // 2 and reached[candidate] > best then best = reached[candidate] end
+      if count > #voters // 2 and reached[candidate] > best then
+        best = reached[candidate]
+      end
     end
     return best
   end
 
-  it("agree with their definition for every number of voters up to 40, joint or not", function()
+  it("agree with their definition for 1 to 40 voters, joint or not", function()
     for size = 1, 40 do
       local random = base.random(size, size * 2, 10)
       local incoming, outgoing, reached, has = {}, {}, {}, {}
@@ -794,29 +853,28 @@ describe("majorities", function()
       local function count(ids)
         local having = 0
         for _, id in ipairs(ids) do
-          if has[id] then having = having + 1 end
+          if has[id] then
+            having = having + 1
+          end
         end
         return having
       end
       local one, other = by_definition(incoming, reached), by_definition(outgoing, reached)
       assert.equal(one, formats.quorum_index(cluster(incoming), reached))
-      assert.equal(
-        math.min(one, other),
-        formats.quorum_index(cluster(incoming, outgoing), reached)
-      )
+      assert.equal(math.min(one, other), formats.quorum_index(cluster(incoming, outgoing), reached))
       local first, second = count(incoming) * 2 > size, count(outgoing) * 2 > size
       assert.equal(first, formats.quorum_has(cluster(incoming), has))
       assert.equal(first and second, formats.quorum_has(cluster(incoming, outgoing), has))
     end
   end)
 
-  it("are of voters, wherever learners stand among them", function()
+  it("ignore learners at any position in the list of servers", function()
     local mixed = of_servers(
       server("a", LEARNER),
-      server "b",
+      server("b"),
       server("c", LEARNER),
-      server "d",
-      server "e",
+      server("d"),
+      server("e"),
       server("f", LEARNER)
     )
     local reached = { a = 9, b = 1, c = 9, d = 2, e = 3, f = 9 }

@@ -1,9 +1,9 @@
--- An entry's bytes are the same on disk, on the wire and for the hash chain: frozen. What fails
--- here fails on people's disks.
-local base = require "native.base"
-local expect = require "support.expect"
-local formats = require "native.formats"
-local bytes = require "support.bytes"
+-- The encoding of an entry, which is the same on disk, on the wire and in the hash chain. It must
+-- not change: a failure here means that existing data folders cannot be read.
+local base = require("native.base")
+local expect = require("support.expect")
+local formats = require("native.formats")
+local bytes = require("support.bytes")
 local hex, unhex = bytes.hex, bytes.unhex
 
 local TYPES = {
@@ -95,8 +95,8 @@ local golden = {
   },
 }
 
--- The page in entry.h, followed by hand.
-local function by_the_page(entry)
+-- Encodes an entry by hand, following the layout in entry.h.
+local function encode_by_hand(entry)
   local fields = string.pack(
     "<BBI2I4i8i8i8i8i8i8",
     1,
@@ -117,19 +117,19 @@ local function by_the_page(entry)
     digest
 end
 
-describe("an entry's bytes", function()
+describe("an encoded entry", function()
   for _, row in ipairs(golden) do
-    it("are frozen: " .. TYPES[row[1].type] .. " of index " .. row[1].index, function()
+    it("equals the golden bytes: " .. TYPES[row[1].type] .. " of index " .. row[1].index, function()
       local encoded = formats.entry_encode(row[1])
       assert.equal(hex(unhex(row[2])), hex(encoded))
-      assert.equal(hex(by_the_page(row[1])), hex(encoded))
+      assert.equal(hex(encode_by_hand(row[1])), hex(encoded))
       local decoded, size = formats.entry_decode(encoded)
       assert.same(row[1], decoded)
       assert.equal(#encoded, size)
     end)
   end
 
-  it("every type has a name", function()
+  it('has a name for each known type, and "?" for any other', function()
     for number = 0, 9 do
       assert.equal(TYPES[number], formats.entry_type_name(number))
     end
@@ -137,7 +137,7 @@ describe("an entry's bytes", function()
     assert.equal("?", formats.entry_type_name(255))
   end)
 
-  it("one is read from the start of many", function()
+  it("can be decoded from the start of a stream of entries", function()
     local stream, expected = {}, {}
     for i, row in ipairs(golden) do
       stream[i], expected[i] = formats.entry_encode(row[1]), row[1]
@@ -150,8 +150,8 @@ describe("an entry's bytes", function()
     assert.same(expected, read)
   end)
 
-  it("any payload comes back, up to megabytes", function()
-    for _, size in ipairs { 1, 15, 16, 17, 128, 129, 240, 241, 1000, 70000, 3000000 } do
+  it("preserves payloads of any size, up to megabytes", function()
+    for _, size in ipairs({ 1, 15, 16, 17, 128, 129, 240, 241, 1000, 70000, 3000000 }) do
       local entry = entry_of(4, ("\1\255"):rep(size):sub(1, size))
       assert.same(entry, (formats.entry_decode(formats.entry_encode(entry))))
     end
@@ -162,10 +162,9 @@ describe("an entry with a provenance", function()
   local entry = entry_of(4, "put", 7, 9)
   entry.flags, entry.owner, entry.request_hash, entry.inputs_hash = 3, -2, 5, 6
 
-  it("has it before the payload, and in its digest", function()
+  it("stores it before the payload, and includes it in the digest", function()
     local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8", -2, 5, 6)
-    local digest =
-      string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash "put")))
+    local digest = string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash("put"))))
     assert.equal(24 + 3, string.unpack("<I4", encoded, 5))
     assert.equal(
       string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. provenance .. "put",
@@ -178,15 +177,15 @@ describe("an entry with a provenance", function()
     assert.same({ entry, #encoded }, { formats.entry_decode(encoded) })
   end)
 
-  it("is refused with any bit turned", function()
+  it("is rejected if any bit is flipped", function()
     for bit, changed in bytes.flips(formats.entry_encode(entry)) do
       assert.is_nil(formats.entry_decode(changed .. "more bytes behind"), "bit " .. bit)
     end
   end)
 end)
 
-describe("damage to an entry", function()
-  it("cut short anywhere it is refused", function()
+describe("a damaged entry", function()
+  it("is rejected if it is truncated anywhere", function()
     for _, row in ipairs(golden) do
       for size, prefix in bytes.prefixes(formats.entry_encode(row[1])) do
         local entry, code, text = formats.entry_decode(prefix)
@@ -197,7 +196,7 @@ describe("damage to an entry", function()
     end
   end)
 
-  it("every single turned bit is noticed", function()
+  it("is rejected if any single bit is flipped", function()
     for _, row in ipairs(golden) do
       for bit, changed in bytes.flips(formats.entry_encode(row[1])) do
         local entry, code = formats.entry_decode(changed .. "more bytes behind")
@@ -207,7 +206,7 @@ describe("damage to an entry", function()
     end
   end)
 
-  it("the text says which entry and what is wrong with it", function()
+  it("is reported with its index and the kind of damage", function()
     local encoded = formats.entry_encode(golden[5][1])
     local _, _, text = formats.entry_decode(encoded:sub(1, -2) .. "\3")
     assert.equal("entry 45: its checksum does not match", text)
@@ -215,11 +214,11 @@ describe("damage to an entry", function()
     assert.equal("entry 45: cut short: 7 bytes of a payload of 8", text)
     _, _, text = formats.entry_decode(encoded:sub(1, 71))
     assert.equal("entry: cut short: 71 bytes of a header of 72", text)
-    _, _, text = formats.entry_decode ""
+    _, _, text = formats.entry_decode("")
     assert.equal("entry: no bytes", text)
   end)
 
-  it("a length of 4 GB is held against what is there", function()
+  it("that claims a payload of 4 GB is rejected as truncated", function()
     local encoded = formats.entry_encode(golden[5][1])
     local entry, code, text =
       formats.entry_decode(encoded:sub(1, 4) .. "\xff\xff\xff\xff" .. encoded:sub(9))
@@ -229,9 +228,9 @@ describe("damage to an entry", function()
   end)
 end)
 
-describe("an entry of a newer program", function()
-  it("of another format level is refused by its level, whatever follows", function()
-    for _, version in ipairs { 0, 2, 255 } do
+describe("an entry written by a newer program", function()
+  it("is rejected with VERSION if it has another format level", function()
+    for _, version in ipairs({ 0, 2, 255 }) do
       local text =
         expect.failure("version", formats.entry_decode(string.char(version) .. "whatever"))
       assert.matches("format level " .. version .. ",", text, 1, true)
@@ -240,8 +239,8 @@ describe("an entry of a newer program", function()
     end
   end)
 
-  it("of an unknown type, but intact, is refused by its type", function()
-    for _, number in ipairs { 10, 100, 255 } do
+  it("is rejected with VERSION if it is intact but has an unknown type", function()
+    for _, number in ipairs({ 10, 100, 255 }) do
       local entry = entry_of(4, "x")
       entry.type = number
       local text = expect.failure("version", formats.entry_decode(formats.entry_encode(entry)))
@@ -251,11 +250,11 @@ describe("an entry of a newer program", function()
   end)
 end)
 
-describe("the chain", function()
-  it("is what the page says: the chain before, the fields, the payload's digest", function()
+describe("an entry's chain value", function()
+  it("is the hash of the previous chain, the fields and the payload's digest", function()
     for _, row in ipairs(golden) do
-      local _, fields, digest = by_the_page(row[1])
-      for _, previous in ipairs { 0, 1, -1, 0x1122334455667788 } do
+      local _, fields, digest = encode_by_hand(row[1])
+      for _, previous in ipairs({ 0, 1, -1, 0x1122334455667788 }) do
         assert.equal(
           base.hash(string.pack("<i8", previous) .. fields .. digest),
           formats.entry_chain(row[1], previous)
@@ -264,24 +263,18 @@ describe("the chain", function()
     end
   end)
 
-  it("is frozen", function()
-    assert.equal(
-      "e53033f138b0727e",
-      string.format("%016x", formats.entry_chain(golden[1][1], 0))
-    )
-    assert.equal(
-      "3d343f86811f92a9",
-      string.format("%016x", formats.entry_chain(golden[5][1], -1))
-    )
+  it("equals the golden value", function()
+    assert.equal("e53033f138b0727e", string.format("%016x", formats.entry_chain(golden[1][1], 0)))
+    assert.equal("3d343f86811f92a9", string.format("%016x", formats.entry_chain(golden[5][1], -1)))
   end)
 
-  it("does not depend on the chain field, and depends on everything else", function()
+  it("depends on every field except the chain field itself", function()
     local entry = entry_of(4, "payload", 1, 2)
     local chain = formats.entry_chain(entry, 5)
     entry.chain = 99
     assert.equal(chain, formats.entry_chain(entry, 5))
     assert.are_not.equal(chain, formats.entry_chain(entry, 6))
-    for _, field in ipairs {
+    for _, field in ipairs({
       "type",
       "flags",
       "term",
@@ -290,7 +283,7 @@ describe("the chain", function()
       "seed",
       "session",
       "sequence",
-    } do
+    }) do
       local other = entry_of(4, "payload", 1, 2)
       other[field] = other[field] + 1
       assert.are_not.equal(chain, formats.entry_chain(other, 5), field)

@@ -1,5 +1,5 @@
 -- Labels and addresses of one server, as an admin request changes them.
-local formats = require "native.formats"
+local formats = require("native.formats")
 
 local function server(id, labels)
   return {
@@ -13,56 +13,55 @@ local function server(id, labels)
 end
 
 local function configuration(labels)
-  return { previous = 0, servers = { server("n1", labels), server "n2" }, outgoing = {} }
+  return { previous = 0, servers = { server("n1", labels), server("n2") }, outgoing = {} }
 end
 
 local function labelled(labels, name, value, id)
   local changed, code, text =
     formats.configuration_change(configuration(labels), "label", id or "n1", value, name)
-  if not changed then return nil, code, text end
+  if not changed then
+    return nil, code, text
+  end
   assert.same({}, changed.servers[2].labels)
   assert.same(changed, formats.configuration_decode(formats.configuration_encode(changed)))
   return changed.servers[1].labels
 end
 
-describe("a label", function()
+describe("a server's label", function()
   local two = { { "rack", "7" }, { "zone", "north" } }
 
-  it("is sorted among the others by its name", function()
+  it("is inserted in the order of names", function()
     assert.same({ { "rack", "7" } }, labelled({}, "rack", "7"))
     assert.same({ { "disk", "ssd" }, two[1], two[2] }, labelled(two, "disk", "ssd"))
     assert.same({ two[1], { "site", "x" }, two[2] }, labelled(two, "site", "x"))
     assert.same({ two[1], two[2], { "zones", "all" } }, labelled(two, "zones", "all"))
   end)
 
-  it("that is there has its new value, and keeps its position", function()
+  it("that already exists gets the new value, and keeps its position", function()
     assert.same({ { "rack", "8" }, two[2] }, labelled(two, "rack", "8"))
     assert.same({ two[1], { "zone", "" } }, labelled(two, "zone", ""))
   end)
 
-  it("without a value goes, and none goes with it", function()
+  it("is removed by setting no value, and the other labels stay", function()
     assert.same({ two[2] }, labelled(two, "rack"))
     assert.same({ two[1] }, labelled(two, "zone"))
-    for _, name in ipairs { "disk", "site", "zones" } do
+    for _, name in ipairs({ "disk", "site", "zones" }) do
       assert.same(two, labelled(two, name))
     end
     assert.same({}, labelled({}, "rack"))
   end)
 
-  it("has a name, and a server", function()
+  it("is rejected if its name is empty or the server is unknown", function()
     local none, code, text = labelled(two, "", "7")
     assert.same({ nil, "bad_request", "a label has a name" }, { none, code, text })
     none, code, text = labelled(two, "rack", "8", "n9")
-    assert.same(
-      { nil, "not_found", "no server n9 is in the configuration" },
-      { none, code, text }
-    )
+    assert.same({ nil, "not_found", "no server n9 is in the configuration" }, { none, code, text })
   end)
 end)
 
-describe("an address", function()
-  it("is one that can be called: a host, and a port that is not 0", function()
-    for _, address in ipairs { "h:0", "h", ":5001", "[::1]", "h:99999", "h h:80" } do
+describe("a server's address", function()
+  it("must have a valid host and a port other than 0", function()
+    for _, address in ipairs({ "h:0", "h", ":5001", "[::1]", "h:99999", "h h:80" }) do
       local none, code, text =
         formats.configuration_change(configuration(), "address", "n1", address, "node")
       assert.same({ nil, "bad_request" }, { none, code })

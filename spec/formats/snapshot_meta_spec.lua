@@ -1,8 +1,8 @@
--- A snapshot meta's bytes: frozen.
-local base = require "native.base"
-local expect = require "support.expect"
-local formats = require "native.formats"
-local bytes = require "support.bytes"
+-- The encoding of a snapshot's metadata, which must not change.
+local base = require("native.base")
+local expect = require("support.expect")
+local formats = require("native.formats")
+local bytes = require("support.bytes")
 local hex, unhex = bytes.hex, bytes.unhex
 
 local meta = {
@@ -33,15 +33,15 @@ local META =
   [[01000000 00000000 e803000000000000 0700000000000000 8877665544332211 feffffffffffffff 0807060504030201
   15cd5b0700000000 8403000000000000 06000000 00000000 2badc11a2f785836 434f4e464947]]
 
-describe("a snapshot meta's bytes", function()
-  it("are frozen, and come back as they went", function()
+describe("encoded snapshot metadata", function()
+  it("equals the golden bytes, and decodes to the original", function()
     assert.equal(hex(unhex(META)), hex(formats.meta_encode(meta)))
     assert.same(meta, formats.meta_decode(unhex(META)))
     assert.same(empty, formats.meta_decode(formats.meta_encode(empty)))
     assert.equal(80, #formats.meta_encode(empty))
   end)
 
-  it("are what the page in snapshot_meta.h says", function()
+  it("follows the layout in snapshot_meta.h", function()
     local head = string.pack(
       "<I4I4i8i8i8i8i8i8i8I4I4",
       1,
@@ -63,7 +63,7 @@ describe("a snapshot meta's bytes", function()
     )
   end)
 
-  it("cut short anywhere, or longer, they are refused", function()
+  it("is rejected if it is truncated or has trailing bytes", function()
     for size, prefix in bytes.prefixes(formats.meta_encode(meta)) do
       local decoded, code, text = formats.meta_decode(prefix)
       assert.is_nil(decoded, "cut at " .. size)
@@ -73,7 +73,7 @@ describe("a snapshot meta's bytes", function()
     assert.is_nil((formats.meta_decode(formats.meta_encode(meta) .. "\0")))
   end)
 
-  it("every single turned bit is noticed", function()
+  it("is rejected if any single bit is flipped", function()
     for bit, changed in bytes.flips(formats.meta_encode(meta)) do
       local decoded, code = formats.meta_decode(changed)
       assert.is_nil(decoded, "bit " .. bit)
@@ -81,8 +81,8 @@ describe("a snapshot meta's bytes", function()
     end
   end)
 
-  it("of a lower or higher format level are refused with both levels", function()
-    for _, level in ipairs { 0, 2 } do
+  it("of another format level is rejected with a message that names both levels", function()
+    for _, level in ipairs({ 0, 2 }) do
       local other = string.char(level) .. formats.meta_encode(meta):sub(2)
       local text = expect.failure("version", formats.meta_decode(other))
       assert.matches(
@@ -92,15 +92,15 @@ describe("a snapshot meta's bytes", function()
     end
   end)
 
-  it("have the size that they declare, even if the checksum is right", function()
+  it("is rejected if its declared size is wrong, even with a valid checksum", function()
     local function made(size)
       local head = string.pack("<I4I4i8i8i8i8i8i8i8I4I4", 1, 1, 9, 2, 3, 4, 5, 6, 7, size, 0)
       return head
-        .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash "CONFIG")))
+        .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash("CONFIG"))))
         .. "CONFIG"
     end
     assert.equal("CONFIG", formats.meta_decode(made(6)).configuration)
-    for _, size in ipairs { 0, 5, 7 } do
+    for _, size in ipairs({ 0, 5, 7 }) do
       assert.is_nil((formats.meta_decode(made(size))), size)
     end
   end)

@@ -1,7 +1,7 @@
--- The hard-won bugs, by number: each happened to a system in production. One story each at least,
--- told so that it fails without the check: mutants_spec.lua runs each in a build in which that is
--- off. The stories are in bugs/, by topic.
-local bugs = require "raft.bugs.all"
+-- Known Raft bugs, by number. Each of them has occurred in a production system. Each has at least
+-- one test (a "story") that fails without the corresponding check, which mutants_spec.lua verifies
+-- by disabling that check. The stories are in bugs/, by topic.
+local bugs = require("raft.bugs.all")
 
 local NAMES = {
   "entries of a prior term are committed by counting (Figure 8)",
@@ -54,14 +54,14 @@ describe("bug", function()
     end
   end
 
-  it("stories are of bugs that have a name", function()
+  it("numbers in the stories are all in the list of known bugs", function()
     for _, story in ipairs(bugs.stories) do
       assert(story.number == nil or NAMES[story.number], story.title)
     end
   end)
 end)
 
-describe("a check without a number", function()
+describe("an unnumbered safety rule:", function()
   for _, story in ipairs(bugs.of(0)) do
     it(bugs.name(story), story.run)
   end

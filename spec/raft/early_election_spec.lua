@@ -1,7 +1,7 @@
--- Elections before the timeout: after a leader's process has ended, and after a start. Leases:
--- bugs/reads.lua.
-local Cluster = require "raft.support.cluster"
-local scenes = require "raft.support.scenes"
+-- Early elections, which do not wait for the election timeout: after the leader's process has
+-- ended, and after a start. bugs/reads.lua covers their interaction with leases.
+local Cluster = require("raft.support.cluster")
+local scenes = require("raft.support.scenes")
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local STEP = HEARTBEAT // 5
 
@@ -12,71 +12,70 @@ end
 local function kill_leader(c)
   c.a:crash()
   for _, server in ipairs(c.servers) do
-    if server.core then server:gone "a" end
+    if server.core then
+      server:gone("a")
+    end
   end
 end
 
-describe("a leader that is gone", function()
-  it("is replaced at once by the first of the others, which alone campaigns", function()
-    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
+describe("a leader that is reported gone", function()
+  it("is replaced at once by the first follower, the only one to campaign", function()
+    local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
     kill_leader(c)
-    assert.same(
-      { "pre-candidate", "follower", "follower" },
-      { c.b:role(), c.c:role(), c.e:role() }
-    )
+    assert.same({ "pre-candidate", "follower", "follower" }, { c.b:role(), c.c:role(), c.e:role() })
     c:settle()
     assert_leads(c.b, 2)
     c:advance(3 * T)
     assert_leads(c.b, 2)
   end)
 
-  it("is replaced by a preferred server", function()
+  it("is replaced by the follower with the highest priority", function()
     local c =
-      scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } }
+      scenes.led({ members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } })
     kill_leader(c)
     c:settle()
     assert_leads(c.c, 2)
   end)
 
   it("is replaced without waiting for a learner", function()
-    local c = scenes.led {
+    local c = scenes.led({
       ids = { "a", "b", "c", "d" },
       members = { voters = { "a", "c", "d" }, learners = { "b" } },
-    }
+    })
     kill_leader(c)
     c:settle()
     assert_leads(c.c, 2)
   end)
 
-  it("is never the server itself", function()
-    local c = scenes.led {}
-    c.a:gone "a"
+  it("ignores such a report about itself", function()
+    local c = scenes.led({})
+    c.a:gone("a")
     assert_leads(c.a, 1)
   end)
 
-  it("is replaced a step later by the second, if that has the better log", function()
-    local c = scenes.led {}
+  it("is replaced one step later by the second follower if its log is better", function()
+    local c = scenes.led({})
     c:cut("a", "b")
-    c.a:propose "x"
+    c.a:propose("x")
     c:settle()
     kill_leader(c)
     c:advance(STEP)
     assert_leads(c.c, 2)
   end)
 
-  it("is replaced a step after the last follower has noticed", function()
-    local c = scenes.led {}
+  it("is replaced one step after the last follower has received the report", function()
+    local c = scenes.led({})
     c.a:crash()
-    c.b:gone "a"
+    c.b:gone("a")
     c:settle()
     assert.equal("pre-candidate", c.b:role())
-    c.c:gone "a"
+    c.c:gone("a")
     c:advance(STEP)
     assert_leads(c.b, 2)
   end)
 
-  it("leaves no split vote when the requests of two followers cross", function()
-    local c = scenes.led {}
+  it("is replaced without a split vote when two followers' requests cross", function()
+    local c = scenes.led({})
     kill_leader(c)
     c.c:timer_after(STEP)
     assert.same({ "pre-candidate", "pre-candidate" }, { c.b:role(), c.c:role() })
@@ -84,18 +83,18 @@ describe("a leader that is gone", function()
     assert_leads(c.b, 2)
   end)
 
-  it("has one candidate for its place while the majority is slow to notice", function()
-    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
+  it("has only one would-be successor until a majority has the report", function()
+    local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
     c.a:crash()
-    c.c:gone "a"
+    c.c:gone("a")
     c:advance(STEP)
-    c.b:gone "a"
+    c.b:gone("a")
     c:advance(T // 2)
     assert.same({ "pre-candidate", "follower" }, { c.b:role(), c.c:role() })
   end)
 
   it("causes no second election while the voters' disks are slow", function()
-    local c = scenes.led {}
+    local c = scenes.led({})
     kill_leader(c)
     c.c.stuck = true
     c:settle()
@@ -106,8 +105,8 @@ describe("a leader that is gone", function()
     assert_leads(c.b, 2)
   end)
 
-  it("is replaced by another after a timeout, if the first reaches no majority", function()
-    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
+  it("is replaced after a timeout if the first follower reaches no majority", function()
+    local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
     c.e:crash()
     c:cut("b", "d")
     kill_leader(c)
@@ -115,11 +114,11 @@ describe("a leader that is gone", function()
     assert.is_true(c.c:role() == "leader" or c.d:role() == "leader")
   end)
 
-  it("leads on if only one follower thinks so", function()
-    local c = scenes.led {}
+  it("remains the leader if only one follower has received the report", function()
+    local c = scenes.led({})
     for _ = 1, 20 do
-      c.b:gone "a"
-      c.c:gone "b"
+      c.b:gone("a")
+      c.c:gone("b")
       c:advance(HEARTBEAT)
     end
     c:advance(HEARTBEAT // 2)
@@ -130,32 +129,32 @@ end)
 
 describe("servers that have just started", function()
   local function restarted(settings)
-    local c = scenes.led { settings = settings }
+    local c = scenes.led({ settings = settings })
     for _, server in ipairs(c.servers) do
       server:restart()
     end
-    c.a:reached "b"
-    c.b:reached "c"
-    c.c:reached "a"
+    c.a:reached("b")
+    c.b:reached("c")
+    c.c:reached("a")
     return c
   end
 
-  it("elect a leader a step after they are connected", function()
+  it("elect a leader one step after they are connected", function()
     local c = restarted()
     c:advance(STEP)
     assert_leads(c.a, 2)
   end)
 
-  it("count that step from their first connection", function()
+  it("time their early election from their first connection, not a later one", function()
     local c = restarted()
     c:advance(STEP // 2)
-    c.a:reached "c"
+    c.a:reached("c")
     c:advance(STEP // 2)
     assert_leads(c.a, 2)
   end)
 
-  it("first wait for the leases that they have promised", function()
-    local c = restarted { leases = true }
+  it("wait for their lease promises to expire before they elect a leader", function()
+    local c = restarted({ leases = true })
     c:advance(T - 1)
     for _, server in ipairs(c.servers) do
       assert.equal(1, server:status().term)
@@ -164,13 +163,13 @@ describe("servers that have just started", function()
     assert_leads(c.a, 2)
   end)
 
-  it("hear a leader at once, and end their early election", function()
-    local c = scenes.led {}
+  it("cancel their early election when they hear an existing leader", function()
+    local c = scenes.led({})
     c.b:restart()
-    c.b:reached "a"
-    c.a:reached "b"
+    c.b:reached("a")
+    c.a:reached("b")
     c:settle()
-    c.b:reached "c"
+    c.b:reached("c")
     c.b:timer_after(T // 2)
     assert.same({ "follower", "a" }, { c.b:role(), c.b:status().leader })
   end)

@@ -1,57 +1,54 @@
 -- The figures of the paper (Ongaro and Ousterhout, "In Search of an Understandable Consensus
 -- Algorithm"), as scenarios.
-local Cluster = require "raft.support.cluster"
-local scenes = require "raft.support.scenes"
+local Cluster = require("raft.support.cluster")
+local scenes = require("raft.support.scenes")
 local played = scenes.played
 
-describe("Figure 2, AppendEntries", function()
-  it("1: is refused in an old term, and the answer tells the new one", function()
-    local c = played { disks = { a = { term = 5 } } }
-    c:append("b", "a", 4, Cluster.log { 4 }, 0, 1)
-    local answer = c:take "b"[1]
+describe("Figure 2, AppendEntries rule", function()
+  it("1: an append of an older term is rejected with the current term", function()
+    local c = played({ disks = { a = { term = 5 } } })
+    c:append("b", "a", 4, Cluster.log({ 4 }), 0, 1)
+    local answer = c:take("b")[1]
     assert.is_false(answer.success)
     assert.equal(5, answer.term)
     assert.equal(0, c.a:status().last_index)
     assert.equal("", c.a:status().leader)
   end)
 
-  it(
-    "2: is refused where the log has no entry at prev_index, or one of another term",
-    function()
-      local c = played { disks = { a = { log = Cluster.log { 1, 1 } } } }
-      local leaders = Cluster.log { 1, 2, 2, 2 }
-      c:append("b", "a", 2, leaders, 3, 1)
-      c.a:persist()
-      c:append("b", "a", 2, leaders, 2, 1)
-      local answers = c:take "b"
-      assert.is_false(answers[1].success)
-      assert.is_false(answers[2].success)
-      assert.equal(2, c.a:status().last_index)
-      c:append("b", "a", 2, leaders, 1, 3)
-      c.a:persist()
-      assert.is_true(c:take "b"[1].success)
-    end
-  )
+  it("2: an append is rejected if the log lacks prev_index or has another term there", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1 }) } } })
+    local leaders = Cluster.log({ 1, 2, 2, 2 })
+    c:append("b", "a", 2, leaders, 3, 1)
+    c.a:persist()
+    c:append("b", "a", 2, leaders, 2, 1)
+    local answers = c:take("b")
+    assert.is_false(answers[1].success)
+    assert.is_false(answers[2].success)
+    assert.equal(2, c.a:status().last_index)
+    c:append("b", "a", 2, leaders, 1, 3)
+    c.a:persist()
+    assert.is_true(c:take("b")[1].success)
+  end)
 
-  it("3: a conflicting entry goes, with all that follow it", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
-    c:append("b", "a", 2, Cluster.log { 1, 1, 2 }, 2, 1)
+  it("3: a conflicting entry is removed, with all entries after it", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1, 1 }) } } })
+    c:append("b", "a", 2, Cluster.log({ 1, 1, 2 }), 2, 1)
     c.a:persist()
     assert.same({ 1, 1, 2 }, Cluster.terms(c.a.disk.log))
   end)
 
-  it("4: only what is not there yet is appended", function()
+  it("4: only the entries that are not yet in the log are appended", function()
     local c = played()
-    local log = Cluster.log { 1, 1, 1, 1 }
+    local log = Cluster.log({ 1, 1, 1, 1 })
     c:append("b", "a", 1, log, 0, 3)
     c:append("b", "a", 1, log, 1, 3)
     assert.same({ 4 }, { #c.a.writes[2].entries == 1 and c.a.writes[2].entries[1].index })
     assert.is_nil(c.a.writes[2].truncate_from)
   end)
 
-  it("5: the commit index is the leader's, but no further than the last new entry", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
-    local log = Cluster.log { 1, 1, 1, 1, 2 }
+  it("5: the commit index follows the leader's, up to the last new entry", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1, 1 }) } } })
+    local log = Cluster.log({ 1, 1, 1, 1, 2 })
     c:append("b", "a", 2, log, 1, 1, { commit = 5 })
     assert.equal(2, c.a:status().commit_index)
     c:append("b", "a", 2, log, 3, 0, { commit = 5 })
@@ -61,29 +58,29 @@ describe("Figure 2, AppendEntries", function()
   end)
 end)
 
-describe("Figure 2, RequestVote", function()
+describe("Figure 2, RequestVote rule", function()
   local function ask(c, term, last_index, last_term, from)
-    c.a:receive {
+    c.a:receive({
       type = "request_vote",
       from = from or "b",
       term = term,
       last_index = last_index,
       last_term = last_term,
-    }
+    })
     c.a:persist()
     return c:take(from or "b", "vote")[1]
   end
 
-  it("1: is refused in an old term", function()
-    local c = played { disks = { a = { term = 5 } } }
+  it("1: a request of an older term is rejected", function()
+    local c = played({ disks = { a = { term = 5 } } })
     local vote = ask(c, 4, 9, 4)
     assert.is_false(vote.granted)
     assert.equal(5, vote.term)
   end)
 
-  it("2: is granted once in a term, to a log at least as up to date", function()
+  it("2: a vote is granted once per term, to a log that is at least as up to date", function()
     local function voter()
-      return played { disks = { a = { term = 3, log = Cluster.log { 1, 2, 2 } } } }
+      return played({ disks = { a = { term = 3, log = Cluster.log({ 1, 2, 2 }) } } })
     end
     assert.is_false(ask(voter(), 4, 2, 2).granted) -- shorter
     assert.is_false(ask(voter(), 4, 9, 1).granted) -- longer, of an older term
@@ -97,17 +94,17 @@ describe("Figure 2, RequestVote", function()
   end)
 end)
 
-describe("Figure 2, servers", function()
-  it("all: a higher term in any request or answer makes a follower", function()
-    for _, message in ipairs {
+describe("Figure 2, rules for servers:", function()
+  it("a higher term in any request or response makes a server a follower", function()
+    for _, message in ipairs({
       { type = "request_vote", last_index = 0, last_term = 0, transfer = true },
       { type = "vote", granted = false },
       { type = "vote", pre = true, granted = false },
       { type = "append", prev_index = 0, prev_term = 0, entries = {} },
       { type = "append_result", success = false, prev_index = 0 },
-    } do
+    }) do
       local c = played()
-      c:crown "a"
+      c:crown("a")
       message.from, message.term = "b", 7
       c.a:receive(message)
       assert.equal("follower", c.a:role())
@@ -116,9 +113,9 @@ describe("Figure 2, servers", function()
     end
   end)
 
-  it("all: what is committed and durable is applied, in order, once", function()
+  it("committed and durable entries are applied once, in order", function()
     local c = played()
-    local log = Cluster.log { 1, 1, 1 }
+    local log = Cluster.log({ 1, 1, 1 })
     c:append("b", "a", 1, log, 0, 2, { commit = 2 })
     assert.equal(0, c.a.applied)
     c.a:persist()
@@ -130,7 +127,7 @@ describe("Figure 2, servers", function()
     assert.equal(3, c.a.applied)
   end)
 
-  it("followers: no word from a leader for an election timeout, and they campaign", function()
+  it("a follower campaigns after an election timeout without a leader", function()
     local c = played()
     c.a:timer_after(Cluster.T - 1)
     assert.equal("follower", c.a:role())
@@ -138,45 +135,39 @@ describe("Figure 2, servers", function()
     assert.equal("pre-candidate", c.a:role())
   end)
 
-  it(
-    "candidates: raise the term, vote for themselves, ask everyone; a quorum makes a leader",
-    function()
-      local c = played()
-      c:timeout "a"
-      c.a:receive { type = "vote", from = "c", term = 1, pre = true, granted = true }
-      assert.equal("candidate", c.a:role())
-      assert.same({ 1, "a" }, { c.a.writes[1].term, c.a.writes[1].vote })
-      c.a:persist()
-      for _, peer in ipairs { "b", "c" } do
-        local requests = c:take(peer, "request_vote")
-        assert.is_false(requests[#requests].pre)
-      end
-      c.a:receive { type = "vote", from = "b", term = 1, granted = true }
-      assert.equal("leader", c.a:role())
+  it("a candidate raises its term, votes for itself, and wins with a quorum", function()
+    local c = played()
+    c:timeout("a")
+    c.a:receive({ type = "vote", from = "c", term = 1, pre = true, granted = true })
+    assert.equal("candidate", c.a:role())
+    assert.same({ 1, "a" }, { c.a.writes[1].term, c.a.writes[1].vote })
+    c.a:persist()
+    for _, peer in ipairs({ "b", "c" }) do
+      local requests = c:take(peer, "request_vote")
+      assert.is_false(requests[#requests].pre)
     end
-  )
+    c.a:receive({ type = "vote", from = "b", term = 1, granted = true })
+    assert.equal("leader", c.a:role())
+  end)
 
-  it(
-    "candidates: a leader's word makes them followers; a timeout makes them ask again",
-    function()
-      local c = played()
-      c:timeout "a"
-      c.a:receive { type = "vote", from = "c", term = 1, pre = true, granted = true }
-      c.a:persist()
-      c:timeout "a"
-      assert.equal("pre-candidate", c.a:role())
-      c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-      assert.equal("follower", c.a:role())
-      assert.equal("b", c.a:status().leader)
-    end
-  )
+  it("a candidate retries after a timeout, and follows a leader that it hears", function()
+    local c = played()
+    c:timeout("a")
+    c.a:receive({ type = "vote", from = "c", term = 1, pre = true, granted = true })
+    c.a:persist()
+    c:timeout("a")
+    assert.equal("pre-candidate", c.a:role())
+    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+    assert.equal("follower", c.a:role())
+    assert.equal("b", c.a:status().leader)
+  end)
 
-  it("leaders: speak at once, send what is new, step back where they are refused", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
-    c:crown "a"
+  it("a leader sends at once, backs up after a rejection, and sends new entries", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1 }) } } })
+    c:crown("a")
     local first = c:take("b", "append")[1]
     assert.same({ 3, 1, 1 }, { first.prev_index, first.prev_term, #first.entries })
-    c.a:receive {
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 2,
@@ -185,19 +176,19 @@ describe("Figure 2, servers", function()
       last_index = 1,
       conflict_index = 2,
       conflict_term = 1,
-    }
+    })
     c.a:answer_log_read()
     local second = c:take("b", "append")[1]
     assert.same({ 1, 1, 2 }, { second.prev_index, second.prev_term, #second.entries })
     c:ack("b", "a", 4)
-    c.a:propose "x"
+    c.a:propose("x")
     local third = c:take("b", "append")[1]
     assert.same({ 4, 2, "x" }, { third.prev_index, third.prev_term, third.entries[1].payload })
   end)
 
-  it("leaders: commit what a quorum has, of their own term", function()
+  it("a leader commits an entry of its own term once a quorum has it", function()
     local c = played()
-    c:crown "a"
+    c:crown("a")
     c.a:persist()
     assert.equal(0, c.a:status().commit_index)
     c:ack("b", "a", 1)
@@ -205,7 +196,7 @@ describe("Figure 2, servers", function()
   end)
 end)
 
-describe("Figure 7", function()
+describe("Figure 7:", function()
   local followers = {
     a = { 1, 1, 1, 4, 4, 5, 5, 6, 6 },
     b = { 1, 1, 1, 4 },
@@ -216,13 +207,13 @@ describe("Figure 7", function()
   }
   local leaders = { 1, 1, 1, 4, 4, 5, 5, 6, 6, 6 }
 
-  it("a leader of term 8 brings every log into line with its own", function()
+  it("the leader of term 8 makes every follower's log equal to its own", function()
     local disks = { leader = { term = 7, log = Cluster.log(leaders) } }
     for id, terms in pairs(followers) do
       disks[id] = { term = 7, log = Cluster.log(terms) }
     end
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e", "f", "leader" }, disks = disks }
-    c:elect "leader"
+    local c = Cluster.new({ ids = { "a", "b", "c", "d", "e", "f", "leader" }, disks = disks })
+    c:elect("leader")
     c:advance(2 * Cluster.HEARTBEAT)
     local expected = { 1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8 }
     for id in pairs(followers) do
@@ -232,18 +223,18 @@ describe("Figure 7", function()
     end
   end)
 
-  it("each by itself takes no more refusals than it has terms that differ", function()
+  it("each follower's log is repaired with at most three rejections", function()
     for id, terms in pairs(followers) do
-      local c = Cluster.new {
+      local c = Cluster.new({
         ids = { id, "leader", "other" },
         disks = {
           leader = { term = 7, log = Cluster.log(leaders) },
           other = { term = 7, log = Cluster.log(leaders) },
           [id] = { term = 7, log = Cluster.log(terms) },
         },
-      }
+      })
       c:isolate(id)
-      c:elect "leader"
+      c:elect("leader")
       c:heal()
       local refusals = 0
       local queue = c.queue
@@ -266,20 +257,20 @@ end)
 -- reaches a majority.
 describe("Figure 8", function()
   local function at_c()
-    local c = Cluster.new {
+    local c = Cluster.new({
       ids = { "s1", "s2", "s3", "s4", "s5" },
       settings = { append_bytes_max = 1 },
       disks = {
-        s1 = { term = 3, log = Cluster.log { 1, 2 } },
-        s2 = { term = 3, log = Cluster.log { 1, 2 } },
-        s3 = { term = 3, log = Cluster.log { 1 } },
-        s4 = { term = 3, log = Cluster.log { 1 } },
-        s5 = { term = 3, log = Cluster.log { 1, 3 } },
+        s1 = { term = 3, log = Cluster.log({ 1, 2 }) },
+        s2 = { term = 3, log = Cluster.log({ 1, 2 }) },
+        s3 = { term = 3, log = Cluster.log({ 1 }) },
+        s4 = { term = 3, log = Cluster.log({ 1 }) },
+        s5 = { term = 3, log = Cluster.log({ 1, 3 }) },
       },
-    }
+    })
     c:cut("s1", "s4")
     c:cut("s1", "s5")
-    c:timeout "s1"
+    c:timeout("s1")
     for _ = 1, 20 do
       for _, server in ipairs(c.servers) do
         server:persist()
@@ -288,11 +279,7 @@ describe("Figure 8", function()
         c.s1:answer_log_read()
       end
       c:deliver(function(message) -- the entry of term 4 gets nowhere
-        if
-          message.type == "append"
-          and #message.entries > 0
-          and message.entries[1].term == 4
-        then
+        if message.type == "append" and #message.entries > 0 and message.entries[1].term == 4 then
           message.entries = {}
         end
         return true
@@ -302,9 +289,9 @@ describe("Figure 8", function()
     return c
   end
 
-  it("(c): an entry of a prior term on a majority is not committed by counting", function()
+  it("(c): an entry of an earlier term is not committed just by being on a majority", function()
     local c = at_c()
-    for _, id in ipairs { "s2", "s3" } do
+    for _, id in ipairs({ "s2", "s3" }) do
       assert(c.s1:status().peers[id].match >= 2, id)
       assert.equal(2, c[id].disk.log[2].term)
     end
@@ -312,15 +299,15 @@ describe("Figure 8", function()
     assert.equal(0, c.s1.applied)
   end)
 
-  it("(d): so s5 may still be elected and replace it everywhere", function()
+  it("(d): s5 can still be elected, and replaces that entry everywhere", function()
     local c = at_c()
     c.s1:crash()
     c:drop()
-    c:timeout "s5" -- its first attempt tells it that there has been a term 4
+    c:timeout("s5") -- its first attempt tells it that there has been a term 4
     c:settle()
-    c:elect "s5"
+    c:elect("s5")
     c:advance(2 * Cluster.HEARTBEAT)
-    for _, id in ipairs { "s2", "s3", "s4", "s5" } do
+    for _, id in ipairs({ "s2", "s3", "s4", "s5" }) do
       assert.same({ 1, 3 }, { c[id].disk.log[1].term, c[id].disk.log[2].term }, id)
       assert(c[id].applied >= 2, id)
     end
@@ -330,30 +317,27 @@ describe("Figure 8", function()
     assert.equal(3, c.s1.disk.log[2].term)
   end)
 
-  it(
-    "(e): once its entry of term 4 is on a majority, all before it is committed and s5 cannot win",
-    function()
-      local c = at_c()
-      assert.equal(0, c.s1:status().commit_index)
-      c:advance(2 * Cluster.HEARTBEAT)
-      assert.equal(3, c.s1:status().commit_index)
-      assert.equal(3, c.s1.applied)
-      c.s1:crash()
-      for _ = 1, 2 do
-        c:timeout "s5"
-        c:settle()
-        assert.not_equal("leader", c.s5:role())
-      end
-      c:elect "s3"
-      c:heal()
-      c:advance(4 * Cluster.HEARTBEAT)
-      for _, id in ipairs { "s2", "s3", "s4", "s5" } do
-        assert.same(
-          { 1, 2, 4 },
-          { c[id].disk.log[1].term, c[id].disk.log[2].term, c[id].disk.log[3].term },
-          id
-        )
-      end
+  it("(e): an entry of term 4 on a majority commits all before it, and s5 cannot win", function()
+    local c = at_c()
+    assert.equal(0, c.s1:status().commit_index)
+    c:advance(2 * Cluster.HEARTBEAT)
+    assert.equal(3, c.s1:status().commit_index)
+    assert.equal(3, c.s1.applied)
+    c.s1:crash()
+    for _ = 1, 2 do
+      c:timeout("s5")
+      c:settle()
+      assert.not_equal("leader", c.s5:role())
     end
-  )
+    c:elect("s3")
+    c:heal()
+    c:advance(4 * Cluster.HEARTBEAT)
+    for _, id in ipairs({ "s2", "s3", "s4", "s5" }) do
+      assert.same(
+        { 1, 2, 4 },
+        { c[id].disk.log[1].term, c[id].disk.log[2].term, c[id].disk.log[3].term },
+        id
+      )
+    end
+  end)
 end)

@@ -1,7 +1,6 @@
--- Reads by lease (Ongaro §6.4.1), and reads at servers that do not lead (§6.4). The bugs have
--- bugs/reads.lua.
-local Cluster = require "raft.support.cluster"
-local scenes = require "raft.support.scenes"
+-- Lease reads (Ongaro §6.4.1), and reads at followers (§6.4). The known bugs are in bugs/reads.lua.
+local Cluster = require("raft.support.cluster")
+local scenes = require("raft.support.scenes")
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
 local ROUNDS_KEPT = 32
@@ -12,15 +11,15 @@ local function led(settings, options)
   return scenes.led(options)
 end
 
-describe("a lease", function()
-  it("answers at once, without a message, while it holds", function()
-    local c = led { leases = true }
+describe("a leader's lease", function()
+  it("answers a read at once, without sending a message", function()
+    local c = led({ leases = true })
     assert.equal(0, #c.messages)
     c.a:read(1, "lease")
     assert.same({ 1, 0 }, { c.a.reads[1], #c.messages })
   end)
 
-  it("is off unless it is set: the read takes a round", function()
+  it("is disabled by default, so a lease read waits for a heartbeat round", function()
     local c = led()
     c.a:read(1, "lease")
     assert.same({ 2, 0 }, { #c.messages, c.a:status().lease_until_us })
@@ -29,51 +28,47 @@ describe("a lease", function()
     assert.equal(1, c.a.reads[1])
   end)
 
-  it(
-    "runs from when the word was sent that a quorum has answered, "
-      .. "and is shortened by the clocks' drift",
-    function()
-      for _, drift in ipairs { 0, 100000 } do
-        local c = Cluster.new {
-          ids = { "a", "b", "c" },
-          run = { "a" },
-          settings = { leases = true, clock_drift_ppm = drift },
-        }
-        c:crown "a"
-        c.a:persist()
-        c:ack("b", "a", 1)
-        c.a:timer_after(HEARTBEAT)
-        local sent_us = c.now_us
-        local round = c:take("b", "append")
-        c.now_us = c.now_us + HEARTBEAT // 2
-        c:ack("b", "a", 1, { round = round[#round].round })
-        local length = drift == 0 and T or T * 900000 // 1100000
-        assert.equal(sent_us + length, c.a:status().lease_until_us)
-        c.now_us = sent_us + length - 1
-        c.a:read(1, "lease")
-        assert.equal(1, c.a.reads[1])
-        c.now_us = sent_us + length
-        c.a:read(2, "lease")
-        assert.is_nil(c.a.reads[2])
-      end
+  it("starts when the acknowledged heartbeat was sent, and is shortened for clock drift", function()
+    for _, drift in ipairs({ 0, 100000 }) do
+      local c = Cluster.new({
+        ids = { "a", "b", "c" },
+        run = { "a" },
+        settings = { leases = true, clock_drift_ppm = drift },
+      })
+      c:crown("a")
+      c.a:persist()
+      c:ack("b", "a", 1)
+      c.a:timer_after(HEARTBEAT)
+      local sent_us = c.now_us
+      local round = c:take("b", "append")
+      c.now_us = c.now_us + HEARTBEAT // 2
+      c:ack("b", "a", 1, { round = round[#round].round })
+      local length = drift == 0 and T or T * 900000 // 1100000
+      assert.equal(sent_us + length, c.a:status().lease_until_us)
+      c.now_us = sent_us + length - 1
+      c.a:read(1, "lease")
+      assert.equal(1, c.a.reads[1])
+      c.now_us = sent_us + length
+      c.a:read(2, "lease")
+      assert.is_nil(c.a.reads[2])
     end
-  )
+  end)
 
-  it("needs a quorum of voters, of both halves while there are two", function()
-    local c = Cluster.new {
+  it("needs a majority of both sets of voters in a joint configuration", function()
+    local c = Cluster.new({
       ids = { "a", "b", "c", "d", "e" },
       run = { "a" },
       settings = { leases = true },
       members = { voters = { "a", "b", "c" }, learners = { "d", "e" } },
-    }
-    c:crown "a"
+    })
+    c:crown("a")
     c.a:persist()
-    for _, id in ipairs { "b", "c" } do
+    for _, id in ipairs({ "b", "c" }) do
       c:ack(id, "a", 1)
     end
     assert.equal("ok", (c.a:configure({ "a", "d", "e" }, { forced = true })))
     c.a:timer_after(HEARTBEAT)
-    for _, id in ipairs { "d", "e" } do
+    for _, id in ipairs({ "d", "e" }) do
       c:ack(id, "a", 1, { round = 1 })
     end
     assert.equal(0, c.a:status().lease_until_us)
@@ -81,14 +76,14 @@ describe("a lease", function()
     assert.is_true(c.a:status().lease_until_us > c.now_us)
   end)
 
-  it("is not there before this term's first commit", function()
-    local c = Cluster.new {
+  it("does not begin before the first commit of the term", function()
+    local c = Cluster.new({
       ids = { "a", "b", "c" },
       run = { "a" },
       settings = { leases = true },
-      disks = { a = { log = Cluster.log { 1, 1 } } },
-    }
-    c:crown "a"
+      disks = { a = { log = Cluster.log({ 1, 1 }) } },
+    })
+    c:crown("a")
     c.a:timer_after(HEARTBEAT)
     c:ack("b", "a", 2, { round = 1 })
     c.a:read(1, "lease")
@@ -96,37 +91,39 @@ describe("a lease", function()
     assert.equal(0, c.a:status().lease_until_us)
   end)
 
-  it("is none of a read's concern that asks for a round", function()
-    local c = led { leases = true }
+  it("is not used for a read that asks for a heartbeat round", function()
+    local c = led({ leases = true })
     c.a:read(1, "round")
     assert.is_nil(c.a.reads[1])
     c:settle()
     assert.equal(1, c.a.reads[1])
   end)
 
-  it("ends before anyone else can lead, however the clocks run within their bound", function()
+  it("ends before another leader is elected, if clock drift is within its bound", function()
     for seed = 1, 30 do
       local slow, fast = 0.95, 1.05
-      local c = Cluster.new {
+      local c = Cluster.new({
         ids = { "a", "b", "c" },
         seed = seed * 10,
         rates = { a = slow, b = fast, c = fast },
         settings = { leases = true, clock_drift_ppm = 50000 },
-      }
+      })
       c.a:timer_after(3 * T)
       c:settle()
       c:advance(3 * HEARTBEAT)
       assert.equal("leader", c.a:role())
-      c:isolate "a"
+      c:isolate("a")
       for read = 1, 400 do
         c:advance(T // 100)
         local leader = c:leader()
         if leader and leader.id ~= "a" then
-          leader:propose "newer"
+          leader:propose("newer")
           c:settle()
         end
         -- on_read_ready compares with what was acknowledged
-        if c.a:role() == "leader" then c.a:read(read, "lease") end
+        if c.a:role() == "leader" then
+          c.a:read(read, "lease")
+        end
       end
       assert.not_equal("a", c:leader().id)
       assert.is_true(c.acknowledged > 2)
@@ -145,23 +142,20 @@ describe("a read at a follower", function()
     assert.equal(1, c.b.reads[1])
   end)
 
-  it(
-    "sees every write acknowledged before it, though the follower does not have it yet",
-    function()
-      local c = led()
-      c:cut("a", "b")
-      c.a:propose "x"
-      c:settle()
-      assert.same({ 2, 1 }, { c.acknowledged, c.b.applied })
-      c:heal()
-      c.b:read(1, "round", true)
-      c:settle()
-      assert.equal(2, c.b.reads[1])
-    end
-  )
+  it("sees every acknowledged write, even one that the follower lacks", function()
+    local c = led()
+    c:cut("a", "b")
+    c.a:propose("x")
+    c:settle()
+    assert.same({ 2, 1 }, { c.acknowledged, c.b.applied })
+    c:heal()
+    c.b:read(1, "round", true)
+    c:settle()
+    assert.equal(2, c.b.reads[1])
+  end)
 
-  it("takes the lease's word where that will do, and a round where it is asked for", function()
-    local c = led { leases = true }
+  it("uses the leader's lease if allowed, and otherwise a heartbeat round", function()
+    local c = led({ leases = true })
     c.b:read(1, "lease", true)
     c:deliver()
     assert.same({ 1, "read_index_result" }, { #c.messages, c.messages[1].type })
@@ -174,7 +168,7 @@ describe("a read at a follower", function()
     assert.equal(1, c.b.reads[2])
   end)
 
-  it("shares a question with all that wait, and asks a learner's leader too", function()
+  it("shares one request with the other waiting reads, also at a learner", function()
     local c = led(
       {},
       { ids = { "a", "b", "c" }, members = { voters = { "a", "b" }, learners = { "c" } } }
@@ -189,7 +183,7 @@ describe("a read at a follower", function()
     end
   end)
 
-  it("asks again when nothing comes, each time as another question", function()
+  it("repeats an unanswered request, each time with a new identity", function()
     local c = led()
     local seen = {}
     c.b:read(1, "round", true)
@@ -205,7 +199,7 @@ describe("a read at a follower", function()
     assert.equal(1, c.b.reads[1])
   end)
 
-  it("fails after an election timeout, or with its leader, and never twice", function()
+  it("fails once, after an election timeout or when the leader changes", function()
     local c = led()
     c:cut("b", "a")
     c.b:read(1, "round", true)
@@ -213,82 +207,78 @@ describe("a read at a follower", function()
     c:advance(T + HEARTBEAT)
     assert.same({ "failed", "failed" }, { c.b.reads[1], c.b.reads[2] })
     c.b:read(3, "round", true)
-    c:append("c", "b", 5, Cluster.log { 1 }, 1, 0)
+    c:append("c", "b", 5, Cluster.log({ 1 }), 1, 0)
     assert.equal("failed", c.b.reads[3])
   end)
 
-  it("fails at once where nobody is known to lead, and unless it may be asked for", function()
+  it("fails at once if no leader is known, or if it may not ask the leader", function()
     local c = led()
     c.b:read(1, "round", false)
     assert.equal("failed", c.b.reads[1])
-    local alone = Cluster.new { ids = { "a", "b" }, run = { "a" } }
+    local alone = Cluster.new({ ids = { "a", "b" }, run = { "a" } })
     alone.a:read(1, "round", true)
     assert.equal("failed", alone.a.reads[1])
   end)
 
-  it(
-    "is refused by one who leads no more, and waits at one who has not committed in its term",
-    function()
-      local c = led()
-      c.b:receive { type = "read_index", from = "c", term = 1, identity = 77 }
-      c:settle()
-      local played = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
-      played.a:receive { type = "read_index", from = "b", term = 0, identity = 78 }
-      local answer = played:take("b", "read_index_result")[1]
-      assert.same({ 78, false }, { answer.identity, answer.success })
-      played:crown "a"
-      played.a:receive { type = "read_index", from = "b", term = 1, identity = 79 }
-      assert.equal(0, #played:take("b", "read_index_result"))
-      played.a:persist()
-      played:ack("c", "a", 1)
-      played:ack("c", "a", 1, { round = 1 })
-      answer = played:take("b", "read_index_result")[1]
-      assert.same({ 79, true, 1 }, { answer.identity, answer.success, answer.index })
-    end
-  )
+  it("is rejected by a non-leader, and waits for a new leader's first commit", function()
+    local c = led()
+    c.b:receive({ type = "read_index", from = "c", term = 1, identity = 77 })
+    c:settle()
+    local played = Cluster.new({ ids = { "a", "b", "c" }, run = { "a" } })
+    played.a:receive({ type = "read_index", from = "b", term = 0, identity = 78 })
+    local answer = played:take("b", "read_index_result")[1]
+    assert.same({ 78, false }, { answer.identity, answer.success })
+    played:crown("a")
+    played.a:receive({ type = "read_index", from = "b", term = 1, identity = 79 })
+    assert.equal(0, #played:take("b", "read_index_result"))
+    played.a:persist()
+    played:ack("c", "a", 1)
+    played:ack("c", "a", 1, { round = 1 })
+    answer = played:take("b", "read_index_result")[1]
+    assert.same({ 79, true, 1 }, { answer.identity, answer.success, answer.index })
+  end)
 
-  it(
-    "does not pay for its lost answer with another's: one that leads by now serves itself",
-    function()
-      local c = led()
-      c.b:read(1, "round", true)
-      c:drop()
-      assert.equal("ok", (c.a:transfer "b"))
-      c:settle()
-      assert.same({ "leader", "failed" }, { c.b:role(), c.b.reads[1] })
-      c.b:read(2, "round", true)
-      c:settle()
-      assert.equal(c.b.applied, c.b.reads[2])
-    end
-  )
+  it("fails when that follower becomes the leader, and the next read succeeds", function()
+    local c = led()
+    c.b:read(1, "round", true)
+    c:drop()
+    assert.equal("ok", (c.a:transfer("b")))
+    c:settle()
+    assert.same({ "leader", "failed" }, { c.b:role(), c.b.reads[1] })
+    c.b:read(2, "round", true)
+    c:settle()
+    assert.equal(c.b.applied, c.b.reads[2])
+  end)
 end)
 
--- a leads played peers, which have its NOOP.
-local function leader(settings) return scenes.leader { settings = settings } end
+-- Makes a the leader of scripted peers, which have acknowledged its NOOP.
+local function leader(settings)
+  return scenes.leader({ settings = settings })
+end
 
--- A heartbeat; the round that it carries, and when.
+-- Sends a heartbeat. Returns its round and the time at which it was sent.
 local function heartbeat(c, us)
   c.a:timer_after(us or HEARTBEAT)
   local sent = c:take("b", "append")
   return sent[#sent].round, c.now_us
 end
 
--- a follows b, which is played, in term 1.
+-- Makes a follow the scripted leader b in term 1.
 local function follower(settings, options)
   options = options or {}
   options.ids, options.run, options.settings = MEMBERS, { "a" }, settings
   local c = Cluster.new(options)
   c:append("b", "a", 1, {}, 0, 0)
   c.a:persist()
-  c:take "b"
+  c:take("b")
   return c
 end
 
-describe("a lease", function()
-  it("is not had of a round so old that it is not known any more when it was sent", function()
-    for _, late in ipairs { ROUNDS_KEPT - 1, ROUNDS_KEPT, ROUNDS_KEPT + 7 } do
+describe("a leader's lease", function()
+  it("is not extended by a response to a round whose start time is forgotten", function()
+    for _, late in ipairs({ ROUNDS_KEPT - 1, ROUNDS_KEPT, ROUNDS_KEPT + 7 }) do
       local often_us = T // 100
-      local c = leader { leases = true, heartbeat_us = often_us }
+      local c = leader({ leases = true, heartbeat_us = often_us })
       local first, sent_us = heartbeat(c, often_us)
       for _ = 1, late do
         heartbeat(c, often_us)
@@ -300,7 +290,7 @@ describe("a lease", function()
     end
   end)
 
-  it("is not had where leases are off, though a quorum has just confirmed a round", function()
+  it("is not created by a confirmed round if leases are disabled", function()
     local c = leader()
     c.a:read(1)
     c:ack("b", "a", 1, { round = 1 })
@@ -310,8 +300,8 @@ describe("a lease", function()
     assert.is_nil(c.a.reads[2])
   end)
 
-  it("ends with leadership", function()
-    local c = leader { leases = true }
+  it("ends when the leader steps down", function()
+    local c = leader({ leases = true })
     local round = heartbeat(c)
     c:ack("b", "a", 1, { round = round })
     assert.is_true(c.a:status().lease_until_us > c.now_us)
@@ -319,21 +309,21 @@ describe("a lease", function()
     assert.same({ "follower", 0 }, { c.a:role(), c.a:status().lease_until_us })
   end)
 
-  it("answers another server to its last moment, and no longer", function()
-    local c = leader { leases = true }
+  it("answers a follower's read until its last microsecond, and no longer", function()
+    local c = leader({ leases = true })
     local round, sent_us = heartbeat(c)
     c:ack("b", "a", 1, { round = round })
-    c:take "b"
+    c:take("b")
     assert.equal(sent_us + T, c.a:status().lease_until_us)
-    for _, left_us in ipairs { 1, 0 } do
+    for _, left_us in ipairs({ 1, 0 }) do
       c.now_us = sent_us + T - left_us
-      c.a:receive {
+      c.a:receive({
         type = "read_index",
         from = "b",
         term = 1,
         identity = 70 + left_us,
         lease = true,
-      }
+      })
       assert.equal(left_us, #c:take("b", "read_index_result"))
     end
     c:ack("c", "a", 1, { round = round + 1 }) -- the round that it has begun instead
@@ -342,69 +332,65 @@ describe("a lease", function()
 end)
 
 describe("a voter's promise", function()
-  it(
-    "that it has given before its restart binds it for an election timeout, and no longer",
-    function()
-      for _, early_us in ipairs { 1, 0 } do
-        local c = Cluster.new {
-          ids = MEMBERS,
-          run = { "a" },
-          settings = { leases = true },
-          disks = { a = { term = 1 } },
-        }
-        c.a.disk.promise_us = T
-        c.a:restart()
-        c.now_us = c.now_us + T - early_us
-        c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
-        c.a:persist()
-        local votes = c:take("b", "vote")
-        assert.equal(1 - early_us, #votes)
-        if votes[1] then assert.is_true(votes[1].granted) end
-        c:close()
+  it("made before a restart blocks its votes for exactly one election timeout", function()
+    for _, early_us in ipairs({ 1, 0 }) do
+      local c = Cluster.new({
+        ids = MEMBERS,
+        run = { "a" },
+        settings = { leases = true },
+        disks = { a = { term = 1 } },
+      })
+      c.a.disk.promise_us = T
+      c.a:restart()
+      c.now_us = c.now_us + T - early_us
+      c.a:receive({ type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 })
+      c.a:persist()
+      local votes = c:take("b", "vote")
+      assert.equal(1 - early_us, #votes)
+      if votes[1] then
+        assert.is_true(votes[1].granted)
       end
+      c:close()
     end
-  )
+  end)
 
-  it(
-    "goes with its leader's term where there are no leases, and stays where there are",
-    function()
-      for _, leases in ipairs { false, true } do
-        local c = follower { leases = leases }
-        c.now_us = c.now_us + 2 * T
-        c:append("b", "a", 1, {}, 0, 0)
-        c.a:receive {
-          type = "append_result",
-          from = "c",
-          term = 5,
-          success = false,
-          prev_index = 0,
-        }
-        c.a:persist()
-        assert.same({ "", 5 }, { c.a:status().leader, c.a:status().term })
-        c.a:receive { type = "request_vote", from = "c", term = 5, last_index = 0, last_term = 0 }
-        c.a:persist()
-        assert.equal(leases and 0 or 1, #c:take("c", "vote"))
-        c:close()
-      end
+  it("survives a change of term only if leases are enabled", function()
+    for _, leases in ipairs({ false, true }) do
+      local c = follower({ leases = leases })
+      c.now_us = c.now_us + 2 * T
+      c:append("b", "a", 1, {}, 0, 0)
+      c.a:receive({
+        type = "append_result",
+        from = "c",
+        term = 5,
+        success = false,
+        prev_index = 0,
+      })
+      c.a:persist()
+      assert.same({ "", 5 }, { c.a:status().leader, c.a:status().term })
+      c.a:receive({ type = "request_vote", from = "c", term = 5, last_index = 0, last_term = 0 })
+      c.a:persist()
+      assert.equal(leases and 0 or 1, #c:take("c", "vote"))
+      c:close()
     end
-  )
+  end)
 end)
 
 describe("a server that starts with leases", function()
   it("votes at once only if its disk holds no promise", function()
-    for promise_us, vote in pairs { [0] = "b", [T] = "" } do
-      local c = scenes.played { settings = { leases = true }, disks = { a = { term = 1 } } }
+    for promise_us, vote in pairs({ [0] = "b", [T] = "" }) do
+      local c = scenes.played({ settings = { leases = true }, disks = { a = { term = 1 } } })
       c.a.disk.promise_us = promise_us
       c.a:restart()
-      c.a:receive { type = "request_vote", from = "b", term = 2, last_index = 0, last_term = 0 }
+      c.a:receive({ type = "request_vote", from = "b", term = 2, last_index = 0, last_term = 0 })
       c:settle()
       assert.equal(vote, c.a.disk.vote)
     end
   end)
 
-  it("keeps a longer promise on its disk until exactly its end", function()
-    for after_us, promise_us in pairs { [3 * T - 1] = 3 * T, [3 * T] = T } do
-      local c = scenes.played { settings = { leases = true } }
+  it("keeps a longer promise on its disk until that promise has expired", function()
+    for after_us, promise_us in pairs({ [3 * T - 1] = 3 * T, [3 * T] = T }) do
+      local c = scenes.played({ settings = { leases = true } })
       c.a.disk.promise_us = 3 * T
       c.a:restart()
       c.now_us = c.now_us + after_us

@@ -1,7 +1,7 @@
--- Membership as the log has it: effective when appended, undone when truncated, found again after a
--- restart.
-local Cluster = require "raft.support.cluster"
-local scenes = require "raft.support.scenes"
+-- Configurations in the log: they take effect when appended, are rolled back when truncated, and
+-- are restored after a restart.
+local Cluster = require("raft.support.cluster")
+local scenes = require("raft.support.scenes")
 local HEARTBEAT = Cluster.HEARTBEAT
 
 local function log_with(terms, index, members)
@@ -9,28 +9,21 @@ local function log_with(terms, index, members)
 end
 
 local function played(disk, members)
-  return Cluster.new {
+  return Cluster.new({
     ids = { "a", "b", "c" },
     run = { "a" },
     members = members,
     disks = { a = disk },
-  }
+  })
 end
 
 describe("a configuration entry", function()
-  it("is effective when it is appended, durable or not, and announced", function()
+  it("takes effect and is reported when it is appended, before it is durable", function()
     local c = played()
-    local log = log_with(
-      { 1, 1, 1 },
-      2,
-      { voters = { "a", "b", "c", "d" }, learners = { "e" } }
-    )
+    local log = log_with({ 1, 1, 1 }, 2, { voters = { "a", "b", "c", "d" }, learners = { "e" } })
     c:append("b", "a", 1, log, 0, 3)
     local status = c.a:status()
-    assert.same(
-      { 2, 3, 0 },
-      { status.configuration_index, status.last_index, status.commit_index }
-    )
+    assert.same({ 2, 3, 0 }, { status.configuration_index, status.last_index, status.commit_index })
     assert.same(
       { { "a", "b", "c", "d" }, { "e" } },
       { status.configuration.voters, status.configuration.learners }
@@ -41,11 +34,11 @@ describe("a configuration entry", function()
     )
   end)
 
-  it("is undone when it is truncated, back to the one before it", function()
+  it("is rolled back to the previous configuration when it is truncated", function()
     local c = played()
     c:append("b", "a", 1, log_with({ 1, 1, 1 }, 2, { "a" }), 0, 3)
     assert.same({ "a" }, c.a:status().configuration.voters)
-    c:append("b", "a", 2, Cluster.log { 1, 2 }, 1, 1)
+    c:append("b", "a", 2, Cluster.log({ 1, 2 }), 1, 1)
     assert.same(
       { { "a", "b", "c" }, 0 },
       { c.a:status().configuration.voters, c.a:status().configuration_index }
@@ -53,33 +46,33 @@ describe("a configuration entry", function()
     assert.equal(0, c.a.last_configuration.index)
   end)
 
-  it("is not forgotten by a restart, committed or not (bug 13)", function()
-    local c = played { log = log_with({ 1, 1, 1 }, 2, { "a", "b" }) }
+  it("survives a restart, whether or not it is committed (bug 13)", function()
+    local c = played({ log = log_with({ 1, 1, 1 }, 2, { "a", "b" }) })
     assert.same(
       { { "a", "b" }, 2 },
       { c.a:status().configuration.voters, c.a:status().configuration_index }
     )
     assert.equal(2, c.a.last_configuration.index)
-    c:append("b", "a", 2, Cluster.log { 1, 2 }, 1, 1) -- nor is the one before it
+    c:append("b", "a", 2, Cluster.log({ 1, 2 }), 1, 1) -- nor is the one before it
     assert.same({ "a", "b", "c" }, c.a:status().configuration.voters)
   end)
 
   it("counts in an election before it is committed or applied (bugs 14, 16)", function()
     local log = log_with({ 1, 1 }, 2, { "a", "b", "c", "d", "e" })
-    local c = Cluster.new {
+    local c = Cluster.new({
       ids = { "a", "b", "c", "d", "e" },
       run = { "a" },
       members = { "a", "b", "c" },
       disks = { a = { log = log } },
-    }
-    c:timeout "a"
+    })
+    c:timeout("a")
     assert.equal(1, #c:take("d", "request_vote"))
-    c.a:receive { type = "vote", from = "b", term = 2, pre = true, granted = true }
+    c.a:receive({ type = "vote", from = "b", term = 2, pre = true, granted = true })
     assert.equal("pre-candidate", c.a:role())
-    c.a:receive { type = "vote", from = "d", term = 2, pre = true, granted = true }
+    c.a:receive({ type = "vote", from = "d", term = 2, pre = true, granted = true })
     c.a:persist()
-    c.a:receive { type = "vote", from = "b", term = 2, granted = true }
-    c.a:receive { type = "vote", from = "e", term = 2, granted = true }
+    c.a:receive({ type = "vote", from = "b", term = 2, granted = true })
+    c.a:receive({ type = "vote", from = "e", term = 2, granted = true })
     assert.equal("leader", c.a:role())
     c.a:persist()
     c:ack("b", "a", 3)
@@ -88,69 +81,65 @@ describe("a configuration entry", function()
     assert.equal(3, c.a:status().commit_index)
   end)
 
-  it(
-    "that takes a server's vote away keeps it from campaigning once it is "
-      .. "committed, and not before",
-    function()
-      for _, members in ipairs { { "b", "c" }, { voters = { "b", "c" }, learners = { "a" } } } do
-        local c = played()
-        local log = log_with({ 1 }, 1, members)
-        c:append("b", "a", 1, log, 0, 1)
-        c.a:persist()
-        -- it may be the only one that has the entry: nobody else could be elected against its log
-        c:timeout "a"
-        assert.equal("pre-candidate", c.a:role())
-        c.a:receive { type = "vote", from = "b", term = 2, pre = true, granted = true }
-        assert.equal("pre-candidate", c.a:role()) -- but its own vote does not count
-        c:append("b", "a", 1, log, 1, 0, { commit = 1 })
-        c:timeout "a"
-        assert.equal("follower", c.a:role())
-      end
+  it("that removes a server's vote stops its campaigns only once it is committed", function()
+    for _, members in ipairs({ { "b", "c" }, { voters = { "b", "c" }, learners = { "a" } } }) do
+      local c = played()
+      local log = log_with({ 1 }, 1, members)
+      c:append("b", "a", 1, log, 0, 1)
+      c.a:persist()
+      -- it may be the only one that has the entry: nobody else could be elected against its log
+      c:timeout("a")
+      assert.equal("pre-candidate", c.a:role())
+      c.a:receive({ type = "vote", from = "b", term = 2, pre = true, granted = true })
+      assert.equal("pre-candidate", c.a:role()) -- but its own vote does not count
+      c:append("b", "a", 1, log, 1, 0, { commit = 1 })
+      c:timeout("a")
+      assert.equal("follower", c.a:role())
     end
-  )
+  end)
 
-  it("that means an earlier server of its id does not let the present one campaign", function()
-    for incarnation, role in pairs { [1] = "leader", [2] = "follower" } do
+  it("that lists an earlier incarnation of a server does not let that server campaign", function()
+    for incarnation, role in pairs({ [1] = "leader", [2] = "follower" }) do
       -- it names a as 1
-      local c = played { log = log_with({ 1, 1 }, 2, { "a" }), incarnation = incarnation }
-      if incarnation == 2 then c:timeout "a" end
+      local c = played({ log = log_with({ 1, 1 }, 2, { "a" }), incarnation = incarnation })
+      if incarnation == 2 then
+        c:timeout("a")
+      end
       c.a:persist()
       assert.equal(role, c.a:role())
     end
   end)
 
-  it(
-    "lets a learner vote that lacks nothing, however long its last round took, "
-      .. "where nothing is proposed",
-    function()
-      local c = Cluster.new {
-        ids = { "a", "b", "c" },
-        run = { "a" },
-        members = { voters = { "a" }, learners = { "c" } },
-      }
-      local function caught_up() return c.a:status().peers.c.caught_up end
-      c:elect "a"
-      assert.is_false(caught_up())
-      c:advance(3 * Cluster.T, false)
-      c:ack("c", "a", 1)
-      assert.is_true(c.a:status().peers.c.round_us > Cluster.T)
-      assert.is_true(caught_up())
-      c.a:propose "x" -- from here on it is to be seen
-      assert.is_false(caught_up())
+  it("may promote a learner that has the whole log, however long its last round took", function()
+    local c = Cluster.new({
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      members = { voters = { "a" }, learners = { "c" } },
+    })
+    local function caught_up()
+      return c.a:status().peers.c.caught_up
     end
-  )
+    c:elect("a")
+    assert.is_false(caught_up())
+    c:advance(3 * Cluster.T, false)
+    c:ack("c", "a", 1)
+    assert.is_true(c.a:status().peers.c.round_us > Cluster.T)
+    assert.is_true(caught_up())
+    c.a:propose("x") -- from here on it is to be seen
+    assert.is_false(caught_up())
+  end)
 
-  it("gives an uninitialized server its place, and its timeout", function()
+  it("makes an uninitialized server a member, and starts its election timeout", function()
     local c = played(nil, false)
     assert.is_nil(c.a.deadline_us)
     c:append("b", "a", 1, log_with({ 1 }, 1, { "a", "b", "c" }), 0, 1)
     c.a:persist()
     assert(c.a.deadline_us)
-    c:timeout "a"
+    c:timeout("a")
     assert.equal("pre-candidate", c.a:role())
   end)
 
-  it("that cannot be read stops the server", function()
+  it("that cannot be decoded stops the server", function()
     local c = played()
     local log = Cluster.log(
       { 1 },
@@ -163,13 +152,13 @@ describe("a configuration entry", function()
 end)
 
 describe("learners", function()
-  it("are replicated to, and count for nothing", function()
-    local c = Cluster.new {
+  it("receive entries, but do not count towards a commit", function()
+    local c = Cluster.new({
       ids = { "a", "b", "c", "d" },
       run = { "a" },
       members = { voters = { "a", "b" }, learners = { "c", "d" } },
-    }
-    c:crown "a"
+    })
+    c:crown("a")
     c.a:persist()
     assert.equal(1, #c:take("c", "append"))
     c:ack("c", "a", 1)
@@ -180,18 +169,17 @@ describe("learners", function()
   end)
 end)
 
-describe("while two majorities are needed", function()
+describe("in a joint configuration,", function()
   local members = { voters = { "a", "d", "e" }, outgoing = { "a", "b", "c" } }
 
-  it("a candidate needs both, and asks the servers of both", function()
-    local c =
-      Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members }
-    c:timeout "a"
-    for _, id in ipairs { "b", "c", "d", "e" } do
+  it("a candidate asks both sets of voters, and needs both majorities", function()
+    local c = Cluster.new({ ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members })
+    c:timeout("a")
+    for _, id in ipairs({ "b", "c", "d", "e" }) do
       assert.equal(1, #c:take(id, "request_vote"), id)
     end
     local function grant(from, pre)
-      c.a:receive { type = "vote", from = from, term = 1, pre = pre, granted = true }
+      c.a:receive({ type = "vote", from = from, term = 1, pre = pre, granted = true })
     end
     grant("d", true)
     grant("e", true)
@@ -214,10 +202,9 @@ describe("while two majorities are needed", function()
     assert.same({ 2, {} }, { c.a:status().last_index, c.a:status().configuration.outgoing })
   end)
 
-  it("a leader that hears only one of them steps down", function()
-    local c =
-      Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members }
-    c:crown "a"
+  it("a leader that hears only one of the two majorities steps down", function()
+    local c = Cluster.new({ ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members })
+    c:crown("a")
     c.a:persist()
     for _ = 1, 25 do -- the outgoing b and c are silent
       c.a:timer_after(HEARTBEAT)
@@ -230,21 +217,17 @@ describe("while two majorities are needed", function()
     assert.equal(0, c.a:status().commit_index)
   end)
 
-  it(
-    "a server that is only among the outgoing votes, campaigns and leads still, "
-      .. "until they are needed no more",
-    function()
-      local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, members = members }
-      c:timeout "b"
-      c:settle()
-      assert.equal("b", c.leaders[1])
-      assert.same({ "a", "d", "e" }, c.d:status().configuration.voters)
-      assert.same({}, c.d:status().configuration.outgoing)
-      assert.not_equal("leader", c.b:role())
-      c:advance(6 * Cluster.T)
-      assert.truthy(c:leader().id:match "[ade]")
-    end
-  )
+  it("an outgoing voter can be elected, and leads until the change is complete", function()
+    local c = Cluster.new({ ids = { "a", "b", "c", "d", "e" }, members = members })
+    c:timeout("b")
+    c:settle()
+    assert.equal("b", c.leaders[1])
+    assert.same({ "a", "d", "e" }, c.d:status().configuration.voters)
+    assert.same({}, c.d:status().configuration.outgoing)
+    assert.not_equal("leader", c.b:role())
+    c:advance(6 * Cluster.T)
+    assert.truthy(c:leader().id:match("[ade]"))
+  end)
 end)
 
 local function configuration_log(terms, entries)
@@ -256,7 +239,7 @@ local function configuration_log(terms, entries)
 end
 
 describe("a truncation", function()
-  it("leaves in memory what was before it, and the configurations", function()
+  it("keeps the earlier entries in memory, and the earlier configurations", function()
     local c = scenes.played()
     local log = configuration_log({ 1, 1, 1, 1, 1 }, { [2] = { "a", "b" }, [4] = { "a" } })
     c:append("b", "a", 1, log, 0, 5)
@@ -275,14 +258,13 @@ describe("a truncation", function()
   end)
 end)
 
-describe("a server of both halves of a joint configuration", function()
-  it("is one peer", function()
-    local c =
-      scenes.played { members = { voters = { "a", "b", "c" }, outgoing = { "a", "b" } } }
-    c:timeout "a"
+describe("a server in both sets of a joint configuration", function()
+  it("is sent each message only once", function()
+    local c = scenes.played({ members = { voters = { "a", "b", "c" }, outgoing = { "a", "b" } } })
+    c:timeout("a")
     assert.equal(1, #c:take("b", "request_vote"))
     assert.equal(1, #c:take("c", "request_vote"))
-    c:crown "a"
+    c:crown("a")
     assert.same({ 1, 1 }, { #c:take("b", "append"), #c:take("c", "append") })
   end)
 end)

@@ -1,14 +1,15 @@
--- The stories of the bugs, run in a build in which their check is off: there each must fail, or
--- proves nothing. Each of the 39 must have a mutant that is killed and has its number in
--- scripts/verify/mutants/named.lua.
--- Needs a build with MUTANTS=1: scripts/test makes one and names it in MOONCLAVE_MUTANTS_BUILD.
-local bugs = require "raft.bugs.all"
+-- Runs the tests of the known bugs in a build in which the corresponding check is disabled. Each
+-- test must fail there, or it proves nothing. Each of the 39 numbered bugs must have a mutant in
+-- scripts/verify/mutants/named.lua that has its number and is killed. This needs a build with
+-- MUTANTS=1, which scripts/test makes and names in MOONCLAVE_MUTANTS_BUILD.
+local bugs = require("raft.bugs.all")
 
 local NUMBERS = 39
-local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
+local build = os.getenv("MOONCLAVE_MUTANTS_BUILD")
 
--- Those of exactly-once, of settings, of disks that do not answer, of the replicated time and of
--- the journal: mutant, file, how its story's title begins.
+-- The mutants of exactly-once execution, settings, stalled disks, the replicated time and the
+-- journal. Each row has the mutant, the spec file, and a part of the title of the test that must
+-- fail.
 local once = {
   { "stalled_disk_leads", "host/core/monitor", "hands leadership over after" },
   { "stalled_disk_campaigns", "host/core/monitor", "does not follow a request to campaign" },
@@ -39,9 +40,9 @@ local once = {
   { "store_map_kept", "store/journal", "is cut by a truncation" },
 }
 
--- How many passed and failed; nothing when the process died before it could count. The filter has a
--- dot for each space: not every busted keeps its arguments' spaces together. The build is told to
--- .busted, whose paths come first.
+-- Returns the numbers of passed and failed tests (nil if the process died before it could count),
+-- and the output. The filter has a dot for each space, because some versions of busted split their
+-- arguments at spaces. The build is passed to .busted, whose paths come first.
 local function run_stories(file, title, mutant)
   local filter = title and "--filter=" .. title:gsub("%W", ".") or ""
   local counts = os.tmpname()
@@ -51,125 +52,116 @@ local function run_stories(file, title, mutant)
     .. "busted --lua=lua5.4 -o spec/support/report.lua %s spec/%s_spec.lua 2>&1"
   ):format(build, counts, mutant or "", filter, file)
   local pipe = assert(io.popen(command))
-  local output = pipe:read "a"
+  local output = pipe:read("a")
   pipe:close()
   local written = io.open(counts)
-  if not written then return nil, nil, output end
+  if not written then
+    return nil, nil, output
+  end
   local passed, failed = written:read("n", "n")
   written:close()
   os.remove(counts)
   return passed, failed, output
 end
 
--- It fails, or ends the process by an assertion of the core: by nothing else.
+-- Asserts that the test fails with the mutant, or that an assertion in C aborts it.
 local function assert_noticed(file, title, mutant)
   local passed, failed, output = run_stories(file, title, mutant)
   assert(not output:find("has no mutant", 1, true), output)
   assert(passed == nil or (passed == 0 and failed == 1), output)
-  assert(passed or output:find "Assertion", output)
+  assert(passed or output:find("Assertion"), output)
 end
 
--- By name: the numbers that its row names, as a set; empty for a check of ours.
+-- Returns the set of bug numbers of each mutant, by its name. The set is empty for a mutant of an
+-- unnumbered check.
 local function known_mutants()
   local known = {}
-  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
+  for _, mutant in ipairs(dofile("scripts/verify/mutants/named.lua")) do
     local name, bug = mutant[1], mutant[2]
     known[name] = {}
-    for number in (bug:match "^([%d, ]+):" or ""):gmatch "%d+" do
+    for number in (bug:match("^([%d, ]+):") or ""):gmatch("%d+") do
       known[name][math.tointeger(number)] = true
     end
   end
   return known
 end
 
-describe("a check that is off #extra", function()
+describe("a disabled check #extra", function()
   if not build then
-    pending "is noticed by its story (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
+    pending("is detected by its test (no build with mutants: MOONCLAVE_MUTANTS_BUILD)")
     return
   end
   local known, killed, noticed = known_mutants(), {}, {}
 
-  it(
-    "is what makes the stories fail: with all of them on they pass in the same build",
-    function()
-      local files = { ["raft/bugs"] = true }
-      for _, story in ipairs(once) do
-        files[story[2]] = true
-      end
-      for file in pairs(files) do
-        local passed, failed, output = run_stories(file)
-        assert(
-          passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0,
-          output
-        )
-      end
+  it("is the only cause of failure: all tests pass in the same build without one", function()
+    local files = { ["raft/bugs"] = true }
+    for _, story in ipairs(once) do
+      files[story[2]] = true
     end
-  )
+    for file in pairs(files) do
+      local passed, failed, output = run_stories(file)
+      assert(
+        passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0,
+        output
+      )
+    end
+  end)
 
   for _, story in ipairs(bugs.stories) do
     for _, mutant in ipairs(story.mutants) do
       it(mutant .. " is noticed: " .. bugs.name(story), function()
         assert_noticed("raft/bugs", bugs.name(story), mutant)
         noticed[mutant] = true
-        if known[mutant][story.number] then killed[story.number] = true end
+        if known[mutant][story.number] then
+          killed[story.number] = true
+        end
       end)
     end
   end
 
-  it(
-    "unsynced_snapshot is noticed at every call of the store's file system",
-    function()
-      assert_noticed(
-        "store/snapshot",
-        "snapshots 29: survives a power cut",
-        "unsynced_snapshot"
-      )
-    end
-  )
+  it("unsynced_snapshot is noticed at every call of the store's file system", function()
+    assert_noticed("store/snapshot", "snapshots 29: survives a power cut", "unsynced_snapshot")
+  end)
 
   for _, story in ipairs(once) do
     local mutant, file, title = table.unpack(story)
-    it(
-      mutant .. " is noticed: " .. file .. ": " .. title,
-      function() assert_noticed(file, title, mutant) end
-    )
+    it(mutant .. " is noticed: " .. file .. ": " .. title, function()
+      assert_noticed(file, title, mutant)
+    end)
   end
 
-  it(
-    "is that of a numbered bug, each of which has a mutant of its own that its story kills",
-    function()
-      local alive, count = {}, 0
-      for number = 1, NUMBERS do
-        if killed[number] then
-          count = count + 1
-        else
-          alive[#alive + 1] = number
-        end
-      end
-      print(("    mutants: %d/%d killed"):format(count, NUMBERS))
-      assert.same({}, alive)
-      for mutant, numbers in pairs(known) do
-        assert(
-          next(numbers) == nil or noticed[mutant],
-          mutant .. " names a bug, and no story of it is told"
-        )
+  it("exists for each numbered bug, and that bug's test detects it", function()
+    local alive, count = {}, 0
+    for number = 1, NUMBERS do
+      if killed[number] then
+        count = count + 1
+      else
+        alive[#alive + 1] = number
       end
     end
-  )
+    print(("    mutants: %d/%d killed"):format(count, NUMBERS))
+    assert.same({}, alive)
+    for mutant, numbers in pairs(known) do
+      assert(
+        next(numbers) == nil or noticed[mutant],
+        mutant .. " names a bug, and no story of it is told"
+      )
+    end
+  end)
 end)
 
 describe("a regression test #extra", function()
   if not build then
-    pending "fails with its bug put back (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
+    pending("fails with its bug put back (no build with mutants: MOONCLAVE_MUTANTS_BUILD)")
     return
   end
-  local find_spec = dofile "scripts/verify/mutants/find_spec.lua"
+  local find_spec = dofile("scripts/verify/mutants/find_spec.lua")
 
-  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
+  for _, mutant in ipairs(dofile("scripts/verify/mutants/named.lua")) do
     local name, title = mutant[1], mutant.killed_by
     if title then
       it(("passes without the mutant %s, and fails with it"):format(name), function()
-        local file = assert(find_spec(title)):match "^spec/(.*)_spec%.lua$"
+        local file = assert(find_spec(title)):match("^spec/(.*)_spec%.lua$")
         local passed, failed, output = run_stories(file, title)
         assert(passed == 1 and failed == 0, output)
         assert_noticed(file, title, name)

@@ -1,6 +1,6 @@
--- Linearizable reads: which round confirms them, and when nothing does.
-local Cluster = require "raft.support.cluster"
-local scenes = require "raft.support.scenes"
+-- Linearizable reads: which heartbeat round confirms a read, and when a read fails.
+local Cluster = require("raft.support.cluster")
+local scenes = require("raft.support.scenes")
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
 
@@ -8,7 +8,7 @@ local function leader(options)
   options = options or {}
   options.ids, options.run = options.ids or { "a", "b", "c" }, { "a" }
   local c = Cluster.new(options)
-  c:crown "a"
+  c:crown("a")
   c.a:persist()
   c:ack("b", "a", 1)
   for _, id in ipairs(options.ids) do
@@ -18,20 +18,20 @@ local function leader(options)
 end
 
 describe("a read", function()
-  it("is confirmed by a quorum of answers to a round that is sent at once", function()
+  it("starts a heartbeat round at once, and is confirmed by a quorum", function()
     local c = leader()
     c.a:read(7)
-    local heartbeat = c:take "b"[1]
+    local heartbeat = c:take("b")[1]
     assert.same({ 1, 0 }, { heartbeat.round, #heartbeat.entries })
     assert.is_nil(c.a.reads[7])
     c:ack("c", "a", 0, { round = 1 })
     assert.equal(1, c.a.reads[7])
   end)
 
-  it("is confirmed by a refusal just as well: it too acknowledges the leader", function()
+  it("is also confirmed by a rejected append, which acknowledges the leader", function()
     local c = leader()
     c.a:read(7)
-    c.a:receive {
+    c.a:receive({
       type = "append_result",
       from = "c",
       term = 1,
@@ -39,11 +39,11 @@ describe("a read", function()
       prev_index = 0,
       last_index = 0,
       round = 1,
-    }
+    })
     assert.equal(1, c.a.reads[7])
   end)
 
-  it("is not confirmed by an answer to an older round (bug 4)", function()
+  it("is not confirmed by a response to an older round (bug 4)", function()
     local c = leader()
     c.a:read(1)
     c:ack("b", "a", 1, { round = 1 })
@@ -56,18 +56,18 @@ describe("a read", function()
     assert.equal(1, c.a.reads[2])
   end)
 
-  it("that comes while a round is under way waits for the next, with all others", function()
+  it("that arrives during a round waits for the next, with all other new reads", function()
     local c = leader()
     c.a:read(1)
-    c:take "b"
+    c:take("b")
     for context = 2, 50 do
       c.a:read(context)
     end
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
     c:ack("b", "a", 1, { round = 1 })
     assert.equal(1, c.a.reads[1])
     assert.is_nil(c.a.reads[2])
-    local heartbeats = c:take "b"
+    local heartbeats = c:take("b")
     assert.same({ 1, 2 }, { #heartbeats, heartbeats[1].round })
     c:ack("b", "a", 1, { round = 2 })
     for context = 2, 50 do
@@ -77,7 +77,7 @@ describe("a read", function()
 
   it("sees every write acknowledged before it", function()
     local c = leader()
-    c.a:propose "x"
+    c.a:propose("x")
     c.a:persist()
     c:ack("b", "a", 2)
     c.a:read(1)
@@ -85,7 +85,7 @@ describe("a read", function()
     assert.equal(2, c.a.reads[1])
   end)
 
-  it("whose round is lost is confirmed by the heartbeats after it", function()
+  it("is confirmed by later heartbeats if its own round is lost", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.a:read(1)
@@ -96,13 +96,13 @@ describe("a read", function()
     assert.equal(1, c.a.reads[1])
   end)
 
-  it("waits for this term's first commit (bug 2)", function()
-    local c = Cluster.new {
+  it("waits for the first commit of the leader's term (bug 2)", function()
+    local c = Cluster.new({
       ids = { "a", "b", "c" },
       run = { "a" },
-      disks = { a = { log = Cluster.log { 1, 1 } } },
-    }
-    c:crown "a"
+      disks = { a = { log = Cluster.log({ 1, 1 }) } },
+    })
+    c:crown("a")
     c.a:read(1)
     c:ack("b", "a", 2, { round = 0 })
     assert.is_nil(c.a.reads[1])
@@ -113,82 +113,76 @@ describe("a read", function()
     assert.equal(3, c.a.reads[1])
   end)
 
-  it("at one who does not lead fails at once", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
+  it("fails at once at a server that is not the leader", function()
+    local c = Cluster.new({ ids = { "a", "b", "c" } })
     c.b:read(1)
     assert.equal("failed", c.b.reads[1])
   end)
 
-  it("fails when its leader steps down, asked or waiting", function()
+  it("fails when the leader steps down, whether or not its round has begun", function()
     local c = leader()
     c.a:read(1)
     c.a:read(2)
-    c.a:receive {
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 9,
       success = false,
       prev_index = 0,
       round = 2,
-    }
+    })
     assert.same({ "failed", "failed" }, { c.a.reads[1], c.a.reads[2] })
   end)
 
-  it(
-    "fails at a leader that was cut off, while a newer value is acknowledged elsewhere",
-    function()
-      local c = scenes.elected()
-      c:advance(HEARTBEAT)
-      c:isolate "a"
-      c:elect "b":propose "newer"
-      c:settle()
-      assert.equal("leader", c.a:role()) -- it does not know yet
-      c.a:read(1)
-      c:settle()
-      assert.is_nil(c.a.reads[1])
-      c:heal()
-      c:advance(2 * T)
-      assert.equal("failed", c.a.reads[1])
-    end
-  )
+  it("fails at an isolated leader after another leader has committed a write", function()
+    local c = scenes.elected()
+    c:advance(HEARTBEAT)
+    c:isolate("a")
+    c:elect("b"):propose("newer")
+    c:settle()
+    assert.equal("leader", c.a:role()) -- it does not know yet
+    c.a:read(1)
+    c:settle()
+    assert.is_nil(c.a.reads[1])
+    c:heal()
+    c:advance(2 * T)
+    assert.equal("failed", c.a.reads[1])
+  end)
 
-  it(
-    "of an earlier term is not confirmed in a new one: rounds are never numbered twice",
-    function()
-      local c = leader()
-      c.a:read(1)
-      c:append("b", "a", 2, c.a.disk.log, 1, 0)
-      assert.equal("failed", c.a.reads[1])
-      c:crown "a"
-      c.a:persist()
-      c:ack("b", "a", 2)
-      c:take "b"
-      c.a:read(2)
-      assert.equal(2, c:take "b"[1].round)
-      c:ack("b", "a", 2, { round = 1 })
-      assert.is_nil(c.a.reads[2])
-      c:ack("b", "a", 2, { round = 2 })
-      assert.equal(2, c.a.reads[2])
-    end
-  )
+  it("is not confirmed by a round of an earlier term, as round numbers never repeat", function()
+    local c = leader()
+    c.a:read(1)
+    c:append("b", "a", 2, c.a.disk.log, 1, 0)
+    assert.equal("failed", c.a.reads[1])
+    c:crown("a")
+    c.a:persist()
+    c:ack("b", "a", 2)
+    c:take("b")
+    c.a:read(2)
+    assert.equal(2, c:take("b")[1].round)
+    c:ack("b", "a", 2, { round = 1 })
+    assert.is_nil(c.a.reads[2])
+    c:ack("b", "a", 2, { round = 2 })
+    assert.equal(2, c.a.reads[2])
+  end)
 
-  it("is not held up by entries on their way to the followers' disks", function()
+  it("is not delayed by entries that the followers are still writing", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.b.stuck, c.c.stuck = true, true
-    c.a:propose "x"
+    c.a:propose("x")
     c.a:read(1)
     c:settle()
     assert.equal(1, c.a.reads[1])
   end)
 
-  it("needs voters: learners confirm nothing (bug 37)", function()
-    local c = Cluster.new {
+  it("is not confirmed by a learner (bug 37)", function()
+    local c = Cluster.new({
       ids = { "a", "b", "c" },
       run = { "a" },
       members = { voters = { "a", "b" }, learners = { "c" } },
-    }
-    c:crown "a"
+    })
+    c:crown("a")
     c.a:persist()
     c:ack("b", "a", 1)
     c.a:read(1)
@@ -199,39 +193,43 @@ describe("a read", function()
   end)
 end)
 
-describe("a lone server's read", function()
-  it("waits until its own term has committed, and is durable (bug 3)", function()
-    local c = Cluster.new { ids = { "a" }, disks = { a = { log = Cluster.log { 1, 1 } } } }
+describe("a read in a cluster of one", function()
+  it("waits for the term's first commit, and sees only durable entries (bug 3)", function()
+    local c = Cluster.new({ ids = { "a" }, disks = { a = { log = Cluster.log({ 1, 1 }) } } })
     c.a:persist() -- its term and its vote
     assert.equal("leader", c.a:role())
     c.a:read(1)
     assert.is_nil(c.a.reads[1])
     c.a:persist() -- its NOOP
     assert.equal(3, c.a.reads[1])
-    c.a:propose "x"
+    c.a:propose("x")
     c.a:read(2)
-    assert.equal(3, c.a.reads[2]) -- what a crash could still forget is not there to be read
+    assert.equal(3, c.a.reads[2]) -- an entry that a crash could lose is not readable
     c.a:persist()
     c.a:read(3)
     assert.equal(4, c.a.reads[3])
   end)
 end)
 
--- a leads played peers, which have its NOOP.
-local function leader_with(settings) return scenes.leader { settings = settings } end
+-- Makes a the leader of scripted peers, which have acknowledged its NOOP.
+local function leader_with(settings)
+  return scenes.leader({ settings = settings })
+end
 
--- a follows b, which is played, in term 1.
+-- Makes a follow the scripted leader b in term 1.
 local function follower(settings, options)
   options = options or {}
   options.ids, options.run, options.settings = MEMBERS, { "a" }, settings
   local c = Cluster.new(options)
   c:append("b", "a", 1, {}, 0, 0)
   c.a:persist()
-  c:take "b"
+  c:take("b")
   return c
 end
 
-local function questions(c) return c:take("b", "read_index") end
+local function questions(c)
+  return c:take("b", "read_index")
+end
 
 local function reply(c, question, fields)
   local message = {
@@ -248,47 +246,47 @@ local function reply(c, question, fields)
   return c.a:receive(message)
 end
 
-describe("a leader that is asked for an index", function()
-  it("refuses one who is behind in its term", function()
+describe("a leader that is asked for a read index", function()
+  it("rejects a request of an older term", function()
     local c = leader_with()
-    c.a:receive { type = "append_result", from = "b", term = 4, success = false, prev_index = 1 }
+    c.a:receive({ type = "append_result", from = "b", term = 4, success = false, prev_index = 1 })
     c.a:persist()
-    c:crown "a"
+    c:crown("a")
     c.a:persist()
     c:ack("b", "a", 2)
-    c.a:receive { type = "read_index", from = "c", term = 4, identity = 5 }
+    c.a:receive({ type = "read_index", from = "c", term = 4, identity = 5 })
     local answer = c:take("c", "read_index_result")[1]
     assert.same({ 5, false, 5 }, { answer.identity, answer.success, answer.term })
   end)
 end)
 
-describe("a later term", function()
-  it("makes a follower, whatever else is in the message that bears it", function()
-    for _, type in ipairs { "read_index", "read_index_result" } do
+describe("a higher term", function()
+  it("in a read index request or response makes the leader a follower", function()
+    for _, type in ipairs({ "read_index", "read_index_result" }) do
       local c = leader_with()
-      c.a:receive {
+      c.a:receive({
         type = type,
         from = "b",
         term = 9,
         identity = 0x0101010101010101,
         success = true,
         index = 1,
-      }
+      })
       assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term })
       c:close()
     end
   end)
 end)
 
-describe("a follower that asks for an index", function()
-  it("fails its read when the leader refuses", function()
+describe("a follower that asks for a read index", function()
+  it("fails the read if the leader rejects the request", function()
     local c = follower()
     c.a:read(1, "round", true)
     reply(c, questions(c)[1], { success = false })
     assert.equal("failed", c.a.reads[1])
   end)
 
-  it("asks nothing when nothing waits, however its timer runs", function()
+  it("sends no further request once no read is waiting", function()
     local c = follower()
     c.a:read(1, "round", true)
     reply(c, questions(c)[1], { index = 0 })
@@ -301,7 +299,7 @@ describe("a follower that asks for an index", function()
     assert.equal(0, #questions(c))
   end)
 
-  it("does not wait for longer because others have come to wait", function()
+  it("does not extend a read's timeout when more reads arrive", function()
     local c = follower()
     local began_us = c.now_us
     c.a:read(1, "round", true)
@@ -319,7 +317,7 @@ describe("a follower that asks for an index", function()
     assert.equal("failed", c.a.reads[1])
   end)
 
-  it("takes no answer twice, nor one to a question of an earlier term", function()
+  it("ignores a duplicate response, and a response to an earlier term's request", function()
     local c = follower()
     c.a:read(1, "round", true)
     local first = questions(c)[1]
@@ -338,9 +336,9 @@ describe("a follower that asks for an index", function()
     assert.equal(0, c.a.reads[3])
   end)
 
-  it("gives up on time while its disk is full and is tried again", function()
-    local c = follower { disk_retry_us = HEARTBEAT }
-    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
+  it("times the read out on schedule while it retries a write to a full disk", function()
+    local c = follower({ disk_retry_us = HEARTBEAT })
+    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
     c.a:refuse()
     c.a:timer_after(HEARTBEAT)
     assert.equal(1, #c.a.writes) -- the retry, which takes long

@@ -1,6 +1,7 @@
--- Replication: what a leader sends and believes, what a follower takes and acknowledges.
-local Cluster = require "raft.support.cluster"
-local scenes = require "raft.support.scenes"
+-- Replication: the appends that a leader sends and the responses that it trusts, and the entries
+-- that a follower accepts and acknowledges.
+local Cluster = require("raft.support.cluster")
+local scenes = require("raft.support.scenes")
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, indexes = scenes.played, scenes.indexes
 
@@ -11,16 +12,18 @@ local function leader(options)
   return c
 end
 
-local function apply(c) c.a:event { type = "applied", index = c.a.applied } end
+local function apply(c)
+  c.a:event({ type = "applied", index = c.a.applied })
+end
 
 describe("a leader", function()
   it(
-    "sends beside its own write, and counts itself only when that is durable (Ongaro 10.2.1)",
+    "sends entries during its own write, and counts itself once that is durable (Ongaro 10.2.1)",
     function()
       local c = leader()
-      c.a:propose "x"
+      c.a:propose("x")
       assert.equal("persist", c.a.effects[1].type)
-      assert.same({ 2 }, indexes(c:take "b"[1]))
+      assert.same({ 2 }, indexes(c:take("b")[1]))
       assert.equal(1, #c.a.writes)
       c:ack("b", "a", 2) -- one of three, as far as the leader's disk is concerned
       assert.equal(1, c.a:status().commit_index)
@@ -29,25 +32,22 @@ describe("a leader", function()
     end
   )
 
-  it(
-    "commits by the others' disks where its own is slow, and applies once it has it too",
-    function()
-      local c = leader()
-      c.a:propose "x"
-      c:ack("b", "a", 2)
-      c:ack("c", "a", 2)
-      assert.same({ 2, 1 }, { c.a:status().commit_index, c.a.applied })
-      c.a:persist()
-      assert.equal(2, c.a.applied)
-    end
-  )
+  it("commits before its own write is durable, but applies only afterwards", function()
+    local c = leader()
+    c.a:propose("x")
+    c:ack("b", "a", 2)
+    c:ack("c", "a", 2)
+    assert.same({ 2, 1 }, { c.a:status().commit_index, c.a.applied })
+    c.a:persist()
+    assert.equal(2, c.a.applied)
+  end)
 
-  it("keeps many appends in flight, and one write in each step", function()
+  it("keeps many appends in flight, and emits one write per step", function()
     local c = leader()
     for i = 1, 10 do
       c.a:propose("x" .. i)
     end
-    local sent = c:take "b"
+    local sent = c:take("b")
     assert.equal(10, #sent)
     assert.equal(10, #c.a.writes)
     assert.equal(10, c.a:status().peers.b.in_flight)
@@ -55,7 +55,7 @@ describe("a leader", function()
     assert.equal(3, c.a:status().peers.b.in_flight)
   end)
 
-  it("sends a batch as one message, in one write", function()
+  it("sends a batch of proposals together, and stores it in one write", function()
     local c = leader()
     local batch = {}
     for i = 1, 300 do
@@ -63,7 +63,7 @@ describe("a leader", function()
     end
     c.a:propose(table.unpack(batch))
     local sent = 0
-    local messages = c:take "b"
+    local messages = c:take("b")
     for _, message in ipairs(messages) do
       sent = sent + #message.entries
     end
@@ -72,85 +72,82 @@ describe("a leader", function()
     assert.equal(1, #c.a.writes)
   end)
 
-  it("holds to its window in messages; what gathers after it leaves as one", function()
-    local c = leader { settings = { append_window = 2 } }
+  it("limits the appends in flight, and sends the backlog as one append", function()
+    local c = leader({ settings = { append_window = 2 } })
     for i = 1, 6 do
       c.a:propose("x" .. i)
     end
-    local sent = c:take "b"
+    local sent = c:take("b")
     assert.same({ { 2 }, { 3 } }, { indexes(sent[1]), indexes(sent[2]) })
     assert.equal(2, #sent)
     c:ack("b", "a", 2)
-    assert.same({ 4, 5, 6, 7 }, indexes(c:take "b"[1]))
+    assert.same({ 4, 5, 6, 7 }, indexes(c:take("b")[1]))
   end)
 
-  it("holds to its window in bytes", function()
-    local c = leader { settings = { append_bytes_max = 1000 } }
+  it("limits the bytes in flight to a follower", function()
+    local c = leader({ settings = { append_bytes_max = 1000 } })
     for _ = 1, 100 do
       c.a:propose(("x"):rep(900))
     end
-    assert.equal(17, #c:take "b") -- sixteen full appends, and the one that crossed the line
+    assert.equal(17, #c:take("b")) -- sixteen full appends, and the one that crossed the line
     c:ack("b", "a", 2)
-    assert.equal(1, #c:take "b")
+    assert.equal(1, #c:take("b"))
   end)
 
-  it("cuts appends at append_bytes_max, but sends an entry larger than that", function()
-    local c = leader { settings = { append_bytes_max = 1000 } }
+  it("splits appends at append_bytes_max, but sends a larger entry alone", function()
+    local c = leader({ settings = { append_bytes_max = 1000 } })
     c.a:propose(("x"):rep(400), ("y"):rep(400), ("z"):rep(400), ("w"):rep(5000))
-    local sent = c:take "b"
+    local sent = c:take("b")
     assert.same(
       { { 2, 3 }, { 4 }, { 5 } },
       { indexes(sent[1]), indexes(sent[2]), indexes(sent[3]) }
     )
   end)
 
-  it("tells an idle follower of a commit soon, not a heartbeat later", function()
+  it("tells an idle follower of a commit well before the next heartbeat", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
-    c.a:propose "x"
+    c.a:propose("x")
     c:settle()
     c:advance(HEARTBEAT // 4)
     assert.same({ 2, 2 }, { c.b.applied, c.c.applied })
   end)
 
-  it(
-    "tells an eager follower of a commit at once, unless many more entries are under way",
-    function()
-      for under_way, told in pairs { [0] = 2, [8] = 2, [9] = false } do
-        local c = leader()
-        c.a:propose(("abcdefghij"):match(("(.)"):rep(under_way + 1)))
-        c.a:persist()
-        c:take "b"
-        c:take "c"
-        c.a:receive {
-          type = "append_result",
-          from = "b",
-          to = "a",
-          term = c.a:status().term,
-          success = true,
-          match = 2,
-          last_index = 2,
-          eager = true,
-        }
-        local append = c:take "b"[1]
-        assert.same({ told, 0 }, { append ~= nil and append.commit, #c:take "c" })
-      end
+  it("tells an eager follower of a commit at once, unless many entries are pending", function()
+    for under_way, told in pairs({ [0] = 2, [8] = 2, [9] = false }) do
+      local c = leader()
+      c.a:propose(("abcdefghij"):match(("(.)"):rep(under_way + 1)))
+      c.a:persist()
+      c:take("b")
+      c:take("c")
+      c.a:receive({
+        type = "append_result",
+        from = "b",
+        to = "a",
+        term = c.a:status().term,
+        success = true,
+        match = 2,
+        last_index = 2,
+        eager = true,
+      })
+      local append = c:take("b")[1]
+      assert.same({ told, 0 }, { append ~= nil and append.commit, #c:take("c") })
     end
-  )
+  end)
 
-  it("never sends a commit index past what its message verifies (bugs 22, 36)", function()
+  it("never sends a commit index beyond what its append verifies (bugs 22, 36)", function()
     local c = leader()
-    c.a:propose "x"
+    c.a:propose("x")
     c.a:persist()
     c:ack("c", "a", 2)
-    c:take "b"
-    c.a:unreachable "b"
+    c:take("b")
+    c.a:unreachable("b")
     c.a:timer_after(HEARTBEAT)
-    local heartbeat = c:take "b"[1]
+    local heartbeat = c:take("b")[1]
     assert.same({ 1, 1, 0 }, { heartbeat.prev_index, heartbeat.commit, #heartbeat.entries })
   end)
 
-  it("is not confused by answers that are late, doubled, out of order or absurd", function()
+  it("ignores responses that are late, duplicated, reordered or impossible", function()
     local c = leader()
     for i = 1, 5 do
       c.a:propose("x" .. i)
@@ -164,7 +161,7 @@ describe("a leader", function()
     c:ack("b", "a", 99)
     c:ack("z", "a", 6)
     c:ack("b", "a", 6, { term = 0 })
-    c.a:receive {
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 1,
@@ -173,7 +170,7 @@ describe("a leader", function()
       last_index = 1,
       conflict_index = 2,
       conflict_term = 1,
-    } -- about an append long matched
+    }) -- about an append long matched
     assert.same(
       { 4, 7, "replicate" },
       { c.a:status().peers.b.match, c.a:status().peers.b.next, c.a:status().peers.b.progress }
@@ -181,42 +178,39 @@ describe("a leader", function()
     assert.equal(4, c.a:status().commit_index)
   end)
 
-  it(
-    "asks again where the newest refusal points, once for a whole window of refusals",
-    function()
-      local c = leader()
-      for i = 1, 3 do
-        c.a:propose("x" .. i)
-      end
-      c:take "b"
-      for prev = 2, 4 do
-        -- the append of entry 2 was lost; the two after it and a heartbeat are refused
-        c.a:receive {
-          type = "append_result",
-          from = "b",
-          term = 1,
-          success = false,
-          prev_index = prev,
-          last_index = 1,
-          conflict_index = 2,
-          conflict_term = 1,
-        }
-      end
-      local sent = c:take "b"
-      assert.equal(1, #sent)
-      assert.same({ 2, 3, 4 }, indexes(sent[1]))
-      c:ack("b", "a", 4)
-      assert.equal("replicate", c.a:status().peers.b.progress)
+  it("resends only once when a whole window of appends is rejected", function()
+    local c = leader()
+    for i = 1, 3 do
+      c.a:propose("x" .. i)
     end
-  )
+    c:take("b")
+    for prev = 2, 4 do
+      -- the append of entry 2 was lost; the two after it and a heartbeat are refused
+      c.a:receive({
+        type = "append_result",
+        from = "b",
+        term = 1,
+        success = false,
+        prev_index = prev,
+        last_index = 1,
+        conflict_index = 2,
+        conflict_term = 1,
+      })
+    end
+    local sent = c:take("b")
+    assert.equal(1, #sent)
+    assert.same({ 2, 3, 4 }, indexes(sent[1]))
+    c:ack("b", "a", 4)
+    assert.equal("replicate", c.a:status().peers.b.progress)
+  end)
 
-  it("probing, is not set off by an answer to something else", function()
+  it("that is probing ignores responses to appends other than its probe", function()
     local c = leader()
     for i = 1, 4 do
       c.a:propose("x" .. i)
     end
     c:ack("b", "a", 3)
-    c.a:receive {
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 1,
@@ -225,39 +219,39 @@ describe("a leader", function()
       last_index = 3,
       conflict_index = 4,
       conflict_term = 1,
-    }
-    c:take "b"
+    })
+    c:take("b")
     c:ack("b", "a", 2, { prev_index = 1, last_index = 3 })
     c:ack("b", "a", 3, { prev_index = 5 })
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
     c:ack("b", "a", 3) -- a heartbeat's
-    assert.same({ 4, 5 }, indexes(c:take "b"[1]))
+    assert.same({ 4, 5 }, indexes(c:take("b")[1]))
     assert.equal("probe", c.a:status().peers.b.progress)
   end)
 
-  it("sends nothing but heartbeats to an unreachable peer, until that answers", function()
+  it("sends only heartbeats to an unreachable peer until the peer responds", function()
     local c = leader()
-    c.a:propose "x"
-    c.a:unreachable "b"
-    c:take "b"
-    c.a:propose "y"
-    assert.equal(0, #c:take "b")
+    c.a:propose("x")
+    c.a:unreachable("b")
+    c:take("b")
+    c.a:propose("y")
+    assert.equal(0, #c:take("b"))
     c.a:timer_after(HEARTBEAT)
-    assert.equal(0, #c:take "b"[1].entries)
+    assert.equal(0, #c:take("b")[1].entries)
     c:ack("b", "a", 1)
-    assert.same({ 2, 3 }, indexes(c:take "b"[1]))
+    assert.same({ 2, 3 }, indexes(c:take("b")[1]))
   end)
 
-  it("does not answer in a circle a follower that has lost what it acknowledged", function()
+  it("does not resend endlessly to a follower that lost acknowledged entries", function()
     local c = leader()
-    c.a:propose "x"
+    c.a:propose("x")
     c.a:persist()
     c:ack("b", "a", 2)
-    c.a:propose "y"
-    c:take "b"
+    c.a:propose("y")
+    c:take("b")
     for prev_index = 3, 2, -1 do
       for _ = 1, 5 do
-        c.a:receive {
+        c.a:receive({
           type = "append_result",
           from = "b",
           term = 1,
@@ -266,23 +260,23 @@ describe("a leader", function()
           last_index = 0,
           conflict_index = 1,
           conflict_term = 0,
-        }
+        })
       end
     end
-    local sent = c:take "b"
-    -- Once: back from replicating to what is not matched. And a heartbeat, of a round that will
-    -- tell if it is so.
+    local sent = c:take("b")
+    -- The leader resends the unmatched entries once. It also sends a heartbeat in a new round,
+    -- whose response will show whether the follower really lost entries.
     assert.same({ 2, { 3 }, {} }, { #sent, indexes(sent[1]), indexes(sent[2]) })
     assert.same({ 1, 1 }, { sent[1].round, sent[2].round })
     assert.equal(2, c.a:status().peers.b.match)
   end)
 end)
 
-describe("a lost window", function()
-  it("is found by the next heartbeat and sent again (bug 30)", function()
-    local c = scenes.elected { settings = { append_window = 3 } }
+describe("the loss of appends", function()
+  it("is detected by the next heartbeat, even for a full window (bug 30)", function()
+    local c = scenes.elected({ settings = { append_window = 3 } })
     c:advance(HEARTBEAT)
-    c:isolate "a"
+    c:isolate("a")
     for i = 1, 8 do
       c.a:propose("x" .. i)
     end
@@ -292,11 +286,11 @@ describe("a lost window", function()
     assert.same({ 9, 9, 9 }, { c.a.applied, c.b.applied, c.c.applied })
   end)
 
-  it("does not stall a probe either", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:isolate "c"
-    c:elect "a"
-    c.a:propose "x"
+  it("does not stall a follower that is being probed", function()
+    local c = Cluster.new({ ids = { "a", "b", "c" } })
+    c:isolate("c")
+    c:elect("a")
+    c.a:propose("x")
     c:advance(5 * HEARTBEAT)
     c:heal()
     c:advance(4 * HEARTBEAT)
@@ -305,125 +299,117 @@ describe("a lost window", function()
 end)
 
 describe("a follower", function()
-  it("acknowledges when it is durable, one answer for all that became so together", function()
+  it("sends one acknowledgement for all entries that become durable together", function()
     local c = played()
-    local log = Cluster.log { 1, 1, 1, 1, 1 }
+    local log = Cluster.log({ 1, 1, 1, 1, 1 })
     c:append("b", "a", 1, log, 0, 2)
     c:append("b", "a", 1, log, 2, 2)
     c:append("b", "a", 1, log, 4, 1)
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
     c.a:persist(2)
-    local answers = c:take "b"
+    local answers = c:take("b")
     assert.same({ 1, 4 }, { #answers, answers[1].match })
     c.a:persist(1)
-    assert.equal(5, c:take "b"[1].match)
+    assert.equal(5, c:take("b")[1].match)
   end)
 
-  it("answers a heartbeat at once, with what is durable and the round", function()
+  it("answers a heartbeat at once, with its durable index and the round", function()
     local c = played()
-    local log = Cluster.log { 1, 1, 1 }
+    local log = Cluster.log({ 1, 1, 1 })
     c:append("b", "a", 1, log, 0, 1)
     c.a:persist()
-    c:take "b"
+    c:take("b")
     c:append("b", "a", 1, log, 1, 2)
     c:append("b", "a", 1, log, 3, 0, { round = 7 })
-    local answer = c:take "b"[1]
+    local answer = c:take("b")[1]
     assert.same(
       { true, 1, 7, 3 },
       { answer.success, answer.match, answer.round, answer.last_index }
     )
   end)
 
-  it("holds even that while the term is not durable", function()
+  it("delays its response to a heartbeat until the new term is durable", function()
     local c = played()
     c:append("b", "a", 3, {}, 0, 0, { round = 7 })
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
     c.a:persist()
-    assert.equal(7, c:take "b"[1].round)
+    assert.equal(7, c:take("b")[1].round)
   end)
 
   it("keeps a suffix that a late, shorter append does not mention (bug 23)", function()
     local c = played()
-    local log = Cluster.log { 1, 1, 1, 1 }
+    local log = Cluster.log({ 1, 1, 1, 1 })
     c:append("b", "a", 1, log, 0, 4)
     c.a:persist()
     c:append("b", "a", 1, log, 0, 2)
     c:append("b", "a", 1, log, 1, 0)
     assert.same({ 4, 4, 0 }, { c.a:status().last_index, #c.a.disk.log, #c.a.writes })
-    assert.equal(4, c:take "b"[2].match)
+    assert.equal(4, c:take("b")[2].match)
   end)
 
-  it(
-    "answers for what is committed without looking, so that prev 0 brings nothing "
-      .. "back (bugs 24, 25)",
-    function()
-      local c = played()
-      local log = Cluster.log { 1, 1, 1, 1 }
-      c:append("b", "a", 1, log, 0, 4, { commit = 4 })
-      c.a:persist()
-      c:take "b"
-      c:append("b", "a", 1, log, 0, 4)
-      c:append("b", "a", 1, log, 0, 0)
-      for _, answer in ipairs(c:take "b") do
-        assert.same({ true, 4 }, { answer.success, answer.match })
-      end
-      assert.equal(0, #c.a.writes)
+  it("acknowledges a repeated append of committed entries without a write (bugs 24, 25)", function()
+    local c = played()
+    local log = Cluster.log({ 1, 1, 1, 1 })
+    c:append("b", "a", 1, log, 0, 4, { commit = 4 })
+    c.a:persist()
+    c:take("b")
+    c:append("b", "a", 1, log, 0, 4)
+    c:append("b", "a", 1, log, 0, 0)
+    for _, answer in ipairs(c:take("b")) do
+      assert.same({ true, 4 }, { answer.success, answer.match })
     end
-  )
+    assert.equal(0, #c.a.writes)
+  end)
 
-  it(
-    "stops rather than replace what is committed, or was known to be before its restart",
-    function()
-      for _, append in ipairs { { 2, 1 }, { 3, 0 }, { 0, 3 } } do
-        for _, restarts in ipairs { false, true } do
-          local c = played()
-          c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3, { commit = 3 })
-          c.a:persist()
-          if restarts then
-            c.a.disk.committed = 3
-            c.a:restart()
-          end
-          local code, text =
-            c:append("c", "a", 2, Cluster.log { 1, 1, 2 }, append[1], append[2])
-          assert.equal("corrupt", code)
-          assert.matches(
-            "^c, the leader of term 2, has lost committed entries: entry 3 is committed here",
-            text
-          )
-          assert.equal(0, #c.a.effects)
-          c:close()
+  it("stops rather than replace a committed entry, even after a restart", function()
+    for _, append in ipairs({ { 2, 1 }, { 3, 0 }, { 0, 3 } }) do
+      for _, restarts in ipairs({ false, true }) do
+        local c = played()
+        c:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 0, 3, { commit = 3 })
+        c.a:persist()
+        if restarts then
+          c.a.disk.committed = 3
+          c.a:restart()
         end
+        local code, text = c:append("c", "a", 2, Cluster.log({ 1, 1, 2 }), append[1], append[2])
+        assert.equal("corrupt", code)
+        assert.matches(
+          "^c, the leader of term 2, has lost committed entries: entry 3 is committed here",
+          text
+        )
+        assert.equal(0, #c.a.effects)
+        c:close()
       end
     end
-  )
-
-  it("stops where a second leader speaks in one term", function()
-    local c = played()
-    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-    assert.equal("corrupt", (c:append("c", "a", 1, Cluster.log { 1 }, 0, 1)))
   end)
 
-  it("stops where equal terms at equal indexes turn out to be other entries", function()
+  it("stops when it hears from two leaders in one term", function()
     local c = played()
-    c:append("b", "a", 1, Cluster.log { 1, 1 }, 0, 2)
+    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+    assert.equal("corrupt", (c:append("c", "a", 1, Cluster.log({ 1 }), 0, 1)))
+  end)
+
+  it("stops when the leader has a different entry with the same index and term", function()
+    local c = played()
+    c:append("b", "a", 1, Cluster.log({ 1, 1 }), 0, 2)
     local other = Cluster.log({ 1, 1, 1 }, { [2] = { payload = "forged" } })
     assert.equal("corrupt", (c:append("b", "a", 1, other, 1, 1)))
     local d = played()
-    d:append("b", "a", 1, Cluster.log { 1, 1 }, 0, 2)
+    d:append("b", "a", 1, Cluster.log({ 1, 1 }), 0, 2)
     assert.equal("corrupt", (d:append("b", "a", 1, other, 2, 1)))
   end)
 
-  it("knows its chain after a restart", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1 } } } }
+  it("checks the hash chain of the first append after a restart", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1 }) } } })
     local other = Cluster.log({ 1, 1, 1 }, { [1] = { payload = "forged" } })
     assert.equal("corrupt", (c:append("b", "a", 1, other, 2, 1)))
-    local d = played { disks = { a = { log = Cluster.log { 1, 1 } } } }
-    assert.equal("ok", (d:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 2, 1)))
+    local d = played({ disks = { a = { log = Cluster.log({ 1, 1 }) } } })
+    assert.equal("ok", (d:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 2, 1)))
   end)
 
-  it("picks the chain up again after a truncation below what it has in memory", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
-    local log = Cluster.log { 1, 1, 2, 2, 2 }
+  it("resumes checking the hash chain after truncating entries not in memory", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1, 1 }) } } })
+    local log = Cluster.log({ 1, 1, 2, 2, 2 })
     assert.equal("ok", (c:append("b", "a", 2, log, 2, 2)))
     c.a:persist()
     assert.equal("ok", (c:append("b", "a", 2, log, 4, 1)))
@@ -433,46 +419,40 @@ describe("a follower", function()
     assert.equal("corrupt", (c:append("b", "a", 2, forged, 5, 1)))
   end)
 
-  it("drops an append that is not an append", function()
+  it("ignores an append with gaps, decreasing terms or terms from the future", function()
     local c = played()
-    local log = Cluster.log { 1, 1, 2, 1 }
-    local hole = Cluster.log { 1, 1, 1 }
+    local log = Cluster.log({ 1, 1, 2, 1 })
+    local hole = Cluster.log({ 1, 1, 1 })
     hole[2] = hole[3]
     c:append("b", "a", 3, log, 0, 4) -- terms that go back
     c:append("b", "a", 1, log, 0, 3) -- an entry of a later term than its leader's
     c:append("b", "a", 1, hole, 0, 3) -- a hole
-    assert.same(
-      { 0, 0, "" },
-      { c.a:status().last_index, c.a:status().term, c.a:status().leader }
-    )
+    assert.same({ 0, 0, "" }, { c.a:status().last_index, c.a:status().term, c.a:status().leader })
   end)
 
-  it(
-    "refuses with the last entry that may still agree, so that a leader goes back by terms",
-    function()
-      local c = played { disks = { a = { log = Cluster.log { 1, 1, 2, 2, 2, 4, 4, 4 } } } }
-      local function refusal(prev, prev_term)
-        c.a:receive {
-          type = "append",
-          from = "b",
-          term = 5,
-          prev_index = prev,
-          prev_term = prev_term,
-          entries = {},
-        }
-        c.a:persist()
-        local answer = c:take "b"[1]
-        assert.is_false(answer.success)
-        return { answer.conflict_index, answer.conflict_term, answer.last_index }
-      end
-      assert.same({ 9, 4, 8 }, refusal(20, 5)) -- too short
-      assert.same({ 6, 2, 8 }, refusal(8, 3)) -- terms above the leader's are passed over
-      assert.same({ 3, 1, 8 }, refusal(7, 1))
-      assert.same({ 9, 4, 8 }, refusal(8, 5))
+  it("rejects an append with a hint that lets the leader skip whole terms", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 2, 2, 2, 4, 4, 4 }) } } })
+    local function refusal(prev, prev_term)
+      c.a:receive({
+        type = "append",
+        from = "b",
+        term = 5,
+        prev_index = prev,
+        prev_term = prev_term,
+        entries = {},
+      })
+      c.a:persist()
+      local answer = c:take("b")[1]
+      assert.is_false(answer.success)
+      return { answer.conflict_index, answer.conflict_term, answer.last_index }
     end
-  )
+    assert.same({ 9, 4, 8 }, refusal(20, 5)) -- too short
+    assert.same({ 6, 2, 8 }, refusal(8, 3)) -- terms above the leader's are passed over
+    assert.same({ 3, 1, 8 }, refusal(7, 1))
+    assert.same({ 9, 4, 8 }, refusal(8, 5))
+  end)
 
-  it("takes few rounds to agree, whichever of the two has the many terms", function()
+  it("needs few rejections to agree with its leader, whichever log has many terms", function()
     local one, many = {}, {}
     for i = 1, 200 do
       one[i], many[i] = 1, 1
@@ -480,19 +460,19 @@ describe("a follower", function()
     for i = 101, 200 do
       one[i], many[i] = 2, i
     end
-    for _, swapped in ipairs { false, true } do
+    for _, swapped in ipairs({ false, true }) do
       local newest = swapped and { 300, one, many } or { 300, many, one }
       table.insert(newest[2], 250) -- the leader's log is the newer one
-      local c = Cluster.new {
+      local c = Cluster.new({
         ids = { "a", "b", "c" },
         disks = {
           a = { term = 300, log = Cluster.log(newest[2]) },
           c = { term = 300, log = Cluster.log(newest[2]) },
           b = { term = 300, log = Cluster.log(newest[3]) },
         },
-      }
-      c:isolate "b"
-      c:elect "a"
+      })
+      c:isolate("b")
+      c:elect("a")
       c:heal()
       local refusals, queue = 0, c.queue
       c.queue = function(self, server, message)
@@ -512,12 +492,12 @@ end)
 
 -- Snapshots themselves are in snapshot_spec.lua.
 describe("a log that begins after a snapshot", function()
-  local core = require "native.core"
-  local log = Cluster.log { 1, 1, 2, 2, 2, 3, 3 }
+  local core = require("native.core")
+  local log = Cluster.log({ 1, 1, 2, 2, 2, 3, 3 })
 
   local function server()
-    local a = core.new { id = "a" }
-    a:step {
+    local a = core.new({ id = "a" })
+    a:step({
       type = "start",
       now_us = 1,
       seed = 1,
@@ -529,10 +509,10 @@ describe("a log that begins after a snapshot", function()
           index = 5,
           term = 2,
           chain = log[5].chain,
-          configuration = Cluster.configuration { "a", "b", "c" },
+          configuration = Cluster.configuration({ "a", "b", "c" }),
         },
       },
-    }
+    })
     return a
   end
 
@@ -554,7 +534,7 @@ describe("a log that begins after a snapshot", function()
     for name, value in pairs(fields or {}) do
       message[name] = value
     end
-    local effects, code = a:step { type = "receive", now_us = 1, message = message }
+    local effects, code = a:step({ type = "receive", now_us = 1, message = message })
     local found = { code = code }
     for _, effect in ipairs(effects) do
       found[effect.type] = effect.message or effect
@@ -562,22 +542,19 @@ describe("a log that begins after a snapshot", function()
     return found
   end
 
-  it("knows that what the snapshot holds is the leader's (bugs 24, 25)", function()
+  it("accepts appends that overlap the snapshot (bugs 24, 25)", function()
     for prev_index = 0, 4 do
       local a = server()
       local effects = append(a, prev_index, 0)
       assert.same({ true, 5 }, { effects.send.success, effects.send.match })
       effects = append(a, prev_index, 7 - prev_index)
-      assert.same(
-        { 6, 7 },
-        { effects.persist.entries[1].index, effects.persist.entries[2].index }
-      )
+      assert.same({ 6, 7 }, { effects.persist.entries[1].index, effects.persist.entries[2].index })
       assert.is_nil(effects.persist.truncate_from)
       a:close()
     end
   end)
 
-  it("begins where the snapshot ends, and not on another term", function()
+  it("takes its base from the snapshot, and stops at an append that contradicts it", function()
     local a = server()
     local status = a:status()
     assert.same({ 6, 5, 2, 5, 5 }, {
@@ -594,89 +571,82 @@ describe("a log that begins after a snapshot", function()
     assert.equal("corrupt", append(server(), 5, 0, { entries = { forged[6] } }).code)
   end)
 
-  it(
-    "does not send what it has not: the peer is offered the snapshot, once, and hears heartbeats",
-    function()
-      local a = server()
-      local sent = {}
-      local function step(event)
-        event.now_us = event.now_us or 3000000
-        for _, effect in ipairs((a:step(event))) do
-          if effect.type == "send" then sent[#sent + 1] = effect.message end
-          assert.not_equal("read_log", effect.type)
+  it("makes the leader offer the snapshot once, and keep sending heartbeats", function()
+    local a = server()
+    local sent = {}
+    local function step(event)
+      event.now_us = event.now_us or 3000000
+      for _, effect in ipairs((a:step(event))) do
+        if effect.type == "send" then
+          sent[#sent + 1] = effect.message
         end
+        assert.not_equal("read_log", effect.type)
       end
-      local function refuse(prev_index)
-        step {
-          type = "receive",
-          message = {
-            type = "append_result",
-            from = "b",
-            to = "a",
-            term = 4,
-            success = false,
-            prev_index = prev_index,
-            last_index = 2,
-            conflict_index = 3,
-            conflict_term = 1,
-          },
-        }
-      end
-      step { type = "timer" }
-      step {
-        type = "receive",
-        message = { type = "vote", from = "b", to = "a", term = 4, pre = true, granted = true },
-      }
-      step { type = "persisted", sequence = 1 }
-      step {
-        type = "receive",
-        message = { type = "vote", from = "b", to = "a", term = 4, granted = true },
-      }
-      assert.equal("leader", a:status().role)
-      sent = {}
-      refuse(5)
-      refuse(5)
-      assert.equal(1, #sent)
-      assert.same(
-        { "install_snapshot", 5, "" },
-        { sent[1].type, sent[1].meta.index, sent[1].chunk }
-      )
-      step { type = "timer", now_us = 3000000 + HEARTBEAT }
-      local heartbeat = sent[2].type == "append" and sent[2] or sent[3]
-      assert.same(
-        { 5, 2, 0 },
-        { heartbeat.prev_index, heartbeat.prev_term, #heartbeat.entries }
-      )
     end
-  )
+    local function refuse(prev_index)
+      step({
+        type = "receive",
+        message = {
+          type = "append_result",
+          from = "b",
+          to = "a",
+          term = 4,
+          success = false,
+          prev_index = prev_index,
+          last_index = 2,
+          conflict_index = 3,
+          conflict_term = 1,
+        },
+      })
+    end
+    step({ type = "timer" })
+    step({
+      type = "receive",
+      message = { type = "vote", from = "b", to = "a", term = 4, pre = true, granted = true },
+    })
+    step({ type = "persisted", sequence = 1 })
+    step({
+      type = "receive",
+      message = { type = "vote", from = "b", to = "a", term = 4, granted = true },
+    })
+    assert.equal("leader", a:status().role)
+    sent = {}
+    refuse(5)
+    refuse(5)
+    assert.equal(1, #sent)
+    assert.same({ "install_snapshot", 5, "" }, { sent[1].type, sent[1].meta.index, sent[1].chunk })
+    step({ type = "timer", now_us = 3000000 + HEARTBEAT })
+    local heartbeat = sent[2].type == "append" and sent[2] or sent[3]
+    assert.same({ 5, 2, 0 }, { heartbeat.prev_index, heartbeat.prev_term, #heartbeat.entries })
+  end)
 end)
 
-describe("entries on the disk only", function()
+describe("when a follower needs entries that are only on the leader's disk,", function()
   local function restarted(settings)
     local terms = {}
     for i = 1, 20 do
       terms[i] = 1
     end
-    return Cluster.new {
+    return Cluster.new({
       ids = { "a", "b", "c" },
       settings = settings,
       disks = { a = { log = Cluster.log(terms) }, b = { log = Cluster.log(terms) } },
-    }
+    })
   end
 
-  it("are read for any node that needs them, one read at a time for each peer", function()
-    local c = restarted { append_bytes_max = 200 }
-    c:elect "a"
+  it("the leader reads them from the disk, and the follower catches up", function()
+    local c = restarted({ append_bytes_max = 200 })
+    c:elect("a")
     c:advance(5 * HEARTBEAT)
     assert.same(Cluster.terms(c.a.disk.log), Cluster.terms(c.c.disk.log))
     assert.equal(21, c.c.applied)
     assert.equal(0, #c.a.log_reads)
   end)
 
-  it("an answer that is no longer wanted is not used", function()
-    local c = restarted { append_bytes_max = 200 }
+  it("the leader discards the read if the follower has become unreachable", function()
+    local c = restarted({ append_bytes_max = 200 })
     c.c:crash()
-    c:elect "a"
+    c:elect("a")
     c.c:restart()
     for _ = 1, 10 do
       if #c.a.log_reads == 0 then
@@ -688,7 +658,7 @@ describe("entries on the disk only", function()
       end
     end
     assert.equal(1, #c.a.log_reads)
-    c.a:unreachable "c"
+    c.a:unreachable("c")
     c:drop()
     local sent = #c.messages
     c.a:answer_log_read()
@@ -697,12 +667,12 @@ describe("entries on the disk only", function()
     assert.equal(21, c.c.applied)
   end)
 
-  it("an answer to what was wanted before the follower said more is not used either", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
-    c:crown "a"
-    c:take "b"
+  it("the leader discards the read if the follower now needs earlier entries", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1, 1 }) } } })
+    c:crown("a")
+    c:take("b")
     local function refuse(prev_index)
-      c.a:receive {
+      c.a:receive({
         type = "append_result",
         from = "b",
         term = 2,
@@ -711,22 +681,22 @@ describe("entries on the disk only", function()
         last_index = prev_index - 1,
         conflict_index = prev_index,
         conflict_term = 1,
-      }
+      })
     end
     refuse(4)
     refuse(3)
     assert.same({ 1, 4 }, { #c.a.log_reads, c.a.log_reads[1].first })
     c.a:answer_log_read()
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
     assert.equal(3, c.a.log_reads[1].first)
     c.a:answer_log_read()
-    assert.same({ 3, 4 }, indexes(c:take "b"[1]))
+    assert.same({ 3, 4 }, indexes(c:take("b")[1]))
   end)
 
-  it("an answer in another term, and one to nobody, are ignored", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
-    c:crown "a"
-    c.a:receive {
+  it("the leader ignores a read from an earlier term, or with an unknown token", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1 }) } } })
+    c:crown("a")
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 2,
@@ -735,20 +705,20 @@ describe("entries on the disk only", function()
       last_index = 0,
       conflict_index = 1,
       conflict_term = 0,
-    }
+    })
     local read = c.a.log_reads[1]
     assert.same({ 1, 3 }, { read.first, read.last })
-    c:append("c", "a", 5, Cluster.log { 1, 1, 1 }, 3, 0)
+    c:append("c", "a", 5, Cluster.log({ 1, 1, 1 }), 3, 0)
     c.a:answer_log_read()
-    c.a:event { type = "log_read", token = 99, entries = {} }
+    c.a:event({ type = "log_read", token = 99, entries = {} })
     assert.equal(0, #c:take("b", "append") - 1) -- the NOOP of its own term, nothing since
   end)
 
-  it("that are gone leave the peer waiting, not the leader", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
-    c:crown "a"
-    c:take "b"
-    c.a:receive {
+  it("the leader pauses that follower if the entries have been compacted", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1 }) } } })
+    c:crown("a")
+    c:take("b")
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 2,
@@ -757,17 +727,17 @@ describe("entries on the disk only", function()
       last_index = 0,
       conflict_index = 1,
       conflict_term = 0,
-    }
-    c.a:answer_log_read {}
-    c.a:propose "x"
-    assert.equal(0, #c:take "b")
+    })
+    c.a:answer_log_read({})
+    c.a:propose("x")
+    assert.equal(0, #c:take("b"))
     assert.equal(0, #c.a.log_reads)
   end)
 
-  it("are not believed when the disk gives others than it was asked for", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
-    c:crown "a"
-    c.a:receive {
+  it("the leader stops if the disk returns entries of another term", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1 }) } } })
+    c:crown("a")
+    c.a:receive({
       type = "append_result",
       from = "b",
       term = 2,
@@ -776,15 +746,15 @@ describe("entries on the disk only", function()
       last_index = 0,
       conflict_index = 1,
       conflict_term = 0,
-    }
-    local code = c.a:answer_log_read(Cluster.log { 2, 2, 2 })
+    })
+    local code = c.a:answer_log_read(Cluster.log({ 2, 2, 2 }))
     assert.equal("corrupt", code)
   end)
 end)
 
-describe("the tail in memory", function()
-  it("keeps what is not applied or not durable, however small its limit is", function()
-    local c = leader { settings = { log_cache_bytes_max = 0 } }
+describe("the in-memory tail of the log", function()
+  it("keeps unapplied and non-durable entries, however small its limit is", function()
+    local c = leader({ settings = { log_cache_bytes_max = 0 } })
     for i = 1, 5 do
       c.a:propose("x" .. i)
     end
@@ -804,8 +774,8 @@ describe("the tail in memory", function()
     assert.is_nil(c.a.core:entry(6))
   end)
 
-  it("keeps the newest of the rest up to log_cache_bytes_max", function()
-    local c = leader { settings = { log_cache_bytes_max = 1000 } }
+  it("keeps the newest applied entries up to log_cache_bytes_max", function()
+    local c = leader({ settings = { log_cache_bytes_max = 1000 } })
     for i = 1, 50 do
       c.a:propose("x" .. i)
     end
@@ -817,20 +787,20 @@ describe("the tail in memory", function()
     assert(c.a.core:entry(51) and not c.a.core:entry(2))
   end)
 
-  for _, case in ipairs {
+  for _, case in ipairs({
     { "1,024 entries", 1100, 1, 1024 },
     { "8 MiB", 20, (1 << 19) - 72, 16 },
-  } do
+  }) do
     local name, count, size, kept = table.unpack(case)
-    it("keeps what a follower lacks, and " .. name .. " of what all have", function()
-      local c = leader {
+    it("keeps the entries that a follower lacks, and " .. name .. " of the others", function()
+      local c = leader({
         settings = {
           log_cache_bytes_max = 1 << 26,
           uncommitted_bytes_max = 1 << 26,
           append_window = 2000,
           append_bytes_max = 1 << 20,
         },
-      }
+      })
       local last = count + 1
       for _ = 1, count do
         c.a:propose(("x"):rep(size))
@@ -845,9 +815,9 @@ describe("the tail in memory", function()
     end)
   end
 
-  it("no payload outlives its core", function()
+  it("releases every payload when the core is freed", function()
     collectgarbage()
-    local core = require "native.core"
+    local core = require("native.core")
     local before = core.blobs()
     local c = scenes.elected()
     for i = 1, 100 do
@@ -860,32 +830,33 @@ describe("the tail in memory", function()
   end)
 end)
 
-describe("an earlier leader", function()
-  it("returns and gives up its uncommitted entries", function()
+describe("a former leader", function()
+  it("discards its uncommitted entries when it rejoins", function()
     local c = scenes.elected()
-    c:isolate "a"
+    c:isolate("a")
     c.a:propose("lost 1", "lost 2")
     c.a:persist()
     c:advance(4 * T)
     local new = c:leader()
     assert.not_equal("a", new.id)
-    new:propose "kept"
+    new:propose("kept")
     c:settle()
     c:heal()
     c:advance(6 * HEARTBEAT)
     assert.same({ "follower", new.id }, { c.a:role(), c.a:status().leader })
     assert.equal("kept", c.a.disk.log[#c.a.disk.log].payload)
     for _, entry in ipairs(c.a.disk.log) do
-      assert.is_nil(entry.payload:find "lost")
+      assert.is_nil(entry.payload:find("lost"))
     end
   end)
 
-  -- Bug 7, a new term between reading the old one and appending, cannot be: a step is whole.
-  it("that was elected again has forgotten the progress of its previous term", function()
+  -- Bug 7 (the term changes between reading it and appending) cannot occur, because a step is
+  -- atomic.
+  it("that is elected again forgets its followers' progress in the old term", function()
     local c = leader()
     c:ack("b", "a", 1)
     c:append("c", "a", 2, c.a.disk.log, 1, 0)
-    c:crown "a"
+    c:crown("a")
     assert.same({ 0, "probe" }, { c.a:status().peers.b.match, c.a:status().peers.b.progress })
     c:ack("b", "a", 1, { term = 1 })
     assert.equal(0, c.a:status().peers.b.match)
@@ -895,155 +866,151 @@ end)
 local function emitted(server, type)
   local count = 0
   for _, effect in ipairs(server.effects) do
-    if effect.type == type then count = count + 1 end
+    if effect.type == type then
+      count = count + 1
+    end
   end
   return count
 end
 
 describe("a follower", function()
-  it("answers an append of what is durable already at once", function()
+  it("acknowledges at once an append whose entries are already durable", function()
     local c = played()
-    local log = Cluster.log { 1, 1 }
+    local log = Cluster.log({ 1, 1 })
     c:append("b", "a", 1, log, 0, 2)
     c.a:persist()
-    c:take "b"
+    c:take("b")
     c:append("b", "a", 1, log, 1, 1)
-    assert.same({ true, 2 }, { c.a.effects[1].message.success, c:take "b"[1].match })
+    assert.same({ true, 2 }, { c.a.effects[1].message.success, c:take("b")[1].match })
   end)
 
-  it("has nothing that may agree where all of its terms are newer", function()
-    local c = played { disks = { a = { log = Cluster.log { 3, 3, 4 } } } }
-    c.a:receive {
+  it("hints at index 1 if all its entries have later terms than the leader's", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 3, 3, 4 }) } } })
+    c.a:receive({
       type = "append",
       from = "b",
       term = 5,
       prev_index = 3,
       prev_term = 2,
       entries = {},
-    }
+    })
     c.a:persist()
-    local answer = c:take "b"[1]
-    assert.same(
-      { false, 1, 0 },
-      { answer.success, answer.conflict_index, answer.conflict_term }
-    )
+    local answer = c:take("b")[1]
+    assert.same({ false, 1, 0 }, { answer.success, answer.conflict_index, answer.conflict_term })
   end)
 
-  it("follows its leader into that one's next term", function()
+  it("keeps following a leader that is re-elected in the next term", function()
     local c = played()
-    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-    c:append("b", "a", 2, Cluster.log { 1, 2 }, 1, 1)
+    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+    c:append("b", "a", 2, Cluster.log({ 1, 2 }), 1, 1)
     assert.same({ 2, "b" }, { c.a:status().term, c.a:status().leader })
     c.a:persist()
-    local answers = c:take "b"
+    local answers = c:take("b")
     assert.same({ 2, 2 }, { answers[#answers].term, answers[#answers].match })
   end)
 
-  it("finds that an entry in the middle is another one", function()
+  it("stops when an entry in the middle of its log differs from the leader's", function()
     local c = played()
-    c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3)
+    c:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 0, 3)
     local forged = Cluster.log({ 1, 1, 1 }, { [2] = { payload = "forged" } })
     assert.equal("corrupt", (c:append("b", "a", 1, forged, 0, 2)))
   end)
 
-  it(
-    "that led before gives back what it kept of its peers when it learns of other members",
-    function()
-      local c = scenes.leader()
-      for i = 1, 20 do
-        c.a:propose("x" .. i)
-      end -- in flight
-      local log = Cluster.log({ 1, 2 }, { [2] = Cluster.configuration_entry(2, { "a", "b" }) })
-      log[1] = c.a.core:entry(1)
-      log[2].chain = require "native.formats".entry_chain(log[2], log[1].chain)
-      assert.equal("ok", (c:append("b", "a", 2, log, 1, 1)))
-      assert.same({ "a", "b" }, c.a:status().configuration.voters)
-    end
-  )
+  it("that was the leader can drop peers that had appends in flight", function()
+    local c = scenes.leader()
+    for i = 1, 20 do
+      c.a:propose("x" .. i)
+    end -- in flight
+    local log = Cluster.log({ 1, 2 }, { [2] = Cluster.configuration_entry(2, { "a", "b" }) })
+    log[1] = c.a.core:entry(1)
+    log[2].chain = require("native.formats").entry_chain(log[2], log[1].chain)
+    assert.equal("ok", (c:append("b", "a", 2, log, 1, 1)))
+    assert.same({ "a", "b" }, c.a:status().configuration.voters)
+  end)
 
-  it("drops an entry of no term", function()
+  it("ignores an append with an entry of term 0", function()
     local c = played()
-    c:append("b", "a", 1, Cluster.log { 0 }, 0, 1)
+    c:append("b", "a", 1, Cluster.log({ 0 }), 0, 1)
     assert.same({ 0, "" }, { c.a:status().last_index, c.a:status().leader })
   end)
 
-  it("can lose all of its log, from the first entry on", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
-    c:append("b", "a", 2, Cluster.log { 2, 2 }, 0, 2)
+  it("replaces its whole log if the first entry conflicts", function()
+    local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1 }) } } })
+    c:append("b", "a", 2, Cluster.log({ 2, 2 }), 0, 2)
     c.a:persist()
     assert.same({ 2, 2 }, Cluster.terms(c.a.disk.log))
-    c:append("c", "a", 3, Cluster.log { 3 }, 0, 1)
+    c:append("c", "a", 3, Cluster.log({ 3 }), 0, 1)
     c.a:persist()
     assert.same({ 3 }, Cluster.terms(c.a.disk.log))
   end)
 end)
 
 describe("a leader", function()
-  it("that hears again what it knows has nothing to tell", function()
+  it("sends nothing in response to a duplicate acknowledgement", function()
     local c = scenes.leader()
     c.a:timer_after(HEARTBEAT // 4) -- the commit of its NOOP is told
-    c:take "b"
+    c:take("b")
     c:ack("b", "a", 1)
     assert.same({ 0, 0 }, { emitted(c.a, "deadline"), emitted(c.a, "send") })
     c.a:timer_after(HEARTBEAT // 4)
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
   end)
 
-  it("fills an append to the byte", function()
+  it("fills an append exactly up to append_bytes_max", function()
     local half = ("x"):rep(1000 - 72) -- and the header
-    local c = scenes.leader { settings = { append_bytes_max = 2000 } }
+    local c = scenes.leader({ settings = { append_bytes_max = 2000 } })
     c.a:propose(half, half, half)
-    local sent = c:take "b"
+    local sent = c:take("b")
     assert.same({ { 2, 3 }, { 4 } }, { scenes.indexes(sent[1]), scenes.indexes(sent[2]) })
   end)
 
-  it("takes proposals up to the byte, and one of any size where nothing waits", function()
+  it("accepts proposals exactly up to its limit, or a single larger one when idle", function()
     local half = ("x"):rep(1000 - 72)
-    local c = scenes.leader { settings = { uncommitted_bytes_max = 2000 } }
+    local c = scenes.leader({ settings = { uncommitted_bytes_max = 2000 } })
     assert.equal("ok", (c.a:propose(half, half)))
-    assert.equal("overloaded", (c.a:propose ""))
+    assert.equal("overloaded", (c.a:propose("")))
     assert.equal(2000, c.a:status().uncommitted_bytes)
     c.a:persist()
     c:ack("b", "a", 3)
     assert.equal(0, c.a:status().uncommitted_bytes)
     assert.equal("overloaded", (c.a:propose(half .. "x", half)))
     assert.equal("ok", (c.a:propose(("x"):rep(5000))))
-    assert.equal("overloaded", (c.a:propose ""))
+    assert.equal("overloaded", (c.a:propose("")))
   end)
 end)
 
-describe("a window in bytes", function()
-  it("is full when it is full to the byte", function()
-    local c = scenes.leader { settings = { append_bytes_max = 1000 } }
+describe("the limit on bytes in flight", function()
+  it("stops the leader when it is reached exactly", function()
+    local c = scenes.leader({ settings = { append_bytes_max = 1000 } })
     for _ = 1, 20 do
       c.a:propose(("x"):rep(1000 - 72))
     end
-    assert.equal(16, #c:take "b")
+    assert.equal(16, #c:take("b"))
   end)
 end)
 
-describe("a commit", function()
-  it("that an append has told already is not told again", function()
+describe("a commit index", function()
+  it("is not sent separately if an append has already carried it", function()
     local c = scenes.leader()
-    c.a:propose "x"
+    c.a:propose("x")
     c.a:persist()
     c:ack("b", "a", 2)
-    c.a:propose "y"
-    local told = c:take "b"
+    c.a:propose("y")
+    local told = c:take("b")
     assert.equal(2, told[#told].commit)
     c.a:timer_after(HEARTBEAT // 4)
-    assert.equal(0, #c:take "b")
+    assert.equal(0, #c:take("b"))
   end)
 end)
 
-describe("the tail in memory", function()
-  it("is kept to the byte", function()
-    local c = scenes.leader { settings = { log_cache_bytes_max = 2000 } }
+describe("the in-memory tail of the log", function()
+  it("holds exactly log_cache_bytes_max bytes if the entries fit", function()
+    local c = scenes.leader({ settings = { log_cache_bytes_max = 2000 } })
     local half = ("x"):rep(1000 - 72)
     c.a:propose(half, half)
     c.a:persist()
     c:ack("b", "a", 3)
-    c.a:event { type = "applied", index = 3 }
+    c.a:event({ type = "applied", index = 3 })
     assert.equal(2000, c.a:status().tail_bytes)
     assert.is_nil(c.a.core:entry(1))
     assert(c.a.core:entry(2))
@@ -1051,12 +1018,12 @@ describe("the tail in memory", function()
 end)
 
 describe("an append", function()
-  it("that claims no term where there is none here is refused", function()
+  it("with prev_term 0 at an index beyond the follower's log is rejected", function()
     local c = played()
     c:append("b", "a", 1, {}, 0, 0)
     c.a:persist()
-    c:take "b"
-    c.a:receive {
+    c:take("b")
+    c.a:receive({
       type = "append",
       from = "b",
       term = 1,
@@ -1064,82 +1031,76 @@ describe("an append", function()
       prev_term = 0,
       commit = 5,
       entries = {},
-    }
-    assert.is_false(c:take "b"[1].success)
+    })
+    assert.is_false(c:take("b")[1].success)
     assert.equal(0, c.a:status().commit_index)
   end)
 end)
 
 describe("a leader", function()
-  it("replicates to any node that has all there is, however it came to know", function()
+  it("stops probing a follower that acknowledges the whole log", function()
     local c = scenes.leader()
-    c.a:unreachable "b"
+    c.a:unreachable("b")
     assert.equal("probe", c.a:status().peers.b.progress)
     c:ack("b", "a", 1)
     assert.equal("replicate", c.a:status().peers.b.progress)
   end)
 
-  it(
-    "makes nothing of a refusal without a hint, nor of a peer that it does not know",
-    function()
-      local c = scenes.leader()
-      c.a:propose "x"
-      c.a:receive {
-        type = "append_result",
-        from = "b",
-        term = 1,
-        success = false,
-        prev_index = 2,
-        last_index = 1,
-        conflict_index = 0,
-        conflict_term = 0,
-      }
-      assert.equal("replicate", c.a:status().peers.b.progress)
-      c.a:unreachable "zz"
-      assert.equal("leader", c.a:role())
-    end
-  )
-
-  it("tells of a commit when it is time, and only those who are being replicated to", function()
-    local c = played()
-    c:crown "a"
-    c.a:persist()
-    c:take "b"
-    c:take "c"
-    c:ack("b", "a", 1)
-    c:take "b"
-    c.a:timer() -- early
-    assert.equal(0, #c:take "b")
-    c.a:timer_after(HEARTBEAT // 4)
-    assert.same({ 1, 0 }, { #c:take "b", #c:take "c" }) -- c has not answered yet
+  it("ignores a rejection without a hint, and an unknown unreachable peer", function()
+    local c = scenes.leader()
+    c.a:propose("x")
+    c.a:receive({
+      type = "append_result",
+      from = "b",
+      term = 1,
+      success = false,
+      prev_index = 2,
+      last_index = 1,
+      conflict_index = 0,
+      conflict_term = 0,
+    })
+    assert.equal("replicate", c.a:status().peers.b.progress)
+    c.a:unreachable("zz")
+    assert.equal("leader", c.a:role())
   end)
 
-  it(
-    "does not believe a disk that leaves out an entry, nor takes what nobody asked for",
-    function()
-      local function reading()
-        local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
-        c:crown "a"
-        c:take "b"
-        c.a:receive {
-          type = "append_result",
-          from = "b",
-          term = 2,
-          success = false,
-          prev_index = 4,
-          last_index = 1,
-          conflict_index = 2,
-          conflict_term = 1,
-        }
-        assert.same({ 1, 2 }, { #c.a.log_reads, c.a.log_reads[1].first })
-        return c
-      end
-      local log = Cluster.log { 1, 1, 1, 1 }
-      local c = reading()
-      assert.equal("corrupt", (c.a:answer_log_read { log[2], log[4] }))
-      c = reading()
-      c.a:event { type = "log_read", token = 0, entries = { log[2], log[3] } }
-      assert.equal(0, #c:take("b", "append"))
+  it("announces a commit after a short delay, and not to a probed follower", function()
+    local c = played()
+    c:crown("a")
+    c.a:persist()
+    c:take("b")
+    c:take("c")
+    c:ack("b", "a", 1)
+    c:take("b")
+    c.a:timer() -- early
+    assert.equal(0, #c:take("b"))
+    c.a:timer_after(HEARTBEAT // 4)
+    assert.same({ 1, 0 }, { #c:take("b"), #c:take("c") }) -- c has not answered yet
+  end)
+
+  it("stops if a disk read skips an entry, and ignores an unrequested read", function()
+    local function reading()
+      local c = played({ disks = { a = { log = Cluster.log({ 1, 1, 1, 1 }) } } })
+      c:crown("a")
+      c:take("b")
+      c.a:receive({
+        type = "append_result",
+        from = "b",
+        term = 2,
+        success = false,
+        prev_index = 4,
+        last_index = 1,
+        conflict_index = 2,
+        conflict_term = 1,
+      })
+      assert.same({ 1, 2 }, { #c.a.log_reads, c.a.log_reads[1].first })
+      return c
     end
-  )
+    local log = Cluster.log({ 1, 1, 1, 1 })
+    local c = reading()
+    assert.equal("corrupt", (c.a:answer_log_read({ log[2], log[4] })))
+    c = reading()
+    c.a:event({ type = "log_read", token = 0, entries = { log[2], log[3] } })
+    assert.equal(0, #c:take("b", "append"))
+  end)
 end)

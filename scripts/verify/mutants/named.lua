@@ -916,7 +916,7 @@ return {
     "a server that has joined again campaigns with the vote of its earlier incarnation",
     "server->incarnation == raft->incarnation",
     "ON || ...",
-    killed_by = "that means an earlier server of its id does not let",
+    killed_by = "that lists an earlier incarnation of a server does not let",
   },
   {
     "joiner_gives_up",
@@ -951,7 +951,7 @@ return {
     "a learner that caught up slowly is never promoted in an idle cluster",
     "bool lacks_nothing = `peer->match == raft->log.last_index`;",
     "!ON && ...",
-    killed_by = "lets a learner vote that lacks nothing",
+    killed_by = "may promote a learner that has the whole log, however long",
   },
   {
     "hello_not_repeated",

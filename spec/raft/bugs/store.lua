@@ -1,8 +1,10 @@
 -- Bugs that the store prevents, on a disk that loses what was not synced, and lies (see all.lua).
-local assert = require "luassert"
-local support = require "store.support"
+local assert = require("luassert")
+local support = require("store.support")
 
-local function bytes_of(index, size) return ("%d "):format(index):rep(size):sub(1, size) end
+local function bytes_of(index, size)
+  return ("%d "):format(index):rep(size):sub(1, size)
+end
 
 local function meta_of(index, term, chain, size)
   return {
@@ -17,9 +19,9 @@ local function meta_of(index, term, chain, size)
   }
 end
 
--- Four entries; a snapshot of the third is taken; one of entry 20 comes in from a leader, and is
--- installed. Each step with what must be there once it is acknowledged: the snapshot's index, and
--- the log's last.
+-- Returns the steps of the story: write four entries, take a snapshot at the third, then receive
+-- and install a leader's snapshot at index 20. Each step lists the snapshot index and the last log
+-- index that must be on the disk once the step is acknowledged.
 local function install_story()
   local entries = support.entries(support.uninitialized(), 1, { 10, 20, 30, 400 })
   local own, theirs = meta_of(3, 1, entries[3].chain, 170), meta_of(20, 9, 1020, 200)
@@ -27,38 +29,62 @@ local function install_story()
   local function step(snapshot, last, act)
     steps[#steps + 1] = { act = act, snapshot = snapshot, last = last }
   end
-  step(0, 0, function(s) return s:bootstrap(support.CONFIGURATION_BYTES, 4711) end)
-  step(
-    0,
-    4,
-    function(s)
-      return s:persist { { entries = entries, hard_state = { term = 1, vote = "n1" } } }
-    end
-  )
-  step(0, 4, function(s) return s:snapshot_begin(own) end)
-  step(0, 4, function(s) return s:snapshot_write(bytes_of(3, 100)) end)
-  step(0, 4, function(s) return s:snapshot_write(bytes_of(3, 170):sub(101)) end)
-  step(0, 4, function(s) return s:snapshot_finish(own) end)
-  step(3, 4, function(s) return s:adopt(own) end)
-  step(3, 4, function(s) return s:incoming_begin(theirs) end)
-  step(3, 4, function(s) return s:incoming_write(0, bytes_of(20, 150)) end)
-  step(3, 4, function(s) return s:incoming_write(150, bytes_of(20, 200):sub(151)) end)
-  step(3, 4, function(s) return s:incoming_finish() end)
-  step(20, 20, function(s) return s:install(theirs) end)
+  step(0, 0, function(s)
+    return s:bootstrap(support.CONFIGURATION_BYTES, 4711)
+  end)
+  step(0, 4, function(s)
+    return s:persist({ { entries = entries, hard_state = { term = 1, vote = "n1" } } })
+  end)
+  step(0, 4, function(s)
+    return s:snapshot_begin(own)
+  end)
+  step(0, 4, function(s)
+    return s:snapshot_write(bytes_of(3, 100))
+  end)
+  step(0, 4, function(s)
+    return s:snapshot_write(bytes_of(3, 170):sub(101))
+  end)
+  step(0, 4, function(s)
+    return s:snapshot_finish(own)
+  end)
+  step(3, 4, function(s)
+    return s:adopt(own)
+  end)
+  step(3, 4, function(s)
+    return s:incoming_begin(theirs)
+  end)
+  step(3, 4, function(s)
+    return s:incoming_write(0, bytes_of(20, 150))
+  end)
+  step(3, 4, function(s)
+    return s:incoming_write(150, bytes_of(20, 200):sub(151))
+  end)
+  step(3, 4, function(s)
+    return s:incoming_finish()
+  end)
+  step(20, 20, function(s)
+    return s:install(theirs)
+  end)
   return steps
 end
 
--- How many steps are acknowledged on a disk, and the store, which may be gone.
+-- Runs the steps on a disk. Returns the number of acknowledged steps, and the store if it was
+-- opened.
 local function play(disk, steps)
   local s = support.open(disk, { snapshot_block = 64 })
-  if not s then return 0 end
+  if not s then
+    return 0
+  end
   for done, step in ipairs(steps) do
-    if not step.act(s) then return done - 1, s end
+    if not step.act(s) then
+      return done - 1, s
+    end
   end
   return #steps, s
 end
 
--- Of one step or the next: whole, with all of the snapshot's bytes.
+-- Checks that the disk holds the complete state after the last acknowledged step or after the next
+-- one, including all bytes of the snapshot.
 local function check(disk, steps, done, context)
   local s, code, text = support.open(disk, { snapshot_block = 64 })
   assert(s, ("%s: %s %s"):format(context, tostring(code), tostring(text)))
@@ -80,8 +106,7 @@ end
 return function(bug)
   bug(
     29,
-    "the power went between two steps of a snapshot, and what it points to was not all "
-      .. "there (at the store)",
+    "the store has a complete snapshot after a power cut at any step",
     { "unsynced_snapshot" },
     function()
       local steps, call, all = install_story(), 0
@@ -92,10 +117,12 @@ return function(bug)
         local done, s = play(disk, steps)
         all = done == #steps and disk:counts() < call
         local context = ("cut at call %d, after %d steps"):format(call, done)
-        disk:power_cut "all"
-        if s then s:close() end
+        disk:power_cut("all")
+        if s then
+          s:close()
+        end
         check(disk, steps, done, context)
-        disk:power_cut "all" -- and what was found is not forgotten by the next one
+        disk:power_cut("all") -- and what was found is not forgotten by the next one
         check(disk, steps, done, context .. ", then another")
       until all
       assert(call > 50, "it crashes between any two")
@@ -104,8 +131,7 @@ return function(bug)
 
   bug(
     39,
-    "the end of the WAL is gone, with what was acknowledged, and the node went on "
-      .. "without (at the store)",
+    "the store does not open if acknowledged writes are missing from its WAL",
     { "store_unmarked" },
     function()
       local disk = support.disk(1)

@@ -1,4 +1,4 @@
--- Cores without a host: effects carried between them by hand, over queues and disks that the spec
+-- Runs cores without a host. Their effects pass through message queues and disks that the spec
 -- controls.
 --
 --   local cluster = Cluster.new { ids = { "a", "b", "c" } }
@@ -7,14 +7,13 @@
 --   cluster:settle()             -- runs until disks and network are released
 --
 -- Times are the virtual clock's, in microseconds; the election timeout is Cluster.T, a heartbeat
--- Cluster.HEARTBEAT. After every step it is checked that what left was true: votes, requests and
--- acknowledgements are implied by what the disk holds, one leader per term ever, one vote per
--- server and term, and what is committed never changes. Snapshots, taken, on their way and
--- installed, are in snapshots.lua; entries that a disk has no more stay in its list as { gone =
--- true }.
-local core = require "native.core"
-local formats = require "native.formats"
-local merged = require "support.merged"
+-- Cluster.HEARTBEAT. These invariants are checked after every step: the disk's contents justify
+-- every vote, request and acknowledgement that is sent, a term has one leader, a server votes once
+-- per term, and committed entries never change. snapshots.lua takes, sends and installs snapshots.
+-- Compacted entries stay in its list as { gone = true }.
+local core = require("native.core")
+local formats = require("native.formats")
+local merged = require("support.merged")
 
 local Cluster, Server = {}, {}
 Cluster.__index, Server.__index = Cluster, Server
@@ -52,7 +51,9 @@ end
 -- priorities, incarnations, ports, where they are not the usual ones.
 function Cluster.configuration(members)
   local servers = {}
-  local function of(table, id, usual) return table and table[id] or usual end
+  local function of(table, id, usual)
+    return table and table[id] or usual
+  end
   local function add(ids, role)
     for _, id in ipairs(ids or {}) do
       servers[#servers + 1] = {
@@ -69,12 +70,14 @@ function Cluster.configuration(members)
   add(members.voters or members, 0)
   add(members.learners, 1)
   add(members.leaving, 2)
-  table.sort(servers, function(x, y) return x.id < y.id end)
-  return formats.configuration_encode {
+  table.sort(servers, function(x, y)
+    return x.id < y.id
+  end)
+  return formats.configuration_encode({
     previous = 0,
     servers = servers,
     outgoing = members.outgoing,
-  }
+  })
 end
 
 function Cluster.configuration_entry(term, members)
@@ -113,7 +116,9 @@ function Server:on_persist(effect)
   self.persists = self.persists + 1
 end
 
-function Server:on_send(effect) self.cluster:queue(self, effect.message) end
+function Server:on_send(effect)
+  self.cluster:queue(self, effect.message)
+end
 
 -- The machine applies in the next step it is given; here it is asked to at once.
 function Server:on_apply(effect)
@@ -127,10 +132,16 @@ function Server:on_apply(effect)
   self.apply_due = true
 end
 
-function Server:on_read_log(effect) self.log_reads[#self.log_reads + 1] = effect end
+function Server:on_read_log(effect)
+  self.log_reads[#self.log_reads + 1] = effect
+end
 
-function Server:on_transfer_failed(effect) self.transfer_failed = effect.target end
-function Server:on_forgot(effect) self.forgotten[#self.forgotten + 1] = effect end
+function Server:on_transfer_failed(effect)
+  self.transfer_failed = effect.target
+end
+function Server:on_forgot(effect)
+  self.forgotten[#self.forgotten + 1] = effect
+end
 
 function Server:on_read_ready(effect)
   assert(self.reads[effect.context] == nil, "a read is answered once")
@@ -146,25 +157,37 @@ function Server:on_read_failed(effect)
   self.reads[effect.context] = "failed"
 end
 
-function Server:on_role(effect) self.last_role = effect end
-function Server:on_configuration(effect) self.last_configuration = effect end
-function Server:on_deadline(effect) self.deadline_us = math.ceil(effect.at_us / self.rate) end
+function Server:on_role(effect)
+  self.last_role = effect
+end
+function Server:on_configuration(effect)
+  self.last_configuration = effect
+end
+function Server:on_deadline(effect)
+  self.deadline_us = math.ceil(effect.at_us / self.rate)
+end
 
-function Server:status() return self.core:status() end
-function Server:role() return self:status().role end
+function Server:status()
+  return self.core:status()
+end
+function Server:role()
+  return self:status().role
+end
 function Server:timer()
   self.deadline_us = nil
-  return self:event { type = "timer" }
+  return self:event({ type = "timer" })
 end
 function Server:receive(message)
   message.to = message.to or self.id
-  return self:event { type = "receive", message = message }
+  return self:event({ type = "receive", message = message })
 end
 function Server:read(context, mode, ask)
   self.floors[context] = self.cluster.acknowledged
-  return self:event { type = "read", context = context, mode = mode, ask = ask }
+  return self:event({ type = "read", context = context, mode = mode, ask = ask })
 end
-function Server:transfer(target) return self:event { type = "transfer", target = target or "" } end
+function Server:transfer(target)
+  return self:event({ type = "transfer", target = target or "" })
+end
 
 -- Asks for a whole new configuration; returns the code, the refusal and the event with the entry's
 -- index and term. options: expected (the present one when absent), forced
@@ -179,26 +202,36 @@ function Server:configure(members, options)
   local code = self:event(event)
   return code, event.refusal, event
 end
-function Server:unreachable(peer) return self:event { type = "unreachable", peer = peer } end
-function Server:gone(peer) return self:event { type = "gone", peer = peer } end
-function Server:arriving(peer) return self:event { type = "arriving", peer = peer } end
-function Server:reached(peer) return self:event { type = "reached", peer = peer } end
+function Server:unreachable(peer)
+  return self:event({ type = "unreachable", peer = peer })
+end
+function Server:gone(peer)
+  return self:event({ type = "gone", peer = peer })
+end
+function Server:arriving(peer)
+  return self:event({ type = "arriving", peer = peer })
+end
+function Server:reached(peer)
+  return self:event({ type = "reached", peer = peer })
+end
 
 -- Proposes one command for each argument; returns the code and the entries as they were assigned.
 function Server:propose(...)
   local entries = {}
-  for i, payload in ipairs { ... } do
+  for i, payload in ipairs({ ... }) do
     entries[i] =
       { type = Cluster.TYPE.command, time_ms = self.cluster.now_us // 1000, payload = payload }
   end
-  local code, text = self:event { type = "propose", entries = entries }
+  local code, text = self:event({ type = "propose", entries = entries })
   return code, entries, text
 end
 
 -- Completes the oldest `count` writes (all of them when absent) with one report.
 function Server:persist(count)
   count = count or #self.writes
-  if count == 0 then return end
+  if count == 0 then
+    return
+  end
   local last
   for _ = 1, count do
     local write = table.remove(self.writes, 1)
@@ -220,14 +253,14 @@ function Server:persist(count)
     end
     last = write.sequence
   end
-  return self:event { type = "persisted", sequence = last }
+  return self:event({ type = "persisted", sequence = last })
 end
 
 -- The disk is full: every outstanding write is rolled back.
 function Server:refuse()
   local first = assert(self.writes[1], "nothing to refuse").sequence
   self.writes = {}
-  return self:event { type = "persist_refused", sequence = first }
+  return self:event({ type = "persist_refused", sequence = first })
 end
 
 function Server:answer_log_read(entries)
@@ -237,13 +270,17 @@ function Server:answer_log_read(entries)
     entries = {}
     for index = read.first, read.last do
       local entry = self.disk.log[index]
-      if entry.gone then break end
+      if entry.gone then
+        break
+      end
       bytes = bytes + 72 + #entry.payload
-      if #entries > 0 and bytes > read.max_bytes then break end
+      if #entries > 0 and bytes > read.max_bytes then
+        break
+      end
       entries[#entries + 1] = entry
     end
   end
-  return self:event { type = "log_read", token = read.token, entries = entries }
+  return self:event({ type = "log_read", token = read.token, entries = entries })
 end
 
 function Server:start()
@@ -265,7 +302,7 @@ function Server:start()
   self.applied, self.deadline_us = disk.snapshot and disk.snapshot.meta.index or 0, nil
   self:begin_snapshots()
   self.cluster.seed = self.cluster.seed + 1
-  return self:event {
+  return self:event({
     type = "start",
     seed = self.cluster.seed,
     incarnation = disk.incarnation or 0,
@@ -284,17 +321,20 @@ function Server:start()
       dropped_term = disk.dropped and disk.dropped.term,
       dropped_index = disk.dropped and disk.dropped.index,
     },
-  }
+  })
 end
 
--- Everything not written is gone; messages already sent are still on their way.
+-- Crashes the server. Unwritten data is lost, but the messages that it has sent are still
+-- delivered.
 function Server:crash()
   self.core:close()
   self.core = nil
 end
 
 function Server:restart()
-  if self.core then self:crash() end
+  if self.core then
+    self:crash()
+  end
   return self:start()
 end
 
@@ -306,25 +346,24 @@ end
 -- (a snapshot of that index is there, and nothing of the log before it); rates: by id, how fast its
 -- clock runs
 function Cluster.new(options)
-  local self = setmetatable(
-    {
-      now_us = 1000000,
-      seed = options.seed or 1,
-      messages = {},
-      played = {},
-      ids = {},
-      leaders = {},
-      votes = {},
-      acknowledged = 0,
-      commit_index = 0,
-      committed_entries = {},
-      cut_links = {},
-      servers = {},
-    },
-    Cluster
-  )
+  local self = setmetatable({
+    now_us = 1000000,
+    seed = options.seed or 1,
+    messages = {},
+    played = {},
+    ids = {},
+    leaders = {},
+    votes = {},
+    acknowledged = 0,
+    commit_index = 0,
+    committed_entries = {},
+    cut_links = {},
+    servers = {},
+  }, Cluster)
   local configuration = Cluster.configuration(options.members or options.ids)
-  if options.members == false then configuration = "" end
+  if options.members == false then
+    configuration = ""
+  end
   for _, id in ipairs(options.run or options.ids) do
     local disk = options.disks and options.disks[id] or {}
     local log = disk.log or {}
@@ -339,30 +378,30 @@ function Cluster.new(options)
     for name, value in pairs(options.settings_of and options.settings_of[id] or {}) do
       settings[name] = value
     end
-    local server = setmetatable(
-      {
-        id = id,
-        cluster = self,
-        settings = settings,
-        steps = 0,
-        persists = 0,
-        rate = options.rates and options.rates[id] or 1,
-        disk = {
-          term = disk.term or 0,
-          vote = disk.vote or "",
-          incarnation = disk.incarnation,
-          log = table.move(log, 1, #log, 1, {}),
-          configuration = options.uninitialized and options.uninitialized[id] and ""
-            or configuration,
-          base = { index = 0, term = 0, chain = 0 },
-          snapshots = {},
-        },
+    local server = setmetatable({
+      id = id,
+      cluster = self,
+      settings = settings,
+      steps = 0,
+      persists = 0,
+      rate = options.rates and options.rates[id] or 1,
+      disk = {
+        term = disk.term or 0,
+        vote = disk.vote or "",
+        incarnation = disk.incarnation,
+        log = table.move(log, 1, #log, 1, {}),
+        configuration = options.uninitialized and options.uninitialized[id] and "" or configuration,
+        base = { index = 0, term = 0, chain = 0 },
+        snapshots = {},
       },
-      Server
-    )
-    if disk.compacted then server:begin_compacted(disk.compacted) end
+    }, Server)
+    if disk.compacted then
+      server:begin_compacted(disk.compacted)
+    end
     local last = server.disk.log[#server.disk.log]
-    if last and server.disk.term < last.term then server.disk.term = last.term end
+    if last and server.disk.term < last.term then
+      server.disk.term = last.term
+    end
     self[id], self.servers[#self.servers + 1], self.ids[id] = server, server, true
   end
   for _, server in ipairs(self.servers) do
@@ -374,7 +413,9 @@ end
 function Cluster:queue(server, message)
   assert(message.from == server.id and message.to ~= "")
   self:check_message(server, message)
-  if self.cut_links[message.from .. ">" .. message.to] then return end
+  if self.cut_links[message.from .. ">" .. message.to] then
+    return
+  end
   if self.ids[message.to] then
     self.messages[#self.messages + 1] = message
   else
@@ -384,7 +425,7 @@ function Cluster:queue(server, message)
   end
 end
 
--- What was sent to a server that the spec plays, since it was last asked; of one type, where given.
+-- Returns and removes the messages sent to a scripted server, optionally only those of one type.
 function Cluster:take(id, type)
   local box, taken, kept = self.played[id] or {}, {}, {}
   for _, message in ipairs(box) do
@@ -395,8 +436,8 @@ function Cluster:take(id, type)
   return taken
 end
 
--- Delivers what is queued now, in order; what it leads to stays queued. filter(message) false: it
--- stays too.
+-- Delivers the messages that are queued now, in order. Messages that result from them stay queued,
+-- as do those for which filter(message) is false.
 function Cluster:deliver(filter)
   local messages = self.messages
   self.messages = {}
@@ -412,15 +453,17 @@ end
 function Cluster:drop(filter)
   local kept = {}
   for _, message in ipairs(self.messages) do
-    if filter and not filter(message) then kept[#kept + 1] = message end
+    if filter and not filter(message) then
+      kept[#kept + 1] = message
+    end
   end
   local dropped = #self.messages - #kept
   self.messages = kept
   return dropped
 end
 
--- Disks, machines and network until all is quiet. Servers with `stuck` set keep their writes
--- waiting.
+-- Runs disks, state machines and the network until nothing is pending. Servers with `stuck` set
+-- keep their writes waiting.
 function Cluster:settle(rounds)
   for _ = 1, rounds or 1000 do
     local busy = #self.messages > 0
@@ -439,26 +482,34 @@ function Cluster:settle(rounds)
           busy = true
           server:answer_log_read()
         end
-        if server.core and not server.stuck and server:settle_snapshots() then busy = true end
+        if server.core and not server.stuck and server:settle_snapshots() then
+          busy = true
+        end
         if server.apply_due then
           server.apply_due = false
-          server:event { type = "applied", index = server.applied }
+          server:event({ type = "applied", index = server.applied })
         end
       end
     end
-    if not busy then return end
+    if not busy then
+      return
+    end
   end
-  if not rounds then error "it does not come to rest" end
+  if not rounds then
+    error("it does not come to rest")
+  end
 end
 
--- Only messages between these servers, and their disks, until all is quiet; what others send waits.
+-- Like settle, but only for these servers' disks and the messages among them.
 function Cluster:settle_among(ids)
   local among = {}
   for _, id in ipairs(ids) do
     among[id] = true
   end
   for _ = 1, 100 do
-    self:deliver(function(message) return among[message.from] and among[message.to] end)
+    self:deliver(function(message)
+      return among[message.from] and among[message.to]
+    end)
     local busy = false
     for _, id in ipairs(ids) do
       local server = self[id]
@@ -470,12 +521,14 @@ function Cluster:settle_among(ids)
     for _, message in ipairs(self.messages) do
       busy = busy or (among[message.from] and among[message.to])
     end
-    if not busy then return end
+    if not busy then
+      return
+    end
   end
-  error "it does not come to rest"
+  error("it does not come to rest")
 end
 
--- Lets time pass, each deadline in its order.
+-- Advances the time, and fires each timer in order.
 function Cluster:advance(us, settle)
   local until_us = self.now_us + us
   while true do
@@ -486,10 +539,14 @@ function Cluster:advance(us, settle)
         next_one = server
       end
     end
-    if not next_one then break end
+    if not next_one then
+      break
+    end
     self.now_us = math.max(self.now_us, next_one.deadline_us)
     next_one:timer()
-    if settle ~= false then self:settle() end
+    if settle ~= false then
+      self:settle()
+    end
   end
   self.now_us = until_us
 end
@@ -500,7 +557,7 @@ function Server:timer_after(us)
   return self:timer()
 end
 
--- Long enough after anything was heard, this server's timer runs out first.
+-- Advances the time until this server's election timeout has expired, and fires only its timer.
 function Cluster:timeout(id)
   self.now_us = self.now_us + 2 * Cluster.T
   self[id]:timer()
@@ -523,13 +580,13 @@ function Cluster:crown(id)
     for peer in pairs(self.played) do
       for _, request in ipairs(self:take(peer, "request_vote")) do
         if server:role() ~= "leader" then
-          server:receive {
+          server:receive({
             type = "vote",
             from = peer,
             term = request.term,
             pre = request.pre,
             granted = true,
-          }
+          })
         end
       end
     end
@@ -563,21 +620,18 @@ end
 
 -- A played follower's acknowledgement of everything up to `match`.
 function Cluster:ack(from, to, match, fields)
-  local message = merged(
-    {
-      type = "append_result",
-      from = from,
-      to = to,
-      term = self[to]:status().term,
-      success = true,
-      prev_index = match,
-      match = match,
-      last_index = match,
-      round = 0,
-      promise_us = Cluster.T,
-    },
-    fields
-  )
+  local message = merged({
+    type = "append_result",
+    from = from,
+    to = to,
+    term = self[to]:status().term,
+    success = true,
+    prev_index = match,
+    match = match,
+    last_index = match,
+    round = 0,
+    promise_us = Cluster.T,
+  }, fields)
   return self[to]:receive(message)
 end
 
@@ -585,36 +639,48 @@ function Cluster:leader()
   local found
   for _, server in ipairs(self.servers) do
     if server.core and server:role() == "leader" then
-      if not found or server:status().term > found:status().term then found = server end
+      if not found or server:status().term > found:status().term then
+        found = server
+      end
     end
   end
   return found
 end
 
-function Cluster:cut(from, to) self.cut_links[from .. ">" .. to] = true end
+function Cluster:cut(from, to)
+  self.cut_links[from .. ">" .. to] = true
+end
 function Cluster:isolate(id)
   for other in pairs(self.ids) do
     self:cut(id, other)
     self:cut(other, id)
   end
-  self:drop(function(message) return message.from == id or message.to == id end)
+  self:drop(function(message)
+    return message.from == id or message.to == id
+  end)
 end
-function Cluster:heal() self.cut_links = {} end
+function Cluster:heal()
+  self.cut_links = {}
+end
 
 function Cluster:close()
   for _, server in ipairs(self.servers) do
-    if server.core then server:crash() end
+    if server.core then
+      server:crash()
+    end
   end
 end
 
--- ---- what must always hold ----
+-- ---- invariants ----
 
 function Cluster:check(server)
   local status = server.core:status()
   if status.role == "leader" then
     local before = self.leaders[status.term]
     assert(not before or before == server.id, ("two leaders in term %d"):format(status.term))
-    if not before then self:check_complete(server) end
+    if not before then
+      self:check_complete(server)
+    end
     self.leaders[status.term] = server.id
     -- A leader acknowledges what it has committed and applied: a client that asks after that must
     -- see it.
@@ -638,13 +704,17 @@ function Cluster:check_complete(server)
   end
 end
 
--- At most one configuration is not committed (by anyone's knowledge), ever.
+-- Checks that at most one configuration is ever uncommitted.
 function Cluster:check_configuration(server, status)
-  if not self.watch_configurations or status.role ~= "leader" then return end
+  if not self.watch_configurations or status.role ~= "leader" then
+    return
+  end
   local uncommitted = 0
   for index = self.commit_index + 1, status.last_index do
     local entry = server.core:entry(index)
-    if entry and entry.type == Cluster.TYPE.configuration then uncommitted = uncommitted + 1 end
+    if entry and entry.type == Cluster.TYPE.configuration then
+      uncommitted = uncommitted + 1
+    end
   end
   assert(uncommitted <= 1, server.id .. " has two uncommitted configurations")
 end
@@ -696,6 +766,6 @@ function Cluster:committed(server, entry)
   self.committed_entries[entry.index] = entry.chain
 end
 
-require "raft.support.snapshots"(Cluster, Server)
+require("raft.support.snapshots")(Cluster, Server)
 
 return Cluster

@@ -1,9 +1,10 @@
--- Where many stories of the core begin.
-local Cluster = require "raft.support.cluster"
+-- The starting situations that many specs of the core share.
+local Cluster = require("raft.support.cluster")
 
 local M = {}
 
--- Server a runs, the spec plays the others.
+-- Returns a cluster in which only server a runs. The spec plays ("scripts") the other servers by
+-- hand.
 function M.played(options)
   options = options or {}
   options.ids, options.run = options.ids or { "a", "b", "c" }, options.run or { "a" }
@@ -13,13 +14,13 @@ end
 -- A leader whose NOOP is committed, with b and c played.
 function M.leader(options)
   local c = M.played(options)
-  c:crown "a"
+  c:crown("a")
   c.a:persist()
   local last = c.a:status().last_index
   c:ack("b", "a", last)
   c:ack("c", "a", last)
-  c:take "b"
-  c:take "c"
+  c:take("b")
+  c:take("c")
   return c
 end
 
@@ -28,7 +29,7 @@ function M.elected(options)
   options = options or {}
   options.ids = options.ids or { "a", "b", "c" }
   local c = Cluster.new(options)
-  c:elect "a"
+  c:elect("a")
   return c
 end
 
