@@ -36,6 +36,7 @@ void divergence_init(struct divergence *divergence, const struct host_options *o
     divergence->redact_state = options->redact_state;
     divergence->report.consistency = options->consistency;
     divergence->dispute_restored = options->consistency == HOST_DISPUTED;
+    if (options->consistency == HOST_CONSISTENT) return;
     snprintf(divergence->report.cause, sizeof divergence->report.cause, "before its last start");
 }
 
