@@ -66,10 +66,9 @@ describe("a long script", function()
           "the query runs",
           function() return field(c, leader, "long_calls") > calls end
         )
-        assert.same(
-          { 200, 200, 200 },
-          { get("/healthz").status, get("/readyz").status, get("/v1/app").status }
-        )
+        for path in ("/healthz /readyz /metrics /v1/app /v1/health /v1/overview"):gmatch "%S+" do
+          assert.equal(200, get(path).status, path)
+        end
         command = fill(2)
       end,
     }
