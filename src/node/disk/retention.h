@@ -26,9 +26,9 @@ void history_check_space(struct history *history, raft_index newest, uint64_t re
                          uint64_t free_bytes);
 /* Gives up the entries that Raft has released, and their snapshots. */
 void history_shorten(struct history *history);
-/* returns up to where to delete the log */
+/* Notes that Raft no longer needs the log up to `released`. Returns the last index to delete. */
 raft_index history_cut(struct history *history, raft_index released);
-/* the snapshots to keep; returns how many */
+/* Writes the indexes of at most HISTORY_KEPT snapshots to keep, and returns their number. */
 size_t history_kept(const struct history *history, raft_index *indexes);
 
 #endif

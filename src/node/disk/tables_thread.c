@@ -1,7 +1,7 @@
 /*
- * The threads that write the SQL tables (host_ports.tables): one does the jobs on the queue of
- * changes, and one all others. They start with the first job, so a node whose app has no tables has
- * none. The loop collects their reports.
+ * The two threads that write the SQL tables (host_ports.tables). One runs the jobs that use the
+ * queue of changes, and the other runs all remaining jobs. They start with the first job, so a node
+ * whose app has no tables has neither thread. The event loop collects their reports.
  */
 #include "node/internal.h"
 
@@ -143,7 +143,7 @@ void tables_thread_collect(struct node *node)
     }
 }
 
-/* The jobs that are left are dropped: the log has their rows. */
+/* Unfinished jobs are dropped. That loses nothing, because the log still has their rows. */
 void tables_thread_close(struct node *node)
 {
     struct tables_thread *thread = node->tables_thread;
