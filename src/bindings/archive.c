@@ -1,50 +1,43 @@
 /*
- * moonclave.archive: reads and checks backups and exports, for lua/moonclave/cli.
+ * moonclave.archive: decodes and checks the contents of backups, archives and exports, for
+ * lua/moonclave/cli. Functions that fail return nil, the error's code and its text.
  *
- *   reader() -> reader                Checks a backup while it is read. Keeps the state in memory
- *                                     until it is closed.
- *   reader(true) -> reader            Checks only the checksums, and keeps nothing. Its finish
- *                                     returns true.
- *   from_json(text) -> bytes, value   Parses JSON as a node does (protocol/http/json.h). The bytes
- *                                     are its msgpack.
- *   to_json(bytes, at, size) -> text, after   Converts the msgpack value at a position, if it has
- *                                             at most that size.
- *   select(folder, select) -> rows    Runs a SELECT (host/sql/select.h) on the tables.db in a
- *                                     folder.
- *   check_tables(folder) -> true      Checks that tables.db as a node does before it restores the
- *                                     file.
- *   checksum(bytes) -> integer        Returns the hash that protects a history.
- *   check_log(bytes, index, chain) -> log    Checks entries (raft/entry.h) that should follow the
- *                                            one with this index
- *                                     and chain; without a chain, any entry of that index. Returns
- *                                     the part that does,
- * as { size, index and chain of its last entry, unusual = list of its SKIPs, REWINDs and RESTOREs
- * }, with `problem`, a text, if more bytes follow. `foreign` is true if these are a sound entry of
- * another history.
+ *   checksum(bytes, seed) -> integer
+ *       Returns the XXH3 hash of the bytes. The default seed is 0.
+ *   check_format(level) -> true
+ *       Fails unless this program reads backups of that format level.
+ *   meta(bytes, without_tables) -> { bytes, chain, has_tables, index, size, state_hash, term }
+ *       Decodes a snapshot's meta (raft/snapshot_meta.h). With `without_tables`, the result and its
+ *       `bytes` describe the same snapshot without SQL tables.
+ *   check_log(bytes, index, chain) -> { size, index, chain, unusual, problem, foreign }
+ *       Checks entries (raft/entry.h) that should follow the entry with this index and chain, or
+ *       with any chain if that is nil. Returns the size of the valid part, the index and chain of
+ *       its last entry, and a list of its SKIP, REWIND and RESTORE entries. If more bytes follow,
+ *       `problem` is a text, and `foreign` is true if they are a valid entry of another history.
+ *   check_tables(folder) -> true
+ *       Checks the tables.db in a folder, as a node does before it restores the file.
+ *   select(folder, select) -> rows
+ *       Runs a SELECT (host/sql/select.h) on the tables.db in a folder.
+ *   from_json(text) -> bytes, value
+ *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack.
+ *   to_json(bytes, at, size) -> text, after
+ *       Converts the msgpack value at a position, if it has at most that size.
  *
- *   reader:feed(bytes) -> data, rows  Returns the parts of the snapshot, and of the file of the SQL
- *                                     tables, that are in these bytes.
- *   reader:finish() -> about          Must follow the last byte. Returns { app, bytes, checksum,
- *                                     cluster, format_level, index, items, keys, servers and
- *                                     outgoing (common/trees.h), sessions, settings, state_hash,
- *                                     tables, term, time_ms }. Hashes and the cluster are 16
- *                                     hexadecimal digits. `tables` is the size of that file, if the
- *                                     app has tables. With the argument true, the file need not be
- *                                     there.
- *   reader:rest() -> bytes, offset    Returns the bytes after the end of the backup, and where they
- *                                     begin.
- *   reader:system() -> app            Returns { bundle, config, init = the entry that loaded the
- *                                     app, last = the last entry, fence_offset, rewind_ms, error =
- *                                     why the app does not load, or nil }.
- *   reader:state(take) -> hash        Calls take(bytes) for each piece of the app's state, for a
- *                                     machine to restore.
- *   reader:origin() -> cluster, meta  Returns what the first step of a restore needs
- *                                     (host/backup/restore_log.c). With the argument true, that
- *                                     restore leaves the SQL tables empty.
- *   reader:close()
- *
- * Functions that fail return nil, the error's code and its text.
+ *   contents(meta) -> contents
+ *       Begins to decode the snapshot with this encoded meta. Its state stays in memory until
+ *       contents:close().
+ *   contents:feed(bytes) -> true
+ *       Takes the next bytes of the snapshot.
+ *   contents:finish() -> { app, format_level, items, keys, outgoing, servers, sessions, settings }
+ *       Must follow the last byte. `app` is a hash in 16 hexadecimal digits, `items`, `keys` and
+ *       `sessions` are counts, and common/trees.h describes `servers` and `outgoing`.
+ *   contents:system() -> { bundle, config, error, fence_offset, init, last, rewind_ms }
+ *       Returns the app. `init` is the entry that loaded it, `last` is the last entry, and `error`
+ *       says why the app does not load, or is nil.
+ *   contents:state(take) -> hash
+ *       Calls take(bytes) for each piece of the app's state, for a machine to restore.
  */
+#include "base/format.h"
 #include "base/hash.h"
 #include "bindings/common/machine.h"
 #include "bindings/modules.h"
@@ -54,84 +47,56 @@
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "script/bundle.h"
-#include "store/snapshot/backup.h"
 #include "store/tables/reader.h"
 #include "store/tables/tables.h"
 
-#define READER       "moonclave.archive.reader"
+#define CONTENTS     "moonclave.archive.contents"
 #define PIECE_BYTES  (1u << 20)
 #define RESULT_BYTES (32u << 20) /* The largest row fits. */
 
-struct reader {
-    struct backup_reader backup;
-    struct backup_reader tables; /* the file of the SQL tables, if the meta says that one follows */
+struct contents {
+    struct raft_snapshot_meta meta; /* its configuration is in the user value, a string */
     struct trees trees;
-    struct buffer rest; /* the bytes after the backup's end */
-    bool closed, keeps_nothing;
+    bool closed;
 };
 
-static int new_reader(lua_State *L)
+static int new_contents(lua_State *L)
 {
-    bool keeps_nothing = lua_toboolean(L, 1);
-    struct reader *reader = new_object(L, READER, sizeof *reader, 0);
-    reader->keeps_nothing = keeps_nothing;
-    backup_reader_init(&reader->backup);
-    trees_init(&reader->trees, &reader->backup.head.meta);
+    struct raft_snapshot_meta meta;
+    luaL_argcheck(L, raft_snapshot_meta_decode(check_slice(L, 1), &meta, NULL) == ERROR_OK, 1,
+                  "not a snapshot's meta");
+    struct contents *contents = new_object(L, CONTENTS, sizeof *contents, 1);
+    contents->meta = meta;
+    trees_init(&contents->trees, &contents->meta);
+    lua_pushvalue(L, 1);
+    lua_setiuservalue(L, -2, 1);
     return 1;
 }
 
-static int close_reader(lua_State *L)
+static int close_contents(lua_State *L)
 {
-    struct reader *reader = luaL_checkudata(L, 1, READER);
-    if (reader->closed) return 0;
-    trees_deinit(&reader->trees);
-    backup_reader_deinit(&reader->backup);
-    backup_reader_deinit(&reader->tables);
-    buffer_deinit(&reader->rest);
-    reader->closed = true;
+    struct contents *contents = luaL_checkudata(L, 1, CONTENTS);
+    if (!contents->closed) trees_deinit(&contents->trees);
+    contents->closed = true;
     return 0;
 }
 
-static struct reader *check_reader(lua_State *L)
+static struct trees *check_trees(lua_State *L)
 {
-    struct reader *reader = luaL_checkudata(L, 1, READER);
-    if (reader->closed) luaL_error(L, "the reader is closed");
-    return reader;
+    struct contents *contents = luaL_checkudata(L, 1, CONTENTS);
+    if (contents->closed) luaL_error(L, "the backup's reader is closed");
+    return &contents->trees;
+}
+
+static int push_outcome(lua_State *L, enum error_code code, const struct error *error)
+{
+    return code == ERROR_OK ? push_boolean(L, true) : push_failure(L, error);
 }
 
 static int feed(lua_State *L)
 {
-    struct reader *reader = check_reader(L);
-    struct slice bytes = check_slice(L, 2);
-    struct buffer all = {0}, rows = {0};
     struct error error;
-    enum error_code code = ERROR_OK;
-    while (code == ERROR_OK && bytes.size > 0 && reader->backup.stage != BACKUP_WHOLE) {
-        struct slice data;
-        size_t used;
-        code = backup_reader_feed(&reader->backup, bytes, &used, &data, &error);
-        if (code == ERROR_OK && !reader->keeps_nothing)
-            code = trees_feed(&reader->trees, data, &error);
-        if (code == ERROR_OK) buffer_append_slice(&all, data);
-        bytes = slice_of(bytes.data + used, bytes.size - used);
-    }
-    while (code == ERROR_OK && bytes.size > 0 && reader->backup.head.meta.has_tables &&
-           reader->tables.stage != BACKUP_WHOLE) {
-        struct slice data;
-        size_t used;
-        if (reader->tables.position == 0) reader->tables.position = reader->backup.position;
-        code = backup_reader_feed(&reader->tables, bytes, &used, &data, &error);
-        buffer_append_slice(&rows, data);
-        bytes = slice_of(bytes.data + used, bytes.size - used);
-    }
-    if (code == ERROR_OK) buffer_append_slice(&reader->rest, bytes);
-    if (code == ERROR_OK) {
-        push_buffer(L, &all);
-        return 1 + push_buffer(L, &rows);
-    }
-    buffer_deinit(&rows);
-    buffer_deinit(&all);
-    return push_failure(L, &error);
+    return push_outcome(L, trees_feed(check_trees(L), check_slice(L, 2), &error), &error);
 }
 
 static uint64_t count_values(const struct state_table *table)
@@ -158,66 +123,28 @@ static void set_settings(lua_State *L, const struct settings *settings)
     lua_setfield(L, -2, "settings");
 }
 
-static enum error_code check_whole(const struct reader *reader, struct error *error)
-{
-    const struct system *system = &reader->trees.system;
-    enum error_code code = backup_reader_end(&reader->backup, error);
-    if (code == ERROR_OK) code = trees_finish(&reader->trees, error);
-    if (code == ERROR_OK && system->app_hash != reader->backup.head.app_hash)
-        code = error_set(error, ERROR_CORRUPT, "its app is not the one named in its head");
-    if (code == ERROR_OK && reader->trees.restored.app_error.size == 0)
-        code = bundle_verify(system_bundle(system), error);
-    return code;
-}
-
-static enum error_code check_tables(const struct reader *reader, struct error *error)
-{
-    const struct raft_snapshot_meta *state = &reader->backup.head.meta,
-                                    *rows = &reader->tables.head.meta;
-    if (reader->backup.stage != BACKUP_WHOLE || !state->has_tables) return ERROR_OK;
-    if (reader->tables.position == 0)
-        return error_set(error, ERROR_CORRUPT,
-                         "it ends before the rows of its SQL tables: `restore --without-rows` "
-                         "restores the rest");
-    if (backup_reader_end(&reader->tables, error) != ERROR_OK) return ERROR_CORRUPT;
-    if (rows->index == state->index && rows->state_hash == state->state_hash) return ERROR_OK;
-    return error_set(error, ERROR_CORRUPT, "its SQL tables are those of another backup");
-}
-
 static int finish(lua_State *L)
 {
-    const struct reader *reader = check_reader(L);
-    const struct backup_head *head = &reader->backup.head;
-    const struct system *system = &reader->trees.system;
-    struct error error;
-    if (!lua_toboolean(L, 2) && check_tables(reader, &error) != ERROR_OK)
-        return push_failure(L, &error);
-    if (reader->keeps_nothing)
-        return backup_reader_end(&reader->backup, &error) == ERROR_OK ? push_boolean(L, true)
-                                                                      : push_failure(L, &error);
-    if (check_whole(reader, &error) != ERROR_OK) return push_failure(L, &error);
+    const struct trees *trees = check_trees(L);
+    const struct system *system = &trees->system;
     struct raft_configuration members = {0};
-    if (raft_configuration_decode(head->meta.configuration, &members, NULL) != ERROR_OK) {
-        error_set(&error, ERROR_CORRUPT, "its members cannot be read");
-        return push_failure(L, &error);
-    }
-    lua_createtable(L, 0, 14);
+    struct error error;
+    enum error_code code = trees_finish(trees, &error);
+    if (code == ERROR_OK && trees->restored.app_error.size == 0)
+        code = bundle_verify(system_bundle(system), &error);
+    if (code == ERROR_OK &&
+        raft_configuration_decode(trees->meta->configuration, &members, NULL) != ERROR_OK)
+        code = error_set(&error, ERROR_CORRUPT, "its members cannot be read");
+    if (code != ERROR_OK) return push_failure(L, &error);
+    lua_newtable(L);
     set_configuration(L, &members);
     raft_configuration_deinit(&members);
-    set_settings(L, &reader->trees.restored.settings);
+    set_settings(L, &trees->restored.settings);
     set_hex(L, "app", system->app_hash);
-    set_hex(L, "checksum", head->checksum);
-    set_hex(L, "cluster", head->cluster);
-    set_hex(L, "state_hash", head->meta.state_hash);
-    set_u64(L, "bytes", head->meta.size);
     set_u64(L, "format_level", FORMAT_LEVEL);
-    set_u64(L, "index", head->meta.index);
-    set_u64(L, "items", count_values(state_root(reader->trees.state)));
+    set_u64(L, "items", count_values(state_root(trees->state)));
     set_u64(L, "keys", keys_count(&system->sessions.keys));
     set_u64(L, "sessions", system->sessions.count);
-    if (head->meta.has_tables) set_u64(L, "tables", reader->tables.head.meta.size);
-    set_u64(L, "term", head->meta.term);
-    set_u64(L, "time_ms", head->time_ms);
     return 1;
 }
 
@@ -230,7 +157,7 @@ static void set_entry(lua_State *L, const char *name, const struct machine_entry
 
 static int get_system(lua_State *L)
 {
-    const struct trees *trees = &check_reader(L)->trees;
+    const struct trees *trees = check_trees(L);
     struct slice config = system_config(&trees->system);
     lua_createtable(L, 0, 5);
     set_slice(L, "bundle", system_bundle(&trees->system));
@@ -245,9 +172,9 @@ static int get_system(lua_State *L)
 
 static int read_state(lua_State *L)
 {
-    struct reader *reader = check_reader(L);
+    const struct trees *trees = check_trees(L);
     luaL_checktype(L, 2, LUA_TFUNCTION);
-    struct state_snapshot *snapshot = state_snapshot_begin(reader->trees.state);
+    struct state_snapshot *snapshot = state_snapshot_begin(trees->state);
     uint64_t hash = state_snapshot_hash(snapshot);
     int status = LUA_OK;
     for (bool more = true; more && status == LUA_OK;) {
@@ -262,23 +189,32 @@ static int read_state(lua_State *L)
     return push_u64(L, hash);
 }
 
-static int origin(lua_State *L)
+static int decode_meta(lua_State *L)
 {
-    const struct backup_head *head = &check_reader(L)->backup.head;
-    struct raft_snapshot_meta restored = head->meta;
-    struct buffer meta = {0};
-    restored.has_tables &= !lua_toboolean(L, 2);
-    raft_snapshot_meta_encode(&restored, &meta);
-    lua_pushinteger(L, (lua_Integer)head->cluster);
-    return 1 + push_buffer(L, &meta);
+    struct raft_snapshot_meta meta;
+    struct buffer encoded = {0};
+    struct error error;
+    if (raft_snapshot_meta_decode(check_slice(L, 1), &meta, &error) != ERROR_OK)
+        return push_failure(L, &error);
+    meta.has_tables &= !lua_toboolean(L, 2);
+    raft_snapshot_meta_encode(&meta, &encoded);
+    lua_newtable(L);
+    push_buffer(L, &encoded);
+    lua_setfield(L, -2, "bytes");
+    set_u64(L, "chain", meta.chain);
+    set_boolean(L, "has_tables", meta.has_tables);
+    set_u64(L, "index", meta.index);
+    set_u64(L, "size", meta.size);
+    set_u64(L, "state_hash", meta.state_hash);
+    set_u64(L, "term", meta.term);
+    return 1;
 }
 
-static int rest(lua_State *L)
+static int check_format(lua_State *L)
 {
-    const struct reader *reader = check_reader(L);
-    push_slice(L, buffer_slice(&reader->rest));
-    return 1 + push_u64(L, reader->tables.position > 0 ? reader->tables.position
-                                                       : reader->backup.position);
+    struct error error;
+    uint64_t level = (uint64_t)luaL_checkinteger(L, 1);
+    return push_outcome(L, format_check(level, "the backup", &error), &error);
 }
 
 static int select_rows(lua_State *L)
@@ -305,14 +241,13 @@ static int check_database(lua_State *L)
     store_tables_run(tables, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_OWN},
                      &report);
     store_tables_free(tables);
-    lua_pushboolean(L, true);
-    return report.error.code == ERROR_OK ? 1 : push_failure(L, &report.error);
+    return push_outcome(L, report.error.code, &report.error);
 }
 
 static int checksum(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
-    return push_u64(L, hash_bytes(bytes.data, bytes.size));
+    return push_u64(L, hash_seeded(bytes.data, bytes.size, (uint64_t)luaL_optinteger(L, 2, 0)));
 }
 
 static int check_log(lua_State *L)
@@ -370,23 +305,18 @@ static int to_json(lua_State *L)
 
 int luaopen_moonclave_archive(lua_State *L)
 {
-    static const luaL_Reg reader[] = {
-        {"feed", feed},
-        {"finish", finish},
-        {"system", get_system},
-        {"state", read_state},
-        {"origin", origin},
-        {"rest", rest},
-        {"close", close_reader},
-        {"__gc", close_reader},
-        {"__close", close_reader},
+    static const luaL_Reg methods[] = {
+        {"feed", feed},        {"finish", finish},        {"system", get_system},
+        {"state", read_state}, {"close", close_contents}, {"__gc", close_contents},
         {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {{"reader", new_reader},   {"checksum", checksum},
-                                         {"select", select_rows},  {"check_tables", check_database},
-                                         {"from_json", from_json}, {"to_json", to_json},
-                                         {"check_log", check_log}, {NULL, NULL}};
-    define_type(L, READER, reader);
+    static const luaL_Reg functions[] = {
+        {"contents", new_contents},     {"meta", decode_meta},
+        {"check_format", check_format}, {"checksum", checksum},
+        {"select", select_rows},        {"check_tables", check_database},
+        {"from_json", from_json},       {"to_json", to_json},
+        {"check_log", check_log},       {NULL, NULL}};
+    define_type(L, CONTENTS, methods);
     luaL_newlib(L, functions);
     return 1;
 }

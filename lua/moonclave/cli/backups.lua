@@ -1,18 +1,17 @@
 -- Backups for the program's commands: fetched from a running node, or read from a file. Everything
--- is checked while it is read (src/bindings/archive.c).
+-- is checked while it is read (archive/reader.lua).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
+local readers = require "moonclave.cli.archive.reader"
 local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
 
 local PIECE_S, PIECE_BYTES = 60.0, 262144
--- and the checksum of the history, which follows a backup
-local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1"
 local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
 
@@ -56,44 +55,6 @@ function M.progress(cluster, what, total, format)
     end,
     __close = function() cluster:wait_text(nil) end,
   })
-end
-
--- Returns the bytes that go between a backup and its history.
-function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
-
--- Returns the history that follows the backup of a finished reader, or nil if there is none.
-function M.history(reader)
-  local rest = reader:rest()
-  return rest ~= "" and rest:sub(HISTORY_HEAD:packsize() + 1) or nil
-end
-
--- Checks the whole backup after its last byte. Returns what is in it; or nil, an error code and a
--- text.
-function M.finish(reader, without_rows)
-  local about, code, text = reader:finish(without_rows)
-  if not about then return nil, code, text end
-  about.members = {}
-  for i, server in ipairs(about.servers) do
-    local role = server.role == "learner" and "learner" or "voter"
-    about.members[i] = { address = server.address or "", id = server.id, role = role }
-  end
-  about.servers, about.outgoing = nil, nil
-  local rest, offset = reader:rest()
-  if
-    rest == "" or rest:sub(1, HISTORY_HEAD:packsize()) == M.history_head(M.history(reader))
-  then
-    return about
-  end
-  local is_history = #rest >= HISTORY_HEAD:packsize()
-    and HISTORY_HEAD:unpack(rest) == HISTORY_MAGIC
-  return nil,
-    "corrupt",
-    ("at byte %d: %s"):format(
-      offset,
-      is_history
-          and "its history is damaged or cut short; the bytes before it are a complete backup"
-        or "there are bytes after its end"
-    )
 end
 
 -- Returns the path that a finished file is renamed to. A rename would replace a link, a device or a
@@ -164,15 +125,11 @@ end
 -- only with `tables = true`; `rows(bytes)` then gets the pieces of their file.
 function M.fetch(cluster, options)
   local node, timeout = M.one_node(cluster), options.timeout or 60
-  local opened = node:call(
-    "backup/open",
-    {
-      { tables = options.tables or false },
-      { consistency = options.consistency or "linearizable", timeout = timeout },
-    },
-    timeout + 2
-  )
-  local reader, done = archive.reader(options.stream), 0
+  local opened = node:call("backup/open", {
+    { tables = options.tables or false },
+    { consistency = options.consistency or "linearizable", timeout = timeout },
+  }, timeout + 2)
+  local reader, done = readers.new(options.stream), 0
   if options.begin then options.begin(opened.index) end
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
@@ -180,10 +137,7 @@ function M.fetch(cluster, options)
     local valid, code, text = reader:feed(bytes)
     if valid and options.rows and code ~= "" then options.rows(code) end
     if valid and bytes == "" then
-      valid, code, text = (options.stream and reader.finish or M.finish)(
-        reader,
-        not options.tables
-      )
+      valid, code, text = reader:finish(not options.tables)
     end
     if not valid then fail(code, "what the node sent is damaged: %s", text) end
     if bytes == "" then return reader, options.stream and opened or valid, done end
@@ -228,7 +182,7 @@ end
 -- `take_rows` is nil, or is called with each piece of the SQL tables. With `without_rows`, the file
 -- need not have them.
 function M.read(cluster, path, take_rows, without_rows)
-  local reader, about = archive.reader(), nil
+  local reader, about = readers.new(), nil
   M.each_piece(cluster, "checking", path, function(bytes)
     if bytes then
       local data, rows, text = reader:feed(bytes)
@@ -236,7 +190,7 @@ function M.read(cluster, path, take_rows, without_rows)
       return data, rows, text
     end
     local code, text
-    about, code, text = M.finish(reader, without_rows)
+    about, code, text = reader:finish(without_rows)
     return about, code, text
   end)
   return reader, about
@@ -268,7 +222,7 @@ function M.describe(cluster, path, take_rows)
       member.role == "learner" and " (learner)" or ""
     )
   end
-  local past = M.history(reader)
+  local past = reader.history
   about.history = past and history.decode(past):range(about.index)
   return about,
     table.concat({

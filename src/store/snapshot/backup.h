@@ -24,13 +24,14 @@
  * size in the meta.
  *
  * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history
- * (lua/moonclave/cli/history.lua). src/bindings/archive.c reads that part.
+ * (lua/moonclave/cli/history.lua).
+ *
+ * The snapshots of an archive have this format too. lua/moonclave/cli/archive/reader.lua reads it.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_BACKUP_H
 #define MOONCLAVE_STORE_SNAPSHOT_BACKUP_H
 
 #include "base/buffer.h"
-#include "base/error.h"
 #include "raft/types.h"
 
 #define BACKUP_BLOCK 65536
@@ -39,7 +40,7 @@ struct backup_head {
     uint64_t cluster;
     uint64_t time_ms;
     uint64_t app_hash;
-    uint64_t checksum;              /* of the head; set by writing and by reading */
+    uint64_t checksum;              /* of the head; set by backup_write_begin */
     struct raft_snapshot_meta meta; /* its configuration is borrowed */
 };
 
@@ -56,27 +57,5 @@ void backup_write_begin(struct backup_writer *writer, struct backup_head *head, 
 /* Appends the next bytes of the data, as blocks. Give whole blocks, except at the end, where the
  * trailer follows. */
 void backup_write(struct backup_writer *writer, struct slice data, struct buffer *out);
-
-/* ---- reading, in pieces of any size ---- */
-enum backup_stage { BACKUP_FIXED, BACKUP_META, BACKUP_DATA, BACKUP_TRAILER, BACKUP_WHOLE };
-struct backup_reader {
-    enum backup_stage stage;
-    struct backup_head head; /* from BACKUP_DATA on; its configuration is within `meta` */
-    struct buffer meta;
-    struct buffer part; /* what is being gathered */
-    uint64_t position;  /* in the file: bytes taken */
-    uint64_t offset;    /* in the data */
-    uint64_t sum;
-};
-
-void backup_reader_init(struct backup_reader *reader);
-void backup_reader_deinit(struct backup_reader *reader);
-/* Takes bytes up to the end of the next part; *used says how many. A block's data is then in *data,
- * borrowed until the next call; otherwise *data is empty. CORRUPT, with the position; VERSION.
- * After an error only deinit is allowed. */
-enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used,
-                                   struct slice *data, struct error *error);
-/* At the end of the file: OK if the backup is complete. */
-enum error_code backup_reader_end(const struct backup_reader *reader, struct error *error);
 
 #endif

@@ -26,8 +26,7 @@ M.__index = M
 -- that a snapshot must have so that the last entry can be restored. A file may have no entries.
 local HEAD, MAGIC = "<c4c16i8i8i8i8", "mcL1"
 local HEAD_BYTES = HEAD:packsize() + 8
--- the index and the chain (src/raft/snapshot_meta.h)
-local ENTRY_HEAD, META = 72, "<xxxxxxxxi8xxxxxxxxi8"
+local ENTRY_HEAD = 72
 
 -- The flag of the commands that use an archive.
 M.VIA = { "via", "reach the archive through this command, such as rclone", value = "COMMAND" }
@@ -295,14 +294,6 @@ function M:skips_after(index)
   return list
 end
 
--- Returns { index, chain, meta, cluster = an integer } of the backup that a reader has read
--- (src/bindings/archive.c).
-function M.origin(reader)
-  local cluster, meta = reader:origin()
-  local index, chain = META:unpack(meta)
-  return { index = index, chain = chain, meta = meta, cluster = cluster }
-end
-
 -- Reads a snapshot with this reader, and calls take(data, rows) for each piece. Returns its origin.
 -- The errors of a damaged snapshot have the code "corrupt".
 function M:read_snapshot(terminal, file, reader, take)
@@ -313,7 +304,7 @@ function M:read_snapshot(terminal, file, reader, take)
     if bytes then take(result, code) end
     return true
   end)
-  local origin = M.origin(reader)
+  local origin = reader:origin()
   local hex = ("%016x"):format(origin.cluster)
   if hex ~= (self.cluster or hex) then
     fail("corrupt", "%s is of another cluster, %s", name, hex)

@@ -96,7 +96,7 @@ local function take_snapshot(self, address, send)
     if about.cluster ~= self.archive.cluster then
       fail("conflict", "%s is of another cluster", address)
     end
-    taken = { index = about.index, size = size, chain = files.origin(reader).chain }
+    taken = { index = about.index, size = size, chain = reader:origin().chain }
     return files.snapshot_name(about)
   end)
   send(TAKEN:pack(taken.index, taken.size, taken.chain))

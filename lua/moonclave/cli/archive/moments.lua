@@ -1,11 +1,11 @@
 -- The moments that an archive can restore. A moment is the state after one entry: a snapshot, and
 -- the log up to there.
-local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
+local readers = require "moonclave.cli.archive.reader"
 local replicas = require "moonclave.replica"
 local storages = require "moonclave.cli.archive.storage"
 local temporary_rows = require "moonclave.cli.export.rows"
@@ -55,7 +55,7 @@ end
 -- Returns a snapshot as read_snapshot does, with a `replica` that has its state. Writes its SQL
 -- tables to a file.
 local function load(terminal, kept, file, tables_path)
-  local reader <close>, pieces = archive.reader(true), {}
+  local reader <close>, pieces = readers.new(true), {}
   local tables <close> = storages.create(tables_path)
   local base = kept:read_snapshot(terminal, file, reader, function(data, rows)
     pieces[#pieces + 1] = data ~= "" and data or nil
@@ -194,7 +194,7 @@ end
 -- ---- all moments ----
 
 local function check_snapshot(terminal, kept, file)
-  local reader <close> = archive.reader()
+  local reader <close> = readers.new()
   local copy <close> = temporary_rows.new "-"
   local base = kept:read_snapshot(terminal, file, reader, function(_, rows)
     if rows ~= "" then copy:feed(rows) end

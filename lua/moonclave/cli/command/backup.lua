@@ -4,6 +4,7 @@ local flags = require "moonclave.cli.shell.flags"
 local follow = require "moonclave.cli.archive.follow"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
+local readers = require "moonclave.cli.archive.reader"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
@@ -117,19 +118,16 @@ Exit code 70: the file is damaged.
     local path = options[1]
     local file <close> = backups.create(path)
     local node, past = backups.one_node(cluster), nil
-    local _ <close>, about, size = backups.fetch(
-      node,
-      {
-        what = "backup",
-        consistency = options.consistency,
-        timeout = options.timeout,
-        tables = true,
-        keep = function(bytes) file:write(bytes) end,
-      }
-    )
+    local _ <close>, about, size = backups.fetch(node, {
+      what = "backup",
+      consistency = options.consistency,
+      timeout = options.timeout,
+      tables = true,
+      keep = function(bytes) file:write(bytes) end,
+    })
     if options.history then
       past = history.fetch(node)
-      local head = backups.history_head(past.bytes)
+      local head = readers.history_head(past.bytes)
       file:write(head)
       file:write(past.bytes)
       about.history, size = past:range(about.index), size + #head + #past.bytes

@@ -1,7 +1,6 @@
 -- Checks the whole file before anything is sent or asked. Then sends it piece by piece. Lost pieces
 -- are sent again, to any member that answers, also after a change of leader: the same piece twice
 -- is harmless (src/host/backup/restore_log.c).
-local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -10,6 +9,7 @@ local flags = require "moonclave.cli.shell.flags"
 local moments = require "moonclave.cli.archive.moments"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
+local readers = require "moonclave.cli.archive.reader"
 local scripts = require "moonclave.cli.deploy.scripts"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
@@ -74,7 +74,7 @@ end
 -- Reads the file again and sends it. If the file has changed since the check, that is reported as
 -- damage.
 local function send_file(job, cluster, path)
-  local reader <close>, data, offset = archive.reader(), "", 0
+  local reader <close>, data, offset = readers.new(), "", 0
   backups.each_piece(cluster, "restore", path, function(bytes)
     if not bytes then
       send(job, data, offset, 1)
@@ -110,7 +110,7 @@ end
 -- The rows go to each node's disk, and not through the log. A majority of the voters must have
 -- them.
 local function send_tables(job, cluster, path)
-  local reader <close>, members, offset = archive.reader(true), cluster:call "members", 0
+  local reader <close>, members, offset = readers.new(true), cluster:call "members", 0
   local piece =
     math.min(PIECE_BYTES * 2, cluster:call "config".settings.entry_bytes_max.value // 2)
   job.upload = math.floor(channel.random() * 2 ^ 53) + 1
@@ -161,9 +161,16 @@ end
 -- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster
 -- gives up by itself.
 local function restore(job, cluster, path, reader)
-  local origin, meta = reader:origin(job.without_rows)
+  local origin = reader:origin(job.without_rows)
   job.id = must(
-    ask(job, "begin", math.floor(channel.random() * 2 ^ 53), origin, meta, job.settings)
+    ask(
+      job,
+      "begin",
+      math.floor(channel.random() * 2 ^ 53),
+      origin.cluster,
+      origin.meta,
+      job.settings
+    )
   ).id
   reader:close()
   local done, result = pcall(function()

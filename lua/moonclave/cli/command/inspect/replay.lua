@@ -1,4 +1,3 @@
-local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local calls = require "moonclave.watch.calls"
 local channel = require "moonclave.channel"
@@ -13,6 +12,7 @@ local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.shell.mirror"
 local printer = require "moonclave.cli.printer"
 local profiles = require "moonclave.watch.profile"
+local readers = require "moonclave.cli.archive.reader"
 local replicas = require "moonclave.replica"
 local tty = require "moonclave.tty"
 
@@ -73,7 +73,7 @@ end
 -- ---- the state to start from: { name, index, meta, pieces } ----
 
 local function read_backup(path, first, last)
-  local reader <close>, pieces, about = archive.reader(), {}, nil
+  local reader <close>, pieces, about = readers.new(), {}, nil
   backups.each_piece({ wait_text = function() end }, "reading", path, function(bytes)
     local result, code, text = reader[bytes and "feed" or "finish"](reader, bytes)
     if not bytes then
@@ -98,7 +98,7 @@ local function read_backup(path, first, last)
   return {
     name = "the backup",
     index = about.index,
-    meta = select(2, reader:origin()),
+    meta = reader:origin().meta,
     pieces = pieces,
   }
 end
@@ -145,7 +145,7 @@ end
 -- Returns the history in a backup, and the backup's index and state hash.
 local function read_history(path)
   local reader <close>, about = backups.read({ wait_text = function() end }, path)
-  local bytes = backups.history(reader)
+  local bytes = reader.history
     or fail(
       "usage",
       "%s holds a state and no entries: make a backup with `%s backup FILE --history`",
@@ -193,7 +193,7 @@ local function open_archive(kept, options)
   for _, later in ipairs(kept.snapshots) do
     if later.index < (options.from or options.to or math.maxinteger) then file = later end
   end
-  local reader <close> = archive.reader(true)
+  local reader <close> = readers.new(true)
   local base = kept:read_snapshot(
     { wait_text = function() end },
     file,

@@ -1,0 +1,233 @@
+-- The reader of backups. The snapshots of an archive are backups too, so every command reads and
+-- checks them here. src/store/snapshot/backup.h describes the format.
+--
+-- A backup has up to three sections: the snapshot, the file of the SQL tables, and a history. The
+-- reader takes the bytes in pieces of any size. Its parser runs in a coroutine, which yields when
+-- it needs more of them.
+--
+-- `feed` and `finish` fail by returning nil, an error code and a text. The reader must then be
+-- closed.
+local archive = require "moonclave.archive"
+
+local HEAD, HEAD_MAGIC = "<c4I1xxxI4I4i8i8i8i8", "mcB1"
+local TRAILER, TRAILER_MAGIC = "<c4I4i8", "mcBE"
+local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1"
+local BLOCK_BYTES, CHECKSUM_BYTES = 65536, 8
+local META_BYTES_MAX = 16 << 20 -- the most that a damaged head can make the reader buffer
+
+local M = {}
+
+-- A reader has:
+--   input, at       the bytes that were fed and not parsed yet begin at this position of `input`
+--   position        how many bytes of the file are parsed
+--   section         "snapshot", "tables" or "history"
+--   section_start   its position in the file
+--   part            of that section: "head", "data" or "trailer"
+--   heads           by section: { cluster, time_ms, app, checksum, meta (see archive.meta) }
+--   output          by section: the pieces of data that were parsed and not returned yet
+--   contents        the decoded snapshot (src/bindings/archive.c), unless `checksums_only`
+local Reader = {}
+Reader.__index = Reader
+
+local function hex(number) return ("%016x"):format(number) end
+
+-- ---- the parser ----
+
+-- Stops the parser if the results of a call are a failure. Otherwise returns the first result.
+local function check(result, code, text)
+  return result or error({ code = code, message = text }, 0)
+end
+
+local function damaged(position, text, ...)
+  check(nil, "corrupt", ("at byte %d: %s"):format(position, text:format(...)))
+end
+
+local function take(self, size)
+  while #self.input - self.at + 1 < size do
+    self.input, self.at = self.input:sub(self.at) .. coroutine.yield(), 1
+  end
+  self.at, self.position = self.at + size, self.position + size
+  return self.input:sub(self.at - size, self.at - 1)
+end
+
+-- The format level is checked before the checksum, which only a program of that level can verify.
+local function parse_head(self)
+  local start, fixed = self.position, take(self, HEAD:packsize())
+  local magic, level, block_bytes, meta_bytes, cluster, time_ms, app, checksum =
+    HEAD:unpack(fixed)
+  if magic ~= HEAD_MAGIC then damaged(start, "this is not a backup of Moonclave") end
+  check(archive.check_format(level))
+  if block_bytes ~= BLOCK_BYTES or meta_bytes > META_BYTES_MAX then
+    damaged(start, "its head is damaged")
+  end
+  local encoded = take(self, meta_bytes)
+  if
+    checksum ~= archive.checksum(encoded, archive.checksum(fixed:sub(1, -CHECKSUM_BYTES - 1)))
+  then
+    damaged(start, "its head is damaged: the checksum does not match")
+  end
+  local meta, code, text = archive.meta(encoded)
+  if not meta then check(nil, code, ("at byte %d: %s"):format(start + #fixed, text)) end
+  return { cluster = cluster, time_ms = time_ms, app = app, checksum = checksum, meta = meta }
+end
+
+-- Parses the snapshot or the SQL tables, which have the same form.
+local function parse_section(self, section)
+  self.section, self.part, self.section_start = section, "head", self.position
+  local head = parse_head(self)
+  local decodes = section == "snapshot" and not self.checksums_only
+  if decodes then self.contents = archive.contents(head.meta.bytes) end
+  self.heads[section], self.part = head, "data"
+
+  local size, sum = head.meta.size, head.checksum
+  for offset = 0, size - 1, BLOCK_BYTES do
+    local start, checksum = self.position, ("<i8"):unpack(take(self, CHECKSUM_BYTES))
+    local block = take(self, math.min(size - offset, BLOCK_BYTES))
+    if checksum ~= archive.checksum(block, offset) then
+      local number, count = offset // BLOCK_BYTES + 1, (size - 1) // BLOCK_BYTES + 1
+      damaged(start, "a block of its data is damaged (block %d of %d)", number, count)
+    end
+    if decodes then check(self.contents:feed(block)) end
+    table.insert(self.output[section], block)
+    sum = archive.checksum(("<i8i8"):pack(sum, checksum))
+  end
+
+  self.part = "trailer"
+  local start = self.position
+  if take(self, TRAILER:packsize()) ~= TRAILER:pack(TRAILER_MAGIC, 0, sum) then
+    damaged(start, "its trailer is damaged")
+  end
+  return head.meta
+end
+
+-- A history has no size in its head, so `finish` checks it.
+local function parse(self)
+  local snapshot = parse_section(self, "snapshot")
+  local tables = snapshot.has_tables and parse_section(self, "tables") or snapshot
+  if tables.index ~= snapshot.index or tables.state_hash ~= snapshot.state_hash then
+    check(nil, "corrupt", "its SQL tables are those of another backup")
+  end
+  self.section = "history"
+  table.insert(self.output.history, self.input:sub(self.at))
+  while true do
+    table.insert(self.output.history, (coroutine.yield()))
+  end
+end
+
+-- ---- the reader ----
+
+-- Returns a reader, which must be closed. It decodes and checks the state, and keeps it in memory.
+-- With `checksums_only` it keeps nothing, and has neither `system` nor `state`.
+function M.new(checksums_only)
+  local self = setmetatable(
+    {
+      checksums_only = checksums_only,
+      parser = coroutine.create(parse),
+      input = "",
+      at = 1,
+      position = 0,
+      heads = {},
+      output = { snapshot = {}, tables = {}, history = {} },
+    },
+    Reader
+  )
+  assert(coroutine.resume(self.parser, self))
+  return self
+end
+
+function Reader:close()
+  if self.contents then self.contents:close() end
+end
+Reader.__close = Reader.close
+
+-- Takes the next bytes of the file. Returns the checked bytes of the snapshot, and those of the SQL
+-- tables, that have become complete. Either may be empty.
+function Reader:feed(bytes)
+  local parsed, err = coroutine.resume(self.parser, bytes)
+  if not parsed and type(err) ~= "table" then error(err, 0) end
+  if not parsed then return nil, err.code, err.message end
+  local output = self.output
+  local data, rows = table.concat(output.snapshot), table.concat(output.tables)
+  output.snapshot, output.tables = {}, {}
+  return data, rows
+end
+
+-- Returns the bytes that go between a backup and its history.
+function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
+
+-- Checks the bytes after the snapshot and the tables, and sets `history` if there are any. Returns
+-- what is wrong with them, or nil.
+local function check_history(self)
+  local rest = table.concat(self.output.history)
+  self.output.history = {}
+  if rest == "" then return nil end
+  local head, history =
+    rest:sub(1, HISTORY_HEAD:packsize()), rest:sub(HISTORY_HEAD:packsize() + 1)
+  if head == M.history_head(history) then
+    self.history = history
+    return nil
+  end
+  return ("at byte %d: %s"):format(
+    self.position,
+    head:sub(1, #HISTORY_MAGIC) == HISTORY_MAGIC
+        and "its history is damaged or cut short; the bytes before it are a complete backup"
+      or "there are bytes after its end"
+  )
+end
+
+-- Returns why the file must not end here, or nil.
+local function check_end(self, without_rows)
+  if self.section == "history" then return check_history(self) end
+  if self.section == "tables" and without_rows then return nil end
+  local size = self.position + #self.input - self.at + 1
+  if size == 0 then return "it is empty" end
+  if size == self.section_start then
+    return "it ends before the rows of its SQL tables: `restore --without-rows` restores the rest"
+  end
+  return ("at byte %d: it ends in the middle of its %s"):format(size, self.part)
+end
+
+-- Checks the whole backup after its last byte. With `without_rows`, the SQL tables may be missing.
+-- Afterwards the reader has `history`, the bytes of one (cli/history.lua), or nil.
+--
+-- Returns true with `checksums_only`. Otherwise returns { app, bytes (of the snapshot), checksum,
+-- cluster, format_level, index, items, keys, members = list of { address, id, role }, sessions,
+-- settings, state_hash, tables (the size of their file, if the app has any), term, time_ms }.
+-- Hashes and the cluster are 16 hexadecimal digits.
+function Reader:finish(without_rows)
+  local problem = check_end(self, without_rows)
+  if problem then return nil, "corrupt", problem end
+  if self.checksums_only then return true end
+  local about, code, text = self.contents:finish()
+  if not about then return nil, code, text end
+  local head, tables = self.heads.snapshot, self.heads.tables
+  if about.app ~= hex(head.app) then
+    return nil, "corrupt", "its app is not the one named in its head"
+  end
+  about.members = {}
+  for i, server in ipairs(about.servers) do
+    local role = server.role == "learner" and "learner" or "voter"
+    about.members[i] = { address = server.address or "", id = server.id, role = role }
+  end
+  about.servers, about.outgoing = nil, nil
+  about.checksum, about.cluster, about.time_ms =
+    hex(head.checksum), hex(head.cluster), head.time_ms
+  about.index, about.term, about.bytes = head.meta.index, head.meta.term, head.meta.size
+  about.state_hash = hex(head.meta.state_hash)
+  about.tables = head.meta.has_tables and (tables and tables.meta.size or 0) or nil
+  return about
+end
+
+-- Returns where the snapshot comes from: { cluster (an integer), index, chain, meta (encoded) }.
+-- With `without_rows`, a restore with that meta leaves the SQL tables empty.
+function Reader:origin(without_rows)
+  local head = self.heads.snapshot
+  local meta = archive.meta(head.meta.bytes, without_rows)
+  return { cluster = head.cluster, index = meta.index, chain = meta.chain, meta = meta.bytes }
+end
+
+-- These two return the app and its state. src/bindings/archive.c describes them.
+function Reader:system() return self.contents:system() end
+function Reader:state(take_piece) return self.contents:state(take_piece) end
+
+return M
