@@ -29,22 +29,24 @@ end
 
 -- Written at format level 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
-  bWNCMQEAAAAAAAEAyQAAAFGnv5TjgpGFzX0esqIBAAA3iXoli4Yg+f3zS5PJVkrcAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAAEyf+BHDudKkK
-  1l08UZ42P+c1FTYaI6Ds8gMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAm8znH8AVaQiEqG91dGdvaW5nkKhwcmV2aW91cwCnc2VydmVyc5GGqWFk
-  ZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzVa5omlkom4xq2luY2FybmF0aW9uz2AAEwKijhGzpmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3Zl
-  cnNpb24BqMgUqfA5AEqJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5j
-  dGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBzdGF0ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNt
-  CqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNvbmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZM98k3g1HDckUahzZXF1
-  ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGltZV9tc88AAAGish51HaRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbtPo+K9PBeIetahjbG9ja19t
-  c88AAAGish59zaVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZM8rjBb6nBsM8qhzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
-  ZV9tc88AAAGish59zaxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAHyTeDUcNyoc2Vzc2lvbnPPaWL1AV0h
-  pF+oc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsmNvbW1hbmRfbWVtb3J5X21heM4QAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgvrwgC1
-  aWRlbXBvdGVuY3lfYnl0ZXNfbWF4zgwAAACyaWRlbXBvdGVuY3lfbWF4X21zzgUmXACyaWRlbXBvdGVuY3lfbWluX21zzgAEk+CybWlncmF0
-  ZV9tZW1vcnlfbWF4zkAAAACxbWlncmF0ZV9zdGVwc19tYXjOdzWUALFzZXNzaW9uX2J5dGVzX21heM4QAAAAsnNlc3Npb25fdGltZW91dF9t
-  c84ANu6ArnNlc3Npb25fd2luZG93zICsc2Vzc2lvbnNfbWF4zScQr3N0YXRlX2J5dGVzX21heACFqGNsb2NrX21zzwAAAaKyHn3NqGtleV9o
-  ZWFkxHgAAAAAAAAAAAAAAAAAAAAAIAAAAAAAAAABAAAAAAAAADxLAAAAAAAA4JMEAAAAAADgkwQAAAAAAAAAAAAAAAAAZ0gBkLq5QmbyDBuc
-  +haMKwAAAAAAAAAAvjIeag7Uf1jP93MBw1zD5zxLAAAAAKeQK5n/EPizAcOka2V5c4Ckb3BlboHPAAHyTeDUcOCFpmFjdGl2Zc8AAAGish58
-  wqVmbG9vcgClb3duZXIApHJhbmsAp3JlcGxpZXOAp3ZlcnNpb24BgqFhAaFiksOkdGV4dG1jQkUAAAAA/zyzZjwvOy0=
+  bWNCMQEAAAAAAAEAyQAAAEKlC8s8a6TO6pwTt6IBAAA3iXoli4Yg+W72WlIqjRa7AQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
+  YwEYlxzpWIThJGlUjt1hcOc1FTYaI6Ds7QMAAAAAAAAAAAAAAAAAAHkAAAAAAAAA7SE4WnrkDoiEqG91dGdvaW5nkKhwcmV2
+  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzWMSomlkom4xq2luY2FybmF0aW9uz4gHcnD8x5q5
+  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24BVUQYkH2AhSyJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh
+  2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5jdGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBzdGF0
+  ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNtCqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNv
+  bmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNPuNg3mtBmO6qhzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVy
+  bQGndGltZV9tc88AAAGitxOcsaRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbs8JwDo8ISft7KhjbG9ja19tc88AAAGitxOc
+  6qVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZNOKtQkN+/zOtahzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
+  ZV9tc88AAAGitxOc6qxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAO42Dea0Gaoc2Vzc2lv
+  bnPT7He32RtOnI2oc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgCYloC1aWRlbXBv
+  dGVuY3lfYnl0ZXNfbWF4zgoAAACyaWRlbXBvdGVuY3lfbWF4X21zzgUmXACyaWRlbXBvdGVuY3lfbWluX21zzgAEk+CxbWln
+  cmF0ZV9zdGVwc19tYXjOC+vCALBxdWVyeV9tZW1vcnlfbWF4zhAAAACvcXVlcnlfc3RlcHNfbWF4zgvrwgCxc2Vzc2lvbl9i
+  eXRlc19tYXjOEAAAALJzZXNzaW9uX3RpbWVvdXRfbXPOADbugK5zZXNzaW9uX3dpbmRvd8yArHNlc3Npb25zX21heM0nEK9z
+  dGF0ZV9ieXRlc19tYXgAhahjbG9ja19tc88AAAGitxOc6qhrZXlfaGVhZMR4AAAAAAAAAAAAAAAAAAAAACAAAAAAAAAAAQAA
+  AAAAAABfSQAAAAAAAOCTBAAAAAAA4JMEAAAAAAAAAAAAAAAAAA+bFAwojyhStc78+w0JtYoAAAAAAAAAAHGkcvDmumDVGzhC
+  89EKGQJfSQAAAACnkCuZ/xD4swHDpGtleXOApG9wZW6BzwADuNg3mtBphaZhY3RpdmXPAAABorcTnMmlZmxvb3IApW93bmVy
+  AKRyYW5rAKdyZXBsaWVzgKd2ZXJzaW9uAYKhYQGhYpLDpHRleHRtY0JFAAAAAMCthFGPvr0z
 ]]
 
 local function with_file(bytes, body)
@@ -102,29 +104,29 @@ describe("a backup's bytes", function()
   it("are those of format level 1", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
-    assert.equal(1798284672461, found.time_ms)
+    assert.equal(1798367845610, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
     for _, field in ipairs {
       '"app":"f920868b257a8937"',
-      '"bytes":1010',
-      '"checksum":"dc4a56c9934bf3fd"',
-      '"cluster":"859182e394bfa751"',
+      '"bytes":1005',
+      '"checksum":"bb168d2a525af66e"',
+      '"cluster":"cea46b3ccb0ba542"',
       '"index":5',
       '"items":3',
       '"keys":1',
       '"sessions":1',
       '"term":1',
-      '"members":[{"address":"127.0.0.1:22201","id":"n1","role":"voter"}]',
+      '"members":[{"address":"127.0.0.1:25362","id":"n1","role":"voter"}]',
       '"session_window":128',
       '"state_hash":"eca0231a361535e7"',
-      '"time_ms":1798284672461',
+      '"time_ms":1798367845610',
     } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
     assert.matches("a complete backup, all checksums and hashes match", text)
-    assert.matches("index     5, term 1, 2026-12-26 11:31:12 UTC", text, 1, true)
+    assert.matches("index     5, term 1, 2026-12-27 10:37:25 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 
@@ -655,17 +657,17 @@ describe("Ctrl-C", function()
     local code, text, asked = restore "chunk"
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
-    assert.equal("members status config begin chunk abort", asked)
+    assert.equal("members status config members members status begin chunk abort", asked)
     code, text, asked = restore "begin" -- what is begun is ended, too
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
-    assert.equal("members status config begin abort", asked)
+    assert.equal("members status config members members status begin abort", asked)
   end)
 
   it("while it is asked to switch takes nothing back: what is done is told", function()
     local text, asked = expect.exit(0, restore "commit")
     assert.matches("restored at index 9", text)
-    assert.equal("members status config begin chunk commit", asked)
+    assert.equal("members status config members members status begin chunk commit", asked)
   end)
 
   it("is not needed where less time is given than one attempt takes", function()
