@@ -577,7 +577,6 @@ static int note_damage(void *damaged, int count, char **values, char **names)
 static enum error_code check_received(struct store_tables *tables, enum tables_file which,
                                       struct tables_report *report)
 {
-    assert(which != TABLES_OWN);
     struct store_file file;
     sqlite3 *db = NULL;
     bool damaged = false;
