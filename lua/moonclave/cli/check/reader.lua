@@ -5,7 +5,7 @@
 -- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index"
 -- (base, key: the text of a constant key, or nil), "call" (target, arguments, method), "table"
 -- (items), "function" (scope), "value", "other" (operator, with left and right or with operand).
--- A variable is { name, line, scope, attribute, value: its first value }. A scope is a function: {
+-- A variable is { name, line, scope, value: its first value }. A scope is a function: {
 -- parent, line, parameters, name: as it is written }; parent is nil for the file itself.
 local keywords = require "moonclave.cli.printer".keywords
 
@@ -137,8 +137,6 @@ end
 local function say(self, what, ...)
   local heard = self.listener[what]
   if heard then heard(self.listener, ...) end
-  local second = self.listener.second
-  if second and second[what] then second[what](second, ...) end
 end
 
 local function declare(self, name, line, value)
@@ -159,7 +157,7 @@ local function find(self, name)
   return nil
 end
 
-local function open(self) self.block = { outer = self.block, scope = self.scope, facts = {} } end
+local function open(self) self.block = { outer = self.block, scope = self.scope } end
 local function close(self) self.block = self.block.outer end
 
 local expression, statements
@@ -345,38 +343,29 @@ end
 
 local function block_until(self, ...)
   open(self)
-  local block = self.block
   statements(self)
   close(self)
   for _, word in ipairs { ... } do
     take(self, word)
   end
-  return block
 end
 
 local statement = {}
 
 statement["if"] = function(self)
-  local after, all_return = self.block.facts, true
-  open(self)
   repeat
     take(self)
-    local condition = expression(self)
-    say(self, "test", condition)
+    expression(self)
     take(self, "then")
-    self.block.facts[condition] = true
-    all_return = block_until(self).returns and all_return
-    self.block.facts[condition] = false
-    if all_return then after[condition] = false end
+    block_until(self)
   until peek(self) ~= "elseif"
   if accept(self, "else") then block_until(self) end
-  close(self)
   take(self, "end")
 end
 
 statement["while"] = function(self)
   take(self)
-  say(self, "test", expression(self))
+  expression(self)
   take(self, "do")
   block_until(self, "end")
 end
@@ -391,7 +380,7 @@ statement["repeat"] = function(self)
   open(self)
   statements(self)
   take(self, "until")
-  say(self, "test", expression(self))
+  expression(self)
   close(self)
 end
 
@@ -401,11 +390,10 @@ statement["for"] = function(self)
   while accept(self, ",") do
     names[#names + 1] = take(self, "name")
   end
-  local generic = take(self).type == "in"
+  take(self) -- `=` or `in`
   local values = expressions(self)
   take(self, "do")
   open(self)
-  self.block.loop = generic and values
   for _, token in ipairs(names) do
     declare(self, token.text, token.line, { kind = "walked", of = values[1] })
   end
@@ -441,27 +429,19 @@ statement["local"] = function(self)
   repeat
     names[#names + 1] = take(self, "name")
     if accept(self, "<") then
-      names[#names].attribute = take(self, "name").text
+      take(self, "name")
       take(self, ">")
     end
   until not accept(self, ",")
   local values = accept(self, "=") and expressions(self) or {}
   for i, token in ipairs(names) do
-    local variable = declare(self, token.text, token.line, values[i])
-    variable.attribute = token.attribute
-    say(self, "declare", variable, self.scope)
+    declare(self, token.text, token.line, values[i])
   end
 end
 
 statement["return"] = function(self)
   take(self)
-  local values = not BLOCK_ENDS[peek(self)] and peek(self) ~= ";" and expressions(self) or {}
-  local block = self.block
-  block.returns = true
-  while #values == 1 and values[1].kind == "call" and block and block.scope == self.scope do
-    if block.loop then say(self, "tail_call", values[1], block.loop) end
-    block = block.outer
-  end
+  if not BLOCK_ENDS[peek(self)] and peek(self) ~= ";" then expressions(self) end
   accept(self, ";")
 end
 
@@ -501,9 +481,7 @@ function statements(self)
 end
 
 ---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key,
----line, value), declare(variable, scope), assign(target, value, scope), enter(scope),
----test(condition), length(node, line), binary(node), tail_call(node, the values of a generic `for`
----around it). Then it calls those of `listener.second`.
+---line, value), assign(target, value, scope), enter(scope), binary(node).
 ---@param text string
 ---@param listener table
 ---@return table<integer, string> comments  by line
@@ -521,18 +499,5 @@ end
 
 ---Returns the function that is being read now, while the listener is called.
 function M.scope(listener) return listener.reader.scope end
-
----Returns the conditions of `if` whose outcome is known in the code that is being read now.
----@return table<table, boolean>
-function M.facts(listener)
-  local facts, block = {}, listener.reader.block
-  while block do
-    for condition, outcome in pairs(block.facts) do
-      facts[condition] = outcome
-    end
-    block = block.outer
-  end
-  return facts
-end
 
 return M

@@ -5,7 +5,6 @@
 -- fsm.lua and what it requires run in the sandbox. Which globals exist there, and what to use
 -- instead, is asked of the sandbox itself, so that the two cannot disagree.
 local reader = require "moonclave.cli.check.reader"
-local releases = require "moonclave.cli.check.releases"
 
 local M = {}
 
@@ -176,7 +175,10 @@ local function changes(self, node, root, what)
   end
 end
 
+function listener:field(key, line) self.fields[key] = line end
+
 function listener:assign(target, value)
+  if target.key then self:field(target.key, target.line) end
   if target.kind == "name" then
     if not target.variable then
       self.written[#self.written + 1] = target
@@ -189,9 +191,7 @@ function listener:assign(target, value)
   end
   local root = root_of(target)
   if not root then return end
-  if root.variable and is_of_state(root.variable) then
-    return self.second:store(value, target.line)
-  end
+  if root.variable and is_of_state(root.variable) then return end
   if not root.variable then
     if target.base == root then
       self.written[#self.written + 1] = { name = path_of(target), line = target.line }
@@ -245,12 +245,7 @@ function listener:call(node)
   local changed = node.arguments[target.key == "move" and #node.arguments or 1]
   local root = changed and root_of(changed)
   if not root then return end
-  if root.variable and is_of_state(root.variable) then
-    if target.key == "insert" then
-      self.second:store(node.arguments[#node.arguments], node.line)
-    end
-    return
-  end
+  if root.variable and is_of_state(root.variable) then return end
   if target.key == "move" and #node.arguments < 5 then return end
   changes(self, node, root, ("`table.%s`"):format(target.key))
 end
@@ -339,15 +334,20 @@ end
 ---  exists
 ---@return moonclave.cli.check.finding[]
 function M.check(file, text, sandbox)
-  local self =
-    setmetatable({ file = file, findings = {}, globals = {}, written = {} }, listener)
-  self.second = releases.new(
-    self,
-    function(line, rule, what) find(self, line, rule, "%s", what) end
+  local self = setmetatable(
+    { file = file, findings = {}, globals = {}, written = {}, fields = {} },
+    listener
   )
   local comments = reader.read(text, self)
   check_globals(self, sandbox)
-  self.second:finish()
+  if self.fields.__lt and not self.fields.__le then
+    find(
+      self,
+      self.fields.__lt,
+      "order",
+      "only some builds of Lua use __lt for `<=` and `>=`: define __le too"
+    )
+  end
   return sort_and_filter(self.findings, comments)
 end
 

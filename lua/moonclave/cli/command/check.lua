@@ -8,8 +8,6 @@ what to do about it:
   not there     a global that state machines do not have: os, io, print ...
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
   order         __lt without __le: `<=` differs between builds of Lua
-  release       code whose outcome differs between releases of Lua: a caught error text in the state, a __close that
-                raises, the length of a list with a nil in it ...
   kept outside  a variable outside the state that a function changes after loading
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails
