@@ -113,7 +113,6 @@ static bool turn(void *context)
 {
     struct node *node = context;
     if (node->host == NULL || node->workers == NULL) return false;
-    server_machine_idle(node->server);
     net_run_deferred(node->net);
     bool more = host_turn(node->host);
     /* If the host has more work, it continues in the next iteration, after its messages and writes

@@ -30,8 +30,6 @@ struct connection {
     struct pending_list pending;
     size_t kept_bytes; /* as last given to client_memory_keep */
     struct deferred deferred;
-    /* is deferred when the machine is no longer busy; null: nothing waits for that */
-    struct deferred *after_machine;
     bool ended;    /* the client sends no more */
     bool asked;    /* a request of the client has been checked, so its role is known */
     bool archives; /* the client has made a request of an archiver */

@@ -75,7 +75,6 @@ struct server {
     struct host *host; /* null before server_start */
     const struct settings *settings;
     uint64_t started_ms;
-    bool waits_for_machine; /* a connection may have `after_machine` */
     /* the node has once applied all that was committed, so it knows roles and revoked names */
     bool caught_up;
     bool leaving; /* a stop is announced or has begun: clients are to go elsewhere */

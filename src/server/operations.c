@@ -59,8 +59,7 @@ static const struct operation operations[] = {
     {ROLE_OPERATE, "backup/log", NULL, NULL, .does = OPERATION_LOG},
     {ROLE_OPERATE, "backup/archived", NULL, NULL, .does = OPERATION_ARCHIVED},
     {ROLE_ADMIN, "secret/", NULL, NULL, .does = OPERATION_SECRET},
-    {ROLE_ADMIN, "console/eval", NULL, NULL, .does = OPERATION_EVAL},
-    {ROLE_ADMIN, "console/cancel", NULL, NULL, .does = OPERATION_CANCEL},
+    {ROLE_ADMIN, "console/eval", NULL, NULL, .does = OPERATION_EVAL, .kind = REQUEST_QUERY},
     {ROLE_READ, NULL, "GET, HEAD", "/v1/openapi.json", .does = OPERATION_OPENAPI},
     {ROLE_ANYBODY, "auth", NULL, NULL, .does = OPERATION_AUTH},
     {ROLE_ANYBODY, "cluster/expect", NULL, NULL, .does = OPERATION_EXPECT},
@@ -123,8 +122,7 @@ const struct operation *operation_next(const struct operation *operation)
 enum operation_access operation_access(const struct operation *operation)
 {
     if (operation == NULL) return ACCESS_CLIENTS;
-    if (operation->does == OPERATION_EVAL || operation->does == OPERATION_CANCEL)
-        return ACCESS_LOCAL;
+    if (operation->does == OPERATION_EVAL) return ACCESS_LOCAL;
     return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_ADMIN
                ? ACCESS_CLIENTS
                : ACCESS_OPERATORS;

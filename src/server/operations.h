@@ -24,7 +24,6 @@ enum operation_does {
     OPERATION_OPENAPI,     /* describes the app's routes */
     OPERATION_SECRET,      /* says whether the node has one of the app's secrets */
     OPERATION_EVAL,        /* runs Lua on the node */
-    OPERATION_CANCEL,      /* ends the Lua that OPERATION_EVAL has started */
     OPERATION_AUTH,        /* identifies the client by a token */
     OPERATION_EXPECT,      /* names the cluster that the client expects */
 };

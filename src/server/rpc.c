@@ -24,9 +24,8 @@
  *                    that cluster
  *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a
  *                    value
- *   console/eval     params [text]: runs Lua on this node, over its unix socket only
- *                    (script/console/console.h)
- *   console/cancel   ends that Lua
+ *   console/eval     a stale query that runs Lua, over the node's unix socket only. Its argument is
+ *                    the request of lua/moonclave/console.lua
  *
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals
  * also have "rejected": true, because their codes may have the names of ours. (HTTP has its status
@@ -42,32 +41,26 @@
 #include "base/msgpack/mp.h"
 #include "protocol/import.h"
 #include "protocol/wire/rpc.h"
-#include "script/console/console.h"
 #include "server/connections.h"
 #include "server/operations.h"
 #include "server/options.h"
 
-#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
 #define IN_FLIGHT_MAX 8192
 /* of a message, and of unsent answers, until a client has authenticated */
 #define ANONYMOUS_BYTES_MAX 4096
-#define SLICE_US            250        /* of a client's Lua; a turn has a few slices */
 #define NO_ANSWER           UINT64_MAX /* the id of a notification */
 
 struct rpc_client {
     struct connection base;
     struct rpc_parser parser;
-    struct backup *backup;   /* null: none is open */
-    uint64_t backup_id;      /* of the last message about the backup */
-    uint64_t cluster;        /* the id of the cluster that the client expects; 0: any */
-    struct console *console; /* keeps the globals of its Lua; null: the client has run none */
-    struct deferred slice;   /* runs its Lua */
-    bool evaluating; /* its Lua has not ended; unless `slice` is listed, it waits for the machine */
-    uint64_t eval_id; /* of the message that waits for that Lua */
-    bool paused;      /* the client is not read for now */
+    struct backup *backup; /* null: none is open */
+    uint64_t backup_id;    /* of the last message about the backup */
+    uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
+    bool has_evaluated;    /* the client has called console/eval */
+    bool paused;           /* the client is not read for now */
 };
 
 /* ---- answers ---- */
@@ -178,6 +171,12 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
     buffer_clear(body);
     if (operation != NULL && operation->does == OPERATION_IMPORT) {
         buffer_append_text(body, IMPORT_HEAD);
+        mp_write_raw(body, arguments);
+    } else if (operation != NULL && operation->does == OPERATION_EVAL) {
+        /* It must run on this node, also without a leader. */
+        request.consistency = CONSISTENCY_STALE;
+        client->has_evaluated = true;
+        buffer_append_text(body, FSM_CONSOLE_HEAD);
         mp_write_raw(body, arguments);
     } else if (request.kind != REQUEST_SESSION) {
         mp_write_array(body, 2);
@@ -319,65 +318,6 @@ static enum error_code authenticate(struct rpc_client *client, uint64_t id, stru
     return error->code;
 }
 
-/* ---- Lua that runs on this node, in slices beside the node's other work ---- */
-
-static const struct state *console_state(void *context)
-{
-    const struct server *server = context;
-    /* a finalizer may ask at any time */
-    return host_machine_busy(server->host) ? NULL : fsm_state(server->fsm);
-}
-
-static void console_report(void *server, const char *method, struct buffer *out)
-{
-    bool known = operation_write_for_script(server, slice_text(method), out);
-    assert(known);
-}
-
-/* Runs the Lua for SLICE_US. It is cancelled if the client has left, but not if the client has only
- * stopped sending. */
-static void run_slice(void *context)
-{
-    struct rpc_client *client = context;
-    struct buffer out = {0};
-    struct error error;
-    enum error_code code;
-    if (host_machine_busy(client->base.server->host)) {
-        client->base.after_machine = &client->slice;
-        client->base.server->waits_for_machine = true;
-        return;
-    }
-    if (client->base.ended && net_stream_hung_up(client->base.stream))
-        console_cancel(client->console);
-    client->evaluating = console_step(client->console, SLICE_US, &out, &code, &error);
-    if (client->evaluating)
-        net_defer(client->base.server->net, &client->slice);
-    else if (code == ERROR_OK)
-        send_reply(client, client->eval_id, &(struct reply){ERROR_OK, buffer_slice(&out)});
-    else
-        send_error(client, client->eval_id, code, error.text);
-    buffer_deinit(&out);
-}
-
-static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice params,
-                            struct error *error)
-{
-    const struct console_ports ports = {client->base.server, console_state, console_report};
-    struct slice text;
-    if (client->evaluating)
-        return error_set(error, ERROR_OVERLOADED,
-                         "this connection is already running something: console/cancel ends it");
-    if (!read_one_string(params, &text))
-        return error_set(error, ERROR_BAD_REQUEST, "params are [text], the Lua to run");
-    if (client->console == NULL) client->console = console_new(&ports);
-    if (console_begin(client->console, text, error) != ERROR_OK) return error->code;
-    client->eval_id = id;
-    client->evaluating = true;
-    client->slice = (struct deferred){.run = run_slice, .context = client};
-    net_defer(client->base.server->net, &client->slice);
-    return ERROR_OK;
-}
-
 /* ---- the cluster that the client expects ---- */
 
 static enum error_code expect_cluster(struct rpc_client *client, uint64_t id, struct slice params,
@@ -451,10 +391,6 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
     case OPERATION_ARCHIVED: return note_archived(client, id, params, error);
     case OPERATION_STATE: return browse(client, id, params, error);
     case OPERATION_EVENTS: return subscribers_poll(&client->base, id, params, error);
-    case OPERATION_EVAL: return eval(client, id, params, error);
-    case OPERATION_CANCEL:
-        if (client->evaluating) console_cancel(client->console);
-        return send_nil(client, id);
     case OPERATION_AUTH: return authenticate(client, id, params, error);
     case OPERATION_EXPECT: return expect_cluster(client, id, params, error);
     default: return submit(client, id, operation, name, params, error);
@@ -491,6 +427,17 @@ static bool waits_for_roles(const struct rpc_client *client, struct slice method
            !connection_is_anonymous(&client->base) &&
            client->base.principal.access.role < ROLE_ADMIN &&
            operation_access(operation_of_method(method, &(struct slice){0})) == ACCESS_CLIENTS;
+}
+
+/* A client that has stopped sending still gets its answers. But if the REPL has closed its socket,
+ * as
+ * it does at Ctrl-C, the Lua that it has sent must stop. */
+static bool waits_for_answers(const struct rpc_client *client)
+{
+    const struct connection *connection = &client->base;
+    if (client->has_evaluated && net_stream_hung_up(connection->stream)) return false;
+    return connection->pending.count > 0 ||
+           connection->server->ports.backup_is_busy(client->backup);
 }
 
 static void pump(void *context)
@@ -533,8 +480,7 @@ static void pump(void *context)
                            !client->paused && net_stream_input(connection->stream).size > 0);
     if (client->paused)
         net_stream_pause(connection->stream);
-    else if (connection->ended && connection->pending.count == 0 &&
-             !server->ports.backup_is_busy(client->backup) && !client->evaluating)
+    else if (connection->ended && !waits_for_answers(client))
         connection_finish(connection);
     else
         net_stream_resume(connection->stream);
@@ -545,7 +491,7 @@ static void pump(void *context)
 static bool is_busy(const void *context)
 {
     const struct rpc_client *client = context;
-    return client->base.pending.count > 0 || client->backup != NULL || client->console != NULL;
+    return client->base.pending.count > 0 || client->backup != NULL;
 }
 
 static void close_client(void *context)
@@ -553,8 +499,6 @@ static void close_client(void *context)
     struct rpc_client *client = context;
     connection_deinit(&client->base);
     client->base.server->ports.backup_end(client->backup);
-    net_cancel_deferred(client->base.server->net, &client->slice);
-    console_free(client->console);
     memory_free(client);
 }
 

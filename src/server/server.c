@@ -56,17 +56,6 @@ enum error_code server_start(struct server *server, struct host *host, struct er
     return auth_open(server, error);
 }
 
-void server_machine_idle(struct server *server)
-{
-    if (!server->waits_for_machine || host_machine_busy(server->host)) return;
-    server->waits_for_machine = false;
-    for (struct connection *at = LIST_FIRST(&server->connections.all); at != NULL;
-         at = LIST_NEXT(at, link)) {
-        if (at->after_machine != NULL) net_defer(server->net, at->after_machine);
-        at->after_machine = NULL;
-    }
-}
-
 /* A node is ready before it knows all that is committed. A new leader needs an entry of its own
  * term for that, and appends tell a follower only about the entries that it has. */
 void server_turn(struct server *server, uint64_t leader_commit)

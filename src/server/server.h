@@ -115,9 +115,6 @@ enum error_code server_start(struct server *server, struct host *host, struct er
 /* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
  * each turn. `leader_commit` is the commit index in the last hello of a leader. */
 void server_turn(struct server *server, uint64_t leader_commit);
-/* Lets consoles continue that have waited for a long call of the machine, unless that is still
- * busy. */
-void server_machine_idle(struct server *server);
 /* Returns whether this node should get requests: the answer of /readyz. */
 bool server_ready(const struct server *server);
 /* From now on, the server is not ready, and closes each HTTP connection after its answer. It still

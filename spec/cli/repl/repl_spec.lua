@@ -872,12 +872,14 @@ error "not reached"
       assert.equal("socket", socket.type)
       assert.equal(384, socket.mode & 511) -- 0600
       run { address, "-e", 'for i = 1, 9 do put{ key = "k" .. i, value = ("v"):rep(i) } end' }
+      cluster.eventually(
+        "n2 has applied the commands",
+        function() return run { data, "-e", "assert(state.items.k9)" } == 0 end
+      )
       local code, text, complaint = run {
         data,
         "-e",
         "status().id",
-        "-e",
-        "while status().applied_index < status().commit_index do end",
         "-e",
         "state.items.k3.value",
         "-e",
@@ -896,7 +898,7 @@ error "not reached"
         "-e",
         "tostring(state.items.k1)",
         "-e",
-        "state.items.none, rawget(_G, 'io'), os.execute",
+        "state.items.none, rawget(_G, 'io')",
         "-e",
         "next(state) ~= nil",
       }
@@ -904,7 +906,7 @@ error "not reached"
       assert.equal(0, code)
       assert.equal(
         "n2\nvvv\ntrue\ntable\n0\nk2\tvv\nk3\tvvv\nk9\ntrue\n3\nstate.items.k1 (2 keys)\n"
-          .. "nil\nnil\nnil\ntrue\n",
+          .. "nil\nnil\ntrue\n",
         text
       )
       for target, items in pairs {
@@ -955,47 +957,20 @@ error "not reached"
       end
     end)
 
-    it("lets nothing be written there, and nothing run on for ever", function()
+    it("runs Lua on a node as a query, which cannot write and has limits", function()
       -- Each row has an input, and a part of its error.
       for _, row in ipairs {
-        { "state.x = 1", "state cannot be written here" },
+        { "state.x = 1", "a query cannot change the state" },
         { "local a = 1\na()", "attempt to call a number value (local 'a')\n  2 | a()\n" },
-        { "local t = {} while true do t[#t + 1] = ('x'):rep(100000) end", "not enough memory" },
-        { "local function f() return 1 + f() end return f()", "ended: it ran" },
-        { "local function f() while true do pcall(f) end end f()", "ended: it ran" },
         {
-          "('a'):gsub('a', function() while true do pcall(error) end end)",
-          "where it cannot be interrupted",
+          "local s, t = ('x'):rep(100000), {} for i = 1, 1e9 do t[i] = s .. i end",
+          "query_memory_max",
         },
-        { "('a'):rep(3000):find('.-.-.-b')", "where it cannot be interrupted" },
-        { "('a'):rep(3000):gmatch('.-.-.-b')()", "where it cannot be interrupted" },
-        { "coroutine.wrap(table.move)({}, 1, 1e15, 2)", "where it cannot be interrupted" },
-        {
-          "coroutine.wrap(table.insert)(setmetatable({}, { __len = function() return "
-            .. "1e15 end }), 1, 1)",
-          "where it cannot be interrupted",
-        },
-        {
-          "local function f() while true do end end coroutine.wrap(xpcall)(f, f)",
-          "where it cannot be interrupted",
-        },
-        {
-          "local function f() while true do end end "
-            .. "coroutine.wrap(function() local _ <close> = setmetatable({}, "
-            .. "{ __close = f }) f() end)()",
-          "where it cannot be interrupted",
-        },
-        {
-          "setmetatable({}, { __gc = function() while true do end end })",
-          "__gc is not available",
-        },
-        { "assert(load(math.random))", "too long" },
-        {
-          "coroutine.wrap(function() while true do end end)()",
-          "where it cannot be interrupted",
-        },
-        { "coroutine.yield()", "outside a coroutine" },
-        { "load(string.dump(function() end))()", "attempt to call a nil value" },
+        { "local function f() return 1 + f() end return f()", "stack overflow" },
+        { "io.open 'x'", "io.open is not available" },
+        { "string.upper = nil", "cannot be changed" },
+        { "nothing", "there is no name nothing" },
+        { "error { code = 'mine', message = 'my own' }", "my own" },
         { "a b", "syntax error near 'b'" },
       } do
         local _, complaint = expect.exit(1, run { data, "-e", row[1] })
@@ -1005,32 +980,43 @@ error "not reached"
       assert.same({ 0, "n2\n" }, { code, text })
     end)
 
-    it("gives Lua's own results there from the functions that can be interrupted", function()
-      for _, text in ipairs {
-        "return #(''):rep(3e6) .. #('ab'):rep(2500, ',') .. ('ab'):rep(2001, ','):sub(-7)",
-        -- One call takes longer than the limit, and ends.
-        "return #('%q'):format(('\\0'):rep(1 << 20))",
-        "local t = {} for i = 1, 3000 do t[i] = i * 7919 % 3001 end table.sort(t) "
-          .. "table.insert(t, 2, 'x') "
-          .. "table.insert(t, table.remove(t, 1)) table.move(t, 1, 2500, "
-          .. "3) return table.concat(t, ' ')",
-        "local t = { 'a', 'c', 'b' } table.sort(t, function(a, "
-          .. "b) return a > b end) return table.concat(t)",
-        "local s = '' for k in ('a=1 b=2'):gmatch '(%a)=' do s = s .. "
-          .. "k end return (s:gsub('.', { a = 1.5 }))",
-        "return select(2, xpcall(error, string.upper, 'x')) .. "
-          .. "coroutine.wrap(coroutine.yield)('y')",
-        "return load 'return 1'()",
-      } do
-        local code, output, complaint = run { data, "-e", text }
-        assert.same({ 0, load(text)() .. "\n" }, { code, output }, complaint)
+    it("carries the globals of Lua on a node from one input to the next", function()
+      local function inputs(...)
+        local words = { data }
+        for _, text in ipairs { ... } do
+          table.move({ "-e", text }, 1, 2, #words + 1, words)
+        end
+        return run(words)
       end
-      assert.equal("0\n", (expect.exit(0, run { data, "-e", "#(''):rep(1e15)" })))
+      assert.same({ 0, "1\t2.5\tx\ttrue\n", "" }, {
+        inputs(
+          "t = { 1, a = { 2.5 } }",
+          "t[2], t.root = 'x', state",
+          "print(t[1], t.a[1], t[2], t.root == state)"
+        ),
+      })
+      assert.same(
+        { 0, "12\n", "" },
+        { inputs("function add(x) n = n + x end", "n = 5", "add(3)", "add(4)", "n") }
+      )
+      for text, why in pairs {
+        ["t = { print }"] = "a function is kept only",
+        ["t = {} t.t = t"] = "is within itself",
+        ["t = ('x'):rep(300000)"] = "256 KiB",
+      } do
+        local _, complaint = expect.exit(1, inputs(text, "pcall(function() return t end)", "t"))
+        assert.matches(
+          "t was not kept after its input: .*" .. why,
+          (complaint:gsub("%s+", " "))
+        )
+      end
     end)
 
     it("runs none that comes over the network", function()
-      local _, _, complaint = run { address, "-e", 'call("console/eval", { "1" })' }
+      local _, _, complaint = run { address, "-e", 'call("console/eval", { { text = "1" } })' }
       assert.is_truthy(complaint:find("unauthorized", 1, true), complaint)
+      _, _, complaint = run { address, "-e", 'call("query/$console", { { text = "1" } })' }
+      assert.is_truthy(complaint:find("no_such_command", 1, true), complaint)
     end)
 
     cluster.it("answers a client of the socket that only sends no more", function()
@@ -1039,7 +1025,7 @@ error "not reached"
       for _, text in ipairs { "6 * 7", long } do
         local pipe, answer = uv.new_pipe(), ""
         cluster.await(function(resume) pipe:connect(data .. "/control.sock", resume) end)
-        local params = "\x91\xd9" .. string.char(#text) .. text
+        local params = "\x91\x81\xa4text\xd9" .. string.char(#text) .. text
         pipe:write("\x94\x00\x01\xacconsole/eval" .. params)
         pipe:shutdown()
         cluster.await(function(resume)
@@ -1062,6 +1048,7 @@ error "not reached"
         local user, system = fields:match("^%S+" .. (" %S+"):rep(10) .. " (%d+) (%d+)")
         return user + system
       end
+      expect.exit(0, run { address, "-y", "-e", "config{ query_steps_max = 100000000000 }" })
       local before = ticks()
       local client =
         cluster.process(cluster.program, { "repl", data, "-e", "while true do end" })
@@ -1073,7 +1060,7 @@ error "not reached"
         local now = ticks()
         cluster.sleep(200)
         return ticks() - now <= 2
-      end, 3000) -- less than its budget
+      end, 3000) -- less than the timeout of its request
       assert.is_truthy(c:ready "n2")
     end)
   end)

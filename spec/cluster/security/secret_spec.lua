@@ -55,7 +55,6 @@ local OPERATIONS = {
   { "operate", "backup/archived" },
   { "admin", "secret/", name = "PAY_KEY" },
   { "admin", "console/eval" },
-  { "admin", "console/cancel" },
   { "read", nil, "GET, HEAD", "/v1/openapi.json" },
   { "anybody", "auth" },
   { "anybody", "cluster/expect" },

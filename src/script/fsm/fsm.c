@@ -508,6 +508,8 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
         code = before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
     else if (before && import_is(body))
         code = fsm_import(fsm, body, *before, reply);
+    else if (!before && mp_map_get(body, FSM_CONSOLE_NAME, &(struct slice){0}))
+        code = fsm_console(fsm, body, reply);
     else
         reply_write_error(reply, code, "a request is the msgpack array [name, arguments]");
     /* or the next call would, in the foreground */

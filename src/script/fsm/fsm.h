@@ -14,6 +14,11 @@ struct fsm;
 struct lua_State;
 struct state;
 
+/* The body of a query for the console is these bytes, followed by the request of
+ * lua/moonclave/console.lua. It is the map {FSM_CONSOLE_NAME: request}. */
+#define FSM_CONSOLE_NAME "$console"
+#define FSM_CONSOLE_HEAD "\x81\xa8" FSM_CONSOLE_NAME
+
 /* `log` receives the lines of the script's log(...); may be null. Of the settings, it uses the
  * limits of commands, queries and the state. Free it with fsm_free. */
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),

@@ -216,6 +216,10 @@ void fsm_check_parameters(lua_State *L);
 /* Adds a function for each query of fsm_sql to that table. */
 void fsm_add_selects(lua_State *L, int queries);
 
+/* ---- console.c ---- */
+/* Runs a body that begins with FSM_CONSOLE_HEAD as a query. Works like fsm_call_query. */
+enum error_code fsm_console(struct fsm *fsm, struct slice body, struct buffer *reply);
+
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */
 enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,

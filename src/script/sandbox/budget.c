@@ -278,12 +278,7 @@ void budget_finish(struct budget *budget, int status)
 
 void budget_charge(lua_State *L, uint64_t steps)
 {
-    struct budget *budget = budget_of(L);
-    if (budget_take(budget, steps)) return;
-    if (budget->overdraw)
-        budget->overdraw(L, steps);
-    else
-        budget_end(L, BUDGET_STEPS);
+    if (!budget_take(budget_of(L), steps)) budget_end(L, BUDGET_STEPS);
 }
 
 void budget_charge_bytes(lua_State *L, uint64_t bytes)

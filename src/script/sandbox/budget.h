@@ -102,9 +102,6 @@ struct budget {
     bool exhausted;          /* The system had no memory. This stays true. */
     uint64_t fail_in;        /* For tests: this allocation fails, counted from now; 0: none does. */
     struct buffer *required; /* If this is not null, bytecode_load appends to it. */
-    /* If this is not null, budget_charge calls it with the steps that the budget lacks, and does
-     * not end the command. It may raise. The console has no steps, and reads the clock here. */
-    void (*overdraw)(lua_State *L, uint64_t steps);
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */

@@ -69,7 +69,6 @@ bool sandbox_sealed(lua_State *L, int at); /* Is the table such a proxy? */
  * top ---- */
 void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
-void sandbox_pattern_functions(lua_State *L); /* Adds only find, match, gmatch and gsub. */
 void sandbox_table_functions(lua_State *L);
 /* Returns a string argument. A number becomes its text. */
 struct slice sandbox_check_text(lua_State *L, int at);

@@ -412,28 +412,18 @@ static int string_stock(lua_State *L)
 
 /* ---- the library ---- */
 
-void sandbox_pattern_functions(lua_State *L)
-{
-    static const luaL_Reg functions[] = {
-        {"find", string_find},
-        {"match", string_match},
-        {"gmatch", string_gmatch},
-        {"gsub", string_gsub},
-        {NULL, NULL},
-    };
-    luaL_setfuncs(L, functions, 0);
-}
-
 void sandbox_string_functions(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"rep", string_rep}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"find", string_find}, {"match", string_match}, {"gmatch", string_gmatch},
+        {"gsub", string_gsub}, {"rep", string_rep},     {NULL, NULL},
+    };
     static const luaL_Reg wrappers[] = {
         {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed},
         {"unpack", string_unpack}, {NULL, NULL},
     };
     static const char *const stock[] = {"len", "lower", "reverse", "sub", "upper", NULL};
     luaL_setfuncs(L, functions, 0);
-    sandbox_pattern_functions(L);
     sandbox_keep(L, LUA_STRLIBNAME, stock, string_stock);
     for (const luaL_Reg *row = wrappers; row->name; row++)
         sandbox_keep(L, LUA_STRLIBNAME, (const char *const[]){row->name, NULL}, row->func);

@@ -251,7 +251,7 @@ M.functions = {
     "inside",
     'inside "count(state.items)"',
     "run Lua on a node whose control socket is attached",
-    "The node runs it for a limited time, with a read-only view of its state. "
+    "The node runs it as a query, in the sandbox of fsm.lua.  "
       .. "`state` is the root; pairs, #, "
       .. "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), "
       .. "at(t, n) and rank(t, k) "
@@ -338,7 +338,7 @@ M.commands = {
   },
 }
 
--- These are the globals of Lua on a node (src/script/console/console.h).
+-- These are the globals of Lua on a node (lua/moonclave/console.lua).
 M.INSIDE = {
   "state",
   "count",
@@ -368,7 +368,8 @@ M.INSIDE = {
   "table",
   "math",
   "utf8",
-  "coroutine",
+  "copy",
+  "expires",
   "os",
   "at",
   "rank",

@@ -66,7 +66,7 @@ local function connection_of(session, made)
     session.client, session.addresses, session.socket =
       other.client, other.addresses, other.socket
     session.is_inside, session.target, session.every = other.socket ~= nil, nil, false
-    session.app_at, session.app_known = nil, nil
+    session.app_at, session.app_known, session.saved_globals = nil, nil, nil
   end
   -- Connects to the same cluster with a new client, which has no pending requests.
   function connection.reconnect()

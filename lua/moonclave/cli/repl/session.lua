@@ -287,7 +287,18 @@ function session:confirm(what)
   raise { code = "unconfirmed", message = "not done" }
 end
 
--- ---- on a node ----
+-- ---- on a node ---- Sends Lua to the attached node, with the globals of earlier inputs. Returns
+-- the result of lua/moonclave/console.lua, or nil and an error.
+function session:eval_on_node(text, timeout)
+  local options = { address = self.socket, timeout = timeout }
+  local request = {
+    text = text,
+    saved = self.saved_globals,
+    status = self.client:call("status", nil, options),
+    members = self.client:call("members", nil, options),
+  }
+  return self.client:call("console/eval", { request }, options)
+end
 
 -- Runs Lua on the node whose control socket is attached. Returns its results; raises its errors.
 function session:inside(text)
@@ -297,12 +308,8 @@ function session:inside(text)
       message = "no control socket is attached: \\attach DATA_FOLDER, on the node's own machine",
     }
   end
-  local result, err = self.client:call(
-    "console/eval",
-    { text },
-    { address = self.socket, timeout = INSIDE_S }
-  )
-  if err and err.code == "script_error" and err.rejected == nil then
+  local result, err = self:eval_on_node(text, INSIDE_S)
+  if err and err.code == "command_failed" then
     -- the error is raised as if it had happened here
     local message = tostring(err.message):gsub("there is no name ([%w_]+)$", function(name)
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
@@ -317,7 +324,8 @@ function session:inside(text)
     )
   end
   if err then raise(err) end
-  if result.output and result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
+  self.saved_globals = result.saved
+  if result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
   local must_be_whole = self.style.whole or self.style.format == "json"
   if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
   if result.cut then self.was_cut = true end

@@ -201,8 +201,7 @@ local function inside_context(session)
   for _, name in ipairs(help.INSIDE) do
     environment[name] = _G[name] or function() end
   end
-  environment.state, environment.os =
-    {}, { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
+  environment.state, environment.os = {}, { time = os.time, date = os.date }
   return {
     environment = environment,
     arguments = {},
@@ -218,11 +217,7 @@ local function inside_context(session)
         .. "keys[#keys + 1] = k end "
         .. "return keys"
       ):format(path, prefix)
-      local result = session.client:call(
-        "console/eval",
-        { text },
-        { address = session.socket, timeout = 0.5 }
-      )
+      local result = session:eval_on_node(text, 0.5)
       for _, key in ipairs(result and result.values[1] or {}) do
         if key:find "^[%a_][%w_]*$" then list[#list + 1] = key end
       end
