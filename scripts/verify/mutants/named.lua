@@ -1026,6 +1026,13 @@ return {
     killed_by = "recovers a diverged node although a restore",
   },
   {
+    "repair_fills_disk",
+    "a leader takes no snapshot while a diverged node fetches one, even if its disk fills",
+    "repair_holds_snapshot(host) && `!host->space.below`",
+    "(ON || ...)",
+    killed_by = "takes a snapshot although a diverged node is still fetching",
+  },
+  {
     "disputed_leader_stays",
     "a disputed leader that removes itself keeps leading, and withholds its snapshot",
     "bool stays_disputed = `self == NULL`",

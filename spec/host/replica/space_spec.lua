@@ -1,4 +1,5 @@
 -- The free-space threshold (src/host/core/space.h).
+local divergence = require "host.divergence_support"
 local support = require "host.snapshot_support"
 local world = require "host.world"
 
@@ -54,6 +55,8 @@ describe("a leader below its free-space threshold", function()
       settings = {
         snapshot_log_bytes = 1 << 40,
         trailing_entries = 0,
+        snapshot_chunk_bytes = 100,
+        snapshot_window = 1,
         disk_reserve_bytes = RESERVE,
       },
     }
@@ -61,18 +64,44 @@ describe("a leader below its free-space threshold", function()
     support.write(w, 5)
     assert.equal("ok", (w.n1:run_admin "snapshot"))
     local first, work = w.n1.disk.snapshot.index, w.n3.work
-    function w.n3.work() return false end
+    -- The disk stalls after the first chunks. A transfer that has not begun would change to the
+    -- newer snapshot by itself.
+    function w.n3.work(node)
+      local incoming = node.disk.incoming
+      return not (incoming and #incoming.bytes >= 200) and work(node, 1)
+    end
     w:heal "n3"
-    w:advance(300)
+    w:advance(3000)
+    assert.equal(200, #w.n3.disk.incoming.bytes)
     support.write(w, 1)
     assert.equal("ok", (w.n1:run_admin "snapshot"))
-    w:advance(300)
+    w:advance(3000)
     assert.is_not_nil(w.n1.disk.snapshots[first])
     resize(w, w.n1, RESERVE - 1)
     assert.is_nil(w.n1.disk.snapshots[first])
     w.n3.work = work
     w:advance(3000)
     assert.equal(6, #w.n3.machine.commands)
+  end)
+
+  it("takes a snapshot although a diverged node is still fetching the last one", function()
+    local w <close> = on_large_disks()
+    support.write(w, 1)
+    assert.equal("ok", (w.n1:run_admin "snapshot"))
+    local fetched = w.n1.disk.snapshot.index
+    local function keep_fetching()
+      for _ = 1, 10 do
+        divergence.hear(w.n1, "n2", { min_index = fetched, offset = 0 })
+        w:advance(300)
+      end
+    end
+    support.write(w, 5, 10000)
+    w.n1.machine.commands = {} -- only the log has grown, not the state
+    keep_fetching()
+    w.n1.disk_bytes = 50000 + RESERVE
+    keep_fetching()
+    assert.is_true(w.n1.disk.snapshot.index > fetched)
+    assert.is_false(is_below(w.n1))
   end)
 end)
 
