@@ -1,10 +1,10 @@
 -- Configurations: their canonical encoding, which must not change, how they are built, and their
 -- majorities.
-local base = require("native.base")
-local expect = require("support.expect")
-local formats = require("native.formats")
-local bytes = require("support.bytes")
-local merged = require("support.merged")
+local base = require "native.base"
+local expect = require "support.expect"
+local formats = require "native.formats"
+local bytes = require "support.bytes"
+local merged = require "support.merged"
 local hex, unhex = bytes.hex, bytes.unhex
 
 local VOTER, LEARNER, LEAVING = 0, 1, 2
@@ -21,9 +21,7 @@ local function server(id, role, more)
   }, more)
 end
 
-local function of_servers(...)
-  return { previous = 0, servers = { ... }, outgoing = {} }
-end
+local function of_servers(...) return { previous = 0, servers = { ... }, outgoing = {} } end
 
 local empty = { previous = 0, servers = {}, outgoing = {} }
 
@@ -92,12 +90,13 @@ describe("an encoded configuration", function()
     assert.is_false(formats.quorum_has(joint, { n1 = true }))
   end)
 
-  it("is canonical msgpack", function()
-    assert.equal(hex(unhex(FULL)), hex(base.pack((base.unpack(unhex(FULL))))))
-  end)
+  it(
+    "is canonical msgpack",
+    function() assert.equal(hex(unhex(FULL)), hex(base.pack((base.unpack(unhex(FULL)))))) end
+  )
 
   it("can hold any 64-bit incarnation", function()
-    for _, incarnation in ipairs({ 1, 0xffffffff, math.maxinteger, math.mininteger, -1 }) do
+    for _, incarnation in ipairs { 1, 0xffffffff, math.maxinteger, math.mininteger, -1 } do
       local one = {
         previous = -1,
         servers = { server("n1", VOTER, { incarnation = incarnation }) },
@@ -131,16 +130,17 @@ describe("an encoded configuration", function()
     assert.is_true(understood > 20, "a turned bit in a host is another host")
   end)
 
-  it("is rejected if it has trailing bytes", function()
-    assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0")))
-  end)
+  it(
+    "is rejected if it has trailing bytes",
+    function() assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0"))) end
+  )
 
   it("is rejected if it claims four billion servers that are not there", function()
-    for _, key in ipairs({ "servers", "outgoing" }) do
+    for _, key in ipairs { "servers", "outgoing" } do
       local bomb = "\x82"
         .. base.pack(key)
         .. "\xdd\xff\xff\xff\xff"
-        .. base.pack("version")
+        .. base.pack "version"
         .. "\1"
       expect.failure("corrupt", formats.configuration_decode(bomb))
     end
@@ -171,15 +171,13 @@ end
 
 local function of(voters, learners)
   local servers = {}
-  for id in voters:gmatch("%S+") do
+  for id in voters:gmatch "%S+" do
     servers[#servers + 1] = server(id)
   end
-  for id in (learners or ""):gmatch("%S+") do
+  for id in (learners or ""):gmatch "%S+" do
     servers[#servers + 1] = server(id, LEARNER)
   end
-  table.sort(servers, function(a, b)
-    return a.id < b.id
-  end)
+  table.sort(servers, function(a, b) return a.id < b.id end)
   return { previous = 0, servers = servers, outgoing = {} }
 end
 
@@ -236,7 +234,8 @@ describe("a configuration change", function()
     )
     changed = assert(formats.configuration_change(of("n1 n2"), "priority", "n1", 9))
     assert.equal(9, changed.servers[1].priority)
-    changed = assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
+    changed =
+      assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
     changed = assert(formats.configuration_change(changed, "address", "n1", "web:80", "http"))
     assert.same({ "[::1]:77", "web:80", 2 }, {
       formats.configuration_address(changed, "n1", "node"),
@@ -246,7 +245,7 @@ describe("a configuration change", function()
   end)
 
   it("is rejected for an unknown server or a malformed address", function()
-    for _, what in ipairs({ "remove", "role", "priority", "address" }) do
+    for _, what in ipairs { "remove", "role", "priority", "address" } do
       local value = what == "address" and "h:1" or 1
       local none, code, text = formats.configuration_change(of("n1"), what, "n9", value, "node")
       assert.same({ code = "not_found" }, { none, code = code })
@@ -274,25 +273,19 @@ describe("decoding a configuration", function()
   it("with an unknown key or role returns VERSION, and names it", function()
     assert.matches(
       'version: configuration: the key "quorum" is not known',
-      refusal(function(map)
-        map.quorum = 3
-      end),
+      refusal(function(map) map.quorum = 3 end),
       1,
       true
     )
     assert.matches(
       'version: configuration: the server key "weight" is not known',
-      refusal(function(map)
-        map.servers[1].weight = 3
-      end),
+      refusal(function(map) map.servers[1].weight = 3 end),
       1,
       true
     )
     assert.matches(
       "version: configuration: server n1 has role 3",
-      refusal(function(map)
-        map.servers[1].role = 3
-      end),
+      refusal(function(map) map.servers[1].role = 3 end),
       1,
       true
     )
@@ -300,183 +293,112 @@ describe("decoding a configuration", function()
 
   -- Each row has the defect, a function that introduces it, and the expected message.
   local broken = {
-    {
-      "no version",
-      function(map)
-        map.version = nil
-      end,
-      "it has no version",
-    },
+    { "no version", function(map) map.version = nil end, "it has no version" },
     {
       "a version that is no number",
-      function(map)
-        map.version = "1"
-      end,
+      function(map) map.version = "1" end,
       "its version is not a number",
     },
-    {
-      "servers that are no list",
-      function(map)
-        map.servers = 5
-      end,
-      "servers is not a list",
-    },
+    { "servers that are no list", function(map) map.servers = 5 end, "servers is not a list" },
     {
       "outgoing that is no list",
-      function(map)
-        map.outgoing = "n1"
-      end,
+      function(map) map.outgoing = "n1" end,
       "outgoing is not a list",
     },
-    {
-      "previous below 0",
-      function(map)
-        map.previous = -1
-      end,
-      "previous is not an index",
-    },
+    { "previous below 0", function(map) map.previous = -1 end, "previous is not an index" },
     {
       "a server that is no map",
-      function(map)
-        map.servers[1] = 1
-      end,
+      function(map) map.servers[1] = 1 end,
       "a server is not a map",
     },
-    {
-      "a server without id",
-      function(map)
-        map.servers[1].id = nil
-      end,
-      "a server has no id",
-    },
-    {
-      "an id with a blank",
-      function(map)
-        map.servers[1].id = "n 1"
-      end,
-      "an id is not valid",
-    },
+    { "a server without id", function(map) map.servers[1].id = nil end, "a server has no id" },
+    { "an id with a blank", function(map) map.servers[1].id = "n 1" end, "an id is not valid" },
     {
       "an id that is too long",
-      function(map)
-        map.servers[1].id = ("n"):rep(65)
-      end,
+      function(map) map.servers[1].id = ("n"):rep(65) end,
       "an id is not valid",
     },
     {
       "an id with a zero byte",
-      function(map)
-        map.servers[1].id = "n1\0"
-      end,
+      function(map) map.servers[1].id = "n1\0" end,
       "an id is not valid",
     },
-    {
-      "an empty id",
-      function(map)
-        map.outgoing[1] = ""
-      end,
-      "an id is not valid",
-    },
+    { "an empty id", function(map) map.outgoing[1] = "" end, "an id is not valid" },
     {
       "servers out of order",
-      function(map)
-        map.servers[1].id = "n3"
-      end,
+      function(map) map.servers[1].id = "n3" end,
       "servers are not in the order of their ids",
     },
     {
       "a server twice",
-      function(map)
-        map.servers[1].id = "n2"
-      end,
+      function(map) map.servers[1].id = "n2" end,
       "servers are not in the order of their ids",
     },
     {
       "outgoing out of order",
-      function(map)
-        map.outgoing[1] = "nz"
-      end,
+      function(map) map.outgoing[1] = "nz" end,
       "outgoing ids are not in order",
     },
     {
       "an address of two",
-      function(map)
-        map.servers[1].addresses[1] = { "node", "h" }
-      end,
+      function(map) map.servers[1].addresses[1] = { "node", "h" } end,
       "an address is not",
     },
     {
       "an address of four",
-      function(map)
-        map.servers[1].addresses[1][4] = 1
-      end,
+      function(map) map.servers[1].addresses[1][4] = 1 end,
       "an address is not",
     },
     {
       "a port beyond 65535",
-      function(map)
-        map.servers[1].addresses[1][3] = 65536
-      end,
+      function(map) map.servers[1].addresses[1][3] = 65536 end,
       "an address is not",
     },
     {
       "a host with a zero byte",
-      function(map)
-        map.servers[1].addresses[1][2] = "a\0b"
-      end,
+      function(map) map.servers[1].addresses[1][2] = "a\0b" end,
       "an address is not",
     },
     {
       "a label that is a number",
-      function(map)
-        map.servers[1].labels.rack = 1
-      end,
+      function(map) map.servers[1].labels.rack = 1 end,
       "a label is not a text",
     },
     {
       "a priority below 0",
-      function(map)
-        map.servers[1].priority = -1
-      end,
+      function(map) map.servers[1].priority = -1 end,
       "a priority is not a number",
     },
     {
       "a priority beyond 32 bits",
-      function(map)
-        map.servers[1].priority = 1 << 32
-      end,
+      function(map) map.servers[1].priority = 1 << 32 end,
       "a priority is not a number",
     },
     {
       "an incarnation of text",
-      function(map)
-        map.servers[1].incarnation = "x"
-      end,
+      function(map) map.servers[1].incarnation = "x" end,
       "an incarnation is not a number",
     },
     {
       "a missing key",
-      function(map)
-        map.previous = nil
-      end,
+      function(map) map.previous = nil end,
       "its bytes are not in canonical form",
     },
     {
       "a missing key of a server",
-      function(map)
-        map.servers[1].role = nil
-      end,
+      function(map) map.servers[1].role = nil end,
       "its bytes are not in canonical form",
     },
   }
   for _, row in ipairs(broken) do
-    it("returns CORRUPT for: " .. row[1], function()
-      assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true)
-    end)
+    it(
+      "returns CORRUPT for: " .. row[1],
+      function() assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true) end
+    )
   end
 
   it("returns CORRUPT for unsorted keys, duplicate keys and overlong encodings", function()
-    for from, to in pairs({
+    for from, to in pairs {
       ["a87072696f7269747905" .. "a4726f6c6500"] = "a4726f6c6500" .. "a87072696f7269747905",
       ["86" .. "a9616464726573736573" .. "91"] = "87"
         .. "a4726f6c6500"
@@ -484,7 +406,7 @@ describe("decoding a configuration", function()
         .. "91",
       ["a87072696f7269747905"] = "a87072696f72697479cc05",
       ["a26e31ab"] = "d9026e31ab",
-    }) do
+    } do
       local changed, count = hex(unhex(FULL)):gsub(from, to)
       assert.equal(1, count, from)
       local text = expect.failure("corrupt", formats.configuration_decode(unhex(changed)))
@@ -498,13 +420,13 @@ describe("a configuration", function()
     local longest = ("i"):rep(ID_MAX)
     local blob = formats.configuration_encode(of_servers(server(longest)))
     assert.equal(longest, formats.configuration_decode(blob).servers[1].id)
-    assert.truthy(formats.configuration_make({ { id = longest, address = "h:1" } }))
-    assert.is_nil((formats.configuration_make({ { id = longest .. "i", address = "h:1" } })))
+    assert.truthy(formats.configuration_make { { id = longest, address = "h:1" } })
+    assert.is_nil((formats.configuration_make { { id = longest .. "i", address = "h:1" } }))
   end)
 
   it("with an overlong server or outgoing id cannot be decoded", function()
-    for _, size in ipairs({ ID_MAX + 1, ID_MAX + 2, 300, 5000 }) do
-      local map = base.unpack(formats.configuration_encode(of_servers(server("n1"))))
+    for _, size in ipairs { ID_MAX + 1, ID_MAX + 2, 300, 5000 } do
+      local map = base.unpack(formats.configuration_encode(of_servers(server "n1")))
       map.servers[1].id = ("i"):rep(size)
       assert.is_nil((formats.configuration_decode(base.pack(map))))
       map.servers[1].id, map.outgoing = "n1", { ("i"):rep(size) }
@@ -513,7 +435,7 @@ describe("a configuration", function()
   end)
 
   it("with a duplicate outgoing voter or label cannot be decoded", function()
-    local map = base.unpack(formats.configuration_encode(of_servers(server("n1"))))
+    local map = base.unpack(formats.configuration_encode(of_servers(server "n1")))
     map.outgoing = { "n1", "n1" }
     local decoded, code, text = formats.configuration_decode(base.pack(map))
     assert.same({ nil, "corrupt" }, { decoded, code })
@@ -528,7 +450,7 @@ describe("a configuration", function()
 end)
 
 describe("the fields of an encoded configuration", function()
-  local plain = formats.configuration_encode(of_servers(server("n1")))
+  local plain = formats.configuration_encode(of_servers(server "n1"))
   local function decode_error(blob)
     local decoded, code, text = formats.configuration_decode(blob)
     assert.is_nil(decoded)
@@ -541,20 +463,20 @@ describe("the fields of an encoded configuration", function()
       parts[#parts + 1] = base.pack(field[1]) .. field[2]
     end
     return "\x84"
-      .. base.pack("outgoing")
+      .. base.pack "outgoing"
       .. "\x90"
-      .. base.pack("previous")
+      .. base.pack "previous"
       .. "\0"
-      .. base.pack("servers")
+      .. base.pack "servers"
       .. "\x91"
       .. table.concat(parts)
-      .. base.pack("version")
+      .. base.pack "version"
       .. "\1"
   end
   local function fields(change)
     local list = {
-      { "addresses", base.pack({ { "node", "h", 1 } }) },
-      { "id", base.pack("n1") },
+      { "addresses", base.pack { { "node", "h", 1 } } },
+      { "id", base.pack "n1" },
       { "incarnation", "\1" },
       { "labels", "\x80" },
       { "priority", "\0" },
@@ -567,14 +489,14 @@ describe("the fields of an encoded configuration", function()
   end
 
   it("must not occur twice", function()
-    assert.truthy(formats.configuration_decode(fields({})))
-    local joint = formats.configuration_encode({
+    assert.truthy(formats.configuration_decode(fields {}))
+    local joint = formats.configuration_encode {
       previous = 0,
-      servers = { server("n1") },
+      servers = { server "n1" },
       outgoing = { "n1" },
-    })
-    for _, key in ipairs({ "outgoing", "servers" }) do
-      local twice = "\x85" .. joint:sub(2) .. base.pack(key) .. "\x91" .. base.pack("n1")
+    }
+    for _, key in ipairs { "outgoing", "servers" } do
+      local twice = "\x85" .. joint:sub(2) .. base.pack(key) .. "\x91" .. base.pack "n1"
       assert.matches(
         "corrupt: configuration: " .. key .. " is not a list",
         decode_error(twice),
@@ -582,14 +504,15 @@ describe("the fields of an encoded configuration", function()
         true
       )
     end
-    for key, what in pairs({
+    for key, what in pairs {
       addresses = "addresses is not a list",
       labels = "labels is not a map",
-    }) do
-      local value = key == "labels" and base.pack({ a = "b" }) or base.pack({ { "node", "h", 1 } })
+    } do
+      local value = key == "labels" and base.pack { a = "b" }
+        or base.pack { { "node", "h", 1 } }
       assert.matches(
         what,
-        decode_error(of_fields({ { "id", base.pack("n1") }, { key, value }, { key, value } })),
+        decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }),
         1,
         true
       )
@@ -600,7 +523,7 @@ describe("the fields of an encoded configuration", function()
     assert.matches("a key is not a string", decode_error("\x85\5\5" .. plain:sub(2)), 1, true)
     assert.matches(
       "a server's key is not a string",
-      decode_error(of_fields({ { "id", base.pack("n1") }, { 5, "\5" } })),
+      decode_error(of_fields { { "id", base.pack "n1" }, { 5, "\5" } }),
       1,
       true
     )
@@ -610,23 +533,23 @@ describe("the fields of an encoded configuration", function()
   end)
 
   it("must have the right types", function()
-    for key, what in pairs({
+    for key, what in pairs {
       addresses = "addresses is not a list",
       labels = "labels is not a map",
       id = "an id is not valid",
       incarnation = "an incarnation is not a number",
       priority = "a priority is not a number",
       role = "a role is not a number",
-    }) do
+    } do
       assert.matches(
         what,
-        decode_error(fields({ [key] = key == "id" and "\5" or base.pack("x") })),
+        decode_error(fields { [key] = key == "id" and "\5" or base.pack "x" }),
         1,
         true
       )
-      assert.matches(what, decode_error(fields({ [key] = "\xC0" })), 1, true)
+      assert.matches(what, decode_error(fields { [key] = "\xC0" }), 1, true)
     end
-    for _, address in ipairs({
+    for _, address in ipairs {
       { 5 },
       { { 5, "h", 1 } },
       { { "node", 5, 1 } },
@@ -634,8 +557,8 @@ describe("the fields of an encoded configuration", function()
       { "node" },
       { { "node", "h" } },
       { { "node", "h", 1, 2 } },
-    }) do
-      local text = decode_error(fields({ addresses = base.pack(address) }))
+    } do
+      local text = decode_error(fields { addresses = base.pack(address) })
       assert.matches("an address is not [kind, host, port]", text, 1, true)
     end
     assert.matches(
@@ -649,20 +572,27 @@ end)
 
 describe("building a configuration", function()
   it("sorts the servers by id", function()
-    local made = formats.configuration_make({
+    local made = formats.configuration_make {
       { id = "n3", incarnation = 3, address = "c.example:3" },
       { id = "n1", incarnation = 1, address = "127.0.0.1:1" },
       { id = "n2", incarnation = 2, address = "[fe80::1%eth0]:2", role = LEARNER },
-    })
+    }
     local expected = {
       previous = 0,
       outgoing = {},
       servers = {
-        server("n1", VOTER, { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }),
+        server(
+          "n1",
+          VOTER,
+          { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }
+        ),
         server(
           "n2",
           LEARNER,
-          { incarnation = 2, addresses = { { kind = "node", host = "fe80::1%eth0", port = 2 } } }
+          {
+            incarnation = 2,
+            addresses = { { kind = "node", host = "fe80::1%eth0", port = 2 } },
+          }
         ),
         server(
           "n3",
@@ -680,16 +610,16 @@ describe("building a configuration", function()
   end)
 
   it("rejects a duplicate id, an invalid id and an invalid address, and quotes it", function()
-    for _, row in ipairs({
+    for _, row in ipairs {
       { { id = "n1", address = "h:1" }, "the id n1 is taken" },
       { { id = "a b", address = "h:1" }, '"a b" is not a valid id' },
       { { id = "", address = "h:1" }, '"" is not a valid id' },
       { { id = "n2", address = "h" }, '"h" is not an address' },
       { { id = "n2", address = "h:0" }, '"h:0" is not an address' },
-    }) do
+    } do
       local text = expect.failure(
         "bad_request",
-        formats.configuration_make({ { id = "n1", address = "h:1" }, row[1] })
+        formats.configuration_make { { id = "n1", address = "h:1" }, row[1] }
       )
       assert.matches(row[2], text, 1, true)
     end
@@ -714,7 +644,7 @@ describe("an address", function()
   end)
 
   it("is rejected if it is malformed", function()
-    for _, text in ipairs({
+    for _, text in ipairs {
       "",
       ":",
       ":80",
@@ -744,7 +674,7 @@ describe("an address", function()
       "h\n:1",
       "é:1",
       ("h"):rep(270) .. ":1",
-    }) do
+    } do
       assert.is_nil(formats.address_split(text), text)
     end
   end)
@@ -753,16 +683,19 @@ describe("an address", function()
     local host = ("h"):rep(ADDRESS_MAX - #":5001")
     assert.equal(host, (formats.address_split(host .. ":5001")))
     assert.is_nil((formats.address_split(host .. "h:5001")))
-    local made = formats.configuration_make({ { id = "n1", address = host .. ":5001" } })
+    local made = formats.configuration_make { { id = "n1", address = host .. ":5001" } }
     assert.equal(host .. ":5001", formats.configuration_address(made, "n1", "node"))
   end)
 
   it("must consist of printable ASCII, with only digits in the port", function()
-    for _, byte in ipairs({ "\0", "\x1f", " ", "\x7f", "\x80", "\xff" }) do
-      assert.is_nil((formats.address_split("a" .. byte .. "b:5001")), ("%02x"):format(byte:byte()))
+    for _, byte in ipairs { "\0", "\x1f", " ", "\x7f", "\x80", "\xff" } do
+      assert.is_nil(
+        (formats.address_split("a" .. byte .. "b:5001")),
+        ("%02x"):format(byte:byte())
+      )
     end
-    assert.truthy((formats.address_split("!~:5001")))
-    for _, port in ipairs({ "1/", "1:", "/1", ":1", "1 ", "\xFF" }) do
+    assert.truthy((formats.address_split "!~:5001"))
+    for _, port in ipairs { "1/", "1:", "/1", ":1", "1 ", "\xFF" } do
       assert.is_nil((formats.address_split("h:" .. port)), port)
     end
   end)
@@ -781,17 +714,17 @@ describe("the quorum functions", function()
   end
 
   it("return the highest index that a majority has reached", function()
-    local three = cluster({ "a", "b", "c" })
+    local three = cluster { "a", "b", "c" }
     assert.equal(5, formats.quorum_index(three, { a = 9, b = 5, c = 1 }))
     assert.equal(1, formats.quorum_index(three, { a = 9, b = 1, c = 1 }))
     assert.equal(0, formats.quorum_index(three, { a = 9 }))
-    assert.equal(9, formats.quorum_index(cluster({ "a" }), { a = 9 }))
-    assert.equal(1, formats.quorum_index(cluster({ "a", "b" }), { a = 9, b = 1 }))
+    assert.equal(9, formats.quorum_index(cluster { "a" }, { a = 9 }))
+    assert.equal(1, formats.quorum_index(cluster { "a", "b" }, { a = 9, b = 1 }))
     assert.equal(
       4,
-      formats.quorum_index(cluster({ "a", "b", "c", "d" }), { a = 9, b = 8, c = 4, d = 1 })
+      formats.quorum_index(cluster { "a", "b", "c", "d" }, { a = 9, b = 8, c = 4, d = 1 })
     )
-    assert.equal(0, formats.quorum_index(cluster({}), { a = 9 }))
+    assert.equal(0, formats.quorum_index(cluster {}, { a = 9 }))
     assert.equal(-1, formats.quorum_index(three, { a = -1, b = -1, c = 0 })) -- unsigned: 2^64 - 1
   end)
 
@@ -830,13 +763,9 @@ describe("the quorum functions", function()
     for _, candidate in ipairs(voters) do
       local count = 0
       for _, id in ipairs(voters) do
-        if reached[id] >= reached[candidate] then
-          count = count + 1
-        end
+        if reached[id] >= reached[candidate] then count = count + 1 end
       end
-      if count > #voters // 2 and reached[candidate] > best then
-        best = reached[candidate]
-      end
+      if count > #voters // 2 and reached[candidate] > best then best = reached[candidate] end
     end
     return best
   end
@@ -853,15 +782,16 @@ describe("the quorum functions", function()
       local function count(ids)
         local having = 0
         for _, id in ipairs(ids) do
-          if has[id] then
-            having = having + 1
-          end
+          if has[id] then having = having + 1 end
         end
         return having
       end
       local one, other = by_definition(incoming, reached), by_definition(outgoing, reached)
       assert.equal(one, formats.quorum_index(cluster(incoming), reached))
-      assert.equal(math.min(one, other), formats.quorum_index(cluster(incoming, outgoing), reached))
+      assert.equal(
+        math.min(one, other),
+        formats.quorum_index(cluster(incoming, outgoing), reached)
+      )
       local first, second = count(incoming) * 2 > size, count(outgoing) * 2 > size
       assert.equal(first, formats.quorum_has(cluster(incoming), has))
       assert.equal(first and second, formats.quorum_has(cluster(incoming, outgoing), has))
@@ -871,10 +801,10 @@ describe("the quorum functions", function()
   it("ignore learners at any position in the list of servers", function()
     local mixed = of_servers(
       server("a", LEARNER),
-      server("b"),
+      server "b",
       server("c", LEARNER),
-      server("d"),
-      server("e"),
+      server "d",
+      server "e",
       server("f", LEARNER)
     )
     local reached = { a = 9, b = 1, c = 9, d = 2, e = 3, f = 9 }

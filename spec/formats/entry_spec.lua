@@ -1,9 +1,9 @@
 -- The encoding of an entry, which is the same on disk, on the wire and in the hash chain. It must
 -- not change: a failure here means that existing data folders cannot be read.
-local base = require("native.base")
-local expect = require("support.expect")
-local formats = require("native.formats")
-local bytes = require("support.bytes")
+local base = require "native.base"
+local expect = require "support.expect"
+local formats = require "native.formats"
+local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
 
 local TYPES = {
@@ -119,14 +119,17 @@ end
 
 describe("an encoded entry", function()
   for _, row in ipairs(golden) do
-    it("equals the golden bytes: " .. TYPES[row[1].type] .. " of index " .. row[1].index, function()
-      local encoded = formats.entry_encode(row[1])
-      assert.equal(hex(unhex(row[2])), hex(encoded))
-      assert.equal(hex(encode_by_hand(row[1])), hex(encoded))
-      local decoded, size = formats.entry_decode(encoded)
-      assert.same(row[1], decoded)
-      assert.equal(#encoded, size)
-    end)
+    it(
+      "equals the golden bytes: " .. TYPES[row[1].type] .. " of index " .. row[1].index,
+      function()
+        local encoded = formats.entry_encode(row[1])
+        assert.equal(hex(unhex(row[2])), hex(encoded))
+        assert.equal(hex(encode_by_hand(row[1])), hex(encoded))
+        local decoded, size = formats.entry_decode(encoded)
+        assert.same(row[1], decoded)
+        assert.equal(#encoded, size)
+      end
+    )
   end
 
   it('has a name for each known type, and "?" for any other', function()
@@ -151,7 +154,7 @@ describe("an encoded entry", function()
   end)
 
   it("preserves payloads of any size, up to megabytes", function()
-    for _, size in ipairs({ 1, 15, 16, 17, 128, 129, 240, 241, 1000, 70000, 3000000 }) do
+    for _, size in ipairs { 1, 15, 16, 17, 128, 129, 240, 241, 1000, 70000, 3000000 } do
       local entry = entry_of(4, ("\1\255"):rep(size):sub(1, size))
       assert.same(entry, (formats.entry_decode(formats.entry_encode(entry))))
     end
@@ -164,7 +167,8 @@ describe("an entry with a provenance", function()
 
   it("stores it before the payload, and includes it in the digest", function()
     local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8", -2, 5, 6)
-    local digest = string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash("put"))))
+    local digest =
+      string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash "put")))
     assert.equal(24 + 3, string.unpack("<I4", encoded, 5))
     assert.equal(
       string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. provenance .. "put",
@@ -214,7 +218,7 @@ describe("a damaged entry", function()
     assert.equal("entry 45: cut short: 7 bytes of a payload of 8", text)
     _, _, text = formats.entry_decode(encoded:sub(1, 71))
     assert.equal("entry: cut short: 71 bytes of a header of 72", text)
-    _, _, text = formats.entry_decode("")
+    _, _, text = formats.entry_decode ""
     assert.equal("entry: no bytes", text)
   end)
 
@@ -230,7 +234,7 @@ end)
 
 describe("an entry written by a newer program", function()
   it("is rejected with VERSION if it has another format level", function()
-    for _, version in ipairs({ 0, 2, 255 }) do
+    for _, version in ipairs { 0, 2, 255 } do
       local text =
         expect.failure("version", formats.entry_decode(string.char(version) .. "whatever"))
       assert.matches("format level " .. version .. ",", text, 1, true)
@@ -240,7 +244,7 @@ describe("an entry written by a newer program", function()
   end)
 
   it("is rejected with VERSION if it is intact but has an unknown type", function()
-    for _, number in ipairs({ 10, 100, 255 }) do
+    for _, number in ipairs { 10, 100, 255 } do
       local entry = entry_of(4, "x")
       entry.type = number
       local text = expect.failure("version", formats.entry_decode(formats.entry_encode(entry)))
@@ -254,7 +258,7 @@ describe("an entry's chain value", function()
   it("is the hash of the previous chain, the fields and the payload's digest", function()
     for _, row in ipairs(golden) do
       local _, fields, digest = encode_by_hand(row[1])
-      for _, previous in ipairs({ 0, 1, -1, 0x1122334455667788 }) do
+      for _, previous in ipairs { 0, 1, -1, 0x1122334455667788 } do
         assert.equal(
           base.hash(string.pack("<i8", previous) .. fields .. digest),
           formats.entry_chain(row[1], previous)
@@ -264,8 +268,14 @@ describe("an entry's chain value", function()
   end)
 
   it("equals the golden value", function()
-    assert.equal("e53033f138b0727e", string.format("%016x", formats.entry_chain(golden[1][1], 0)))
-    assert.equal("3d343f86811f92a9", string.format("%016x", formats.entry_chain(golden[5][1], -1)))
+    assert.equal(
+      "e53033f138b0727e",
+      string.format("%016x", formats.entry_chain(golden[1][1], 0))
+    )
+    assert.equal(
+      "3d343f86811f92a9",
+      string.format("%016x", formats.entry_chain(golden[5][1], -1))
+    )
   end)
 
   it("depends on every field except the chain field itself", function()
@@ -274,7 +284,7 @@ describe("an entry's chain value", function()
     entry.chain = 99
     assert.equal(chain, formats.entry_chain(entry, 5))
     assert.are_not.equal(chain, formats.entry_chain(entry, 6))
-    for _, field in ipairs({
+    for _, field in ipairs {
       "type",
       "flags",
       "term",
@@ -283,7 +293,7 @@ describe("an entry's chain value", function()
       "seed",
       "session",
       "sequence",
-    }) do
+    } do
       local other = entry_of(4, "payload", 1, 2)
       other[field] = other[field] + 1
       assert.are_not.equal(chain, formats.entry_chain(other, 5), field)

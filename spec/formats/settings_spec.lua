@@ -1,30 +1,28 @@
 -- The bytes of a SETTINGS entry, and the settings that it may hold, are frozen
 -- (host/settings.h).
-local base = require("native.base")
-local formats = require("native.formats")
+local base = require "native.base"
+local formats = require "native.formats"
 
 describe("the payload of a SETTINGS entry", function()
   it("equals the golden bytes: a map sorted by name", function()
-    for bytes, values in pairs({
+    for bytes, values in pairs {
       ["\x81\xAEsession_window\x07"] = { session_window = 7 },
       ["\x83\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCF\x00\x00\x00\x17\x48\x76\xE8\x00" .. "\xACsessions_max\xCD\x03\xE8"] = {
         sessions_max = 1000,
         command_steps_max = 100000000000,
         block_bytes_max = 1048576,
       },
-    }) do
+    } do
       assert.equal(bytes, formats.settings_encode(values))
       assert.same(values, formats.settings_decode(bytes))
     end
   end)
 
   it("preserves every replicated setting at its minimum and its maximum", function()
-    for _, limit in ipairs({ "min", "max" }) do
+    for _, limit in ipairs { "min", "max" } do
       local values = {}
       for _, row in ipairs(base.settings_table()) do
-        if row.scope == "replicated" then
-          values[row.name] = assert(row[limit])
-        end
+        if row.scope == "replicated" then values[row.name] = assert(row[limit]) end
       end
       local bytes = formats.settings_encode(values)
       assert.same(values, formats.settings_decode(bytes))
@@ -33,7 +31,7 @@ describe("the payload of a SETTINGS entry", function()
   end)
 
   it("gives VERSION if a newer program wrote it, and CORRUPT if it is damaged", function()
-    for bytes, code in pairs({
+    for bytes, code in pairs {
       ["\x81\xA3odd\x01"] = "version",
       ["\x81\xAEsession_window\xCD\x10\x01"] = "version",
       ["\x81\xABclients_max\x05"] = "version",
@@ -42,7 +40,7 @@ describe("the payload of a SETTINGS entry", function()
       ["\x81\xAEsession_window\x07\x00"] = "corrupt",
       ["\x91\x07"] = "corrupt",
       [""] = "corrupt",
-    }) do
+    } do
       local found, why = formats.settings_decode(bytes)
       assert.is_nil(found)
       assert.equal(code, why, bytes)

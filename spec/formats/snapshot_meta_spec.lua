@@ -1,8 +1,8 @@
 -- The encoding of a snapshot's metadata, which must not change.
-local base = require("native.base")
-local expect = require("support.expect")
-local formats = require("native.formats")
-local bytes = require("support.bytes")
+local base = require "native.base"
+local expect = require "support.expect"
+local formats = require "native.formats"
+local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
 
 local meta = {
@@ -82,7 +82,7 @@ describe("encoded snapshot metadata", function()
   end)
 
   it("of another format level is rejected with a message that names both levels", function()
-    for _, level in ipairs({ 0, 2 }) do
+    for _, level in ipairs { 0, 2 } do
       local other = string.char(level) .. formats.meta_encode(meta):sub(2)
       local text = expect.failure("version", formats.meta_decode(other))
       assert.matches(
@@ -96,11 +96,11 @@ describe("encoded snapshot metadata", function()
     local function made(size)
       local head = string.pack("<I4I4i8i8i8i8i8i8i8I4I4", 1, 1, 9, 2, 3, 4, 5, 6, 7, size, 0)
       return head
-        .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash("CONFIG"))))
+        .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash "CONFIG")))
         .. "CONFIG"
     end
     assert.equal("CONFIG", formats.meta_decode(made(6)).configuration)
-    for _, size in ipairs({ 0, 5, 7 }) do
+    for _, size in ipairs { 0, 5, 7 } do
       assert.is_nil((formats.meta_decode(made(size))), size)
     end
   end)

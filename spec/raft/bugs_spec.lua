@@ -1,7 +1,7 @@
 -- Known Raft bugs, by number. Each of them has occurred in a production system. Each has at least
 -- one test (a "story") that fails without the corresponding check, which mutants_spec.lua verifies
 -- by disabling that check. The stories are in bugs/, by topic.
-local bugs = require("raft.bugs.all")
+local bugs = require "raft.bugs.all"
 
 local NAMES = {
   "entries of a prior term are committed by counting (Figure 8)",

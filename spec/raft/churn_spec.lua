@@ -4,16 +4,14 @@
 -- most one leader, a leader has every committed entry, committed entries never change, at most one
 -- configuration is uncommitted, and every kind of read sees every write acknowledged before it. In
 -- the end all members must agree.
-local Cluster = require("raft.support.cluster")
-local random = require("raft.support.random")
+local Cluster = require "raft.support.cluster"
+local random = require "raft.support.random"
 local T = Cluster.T
 local chance = random.chance
 
 local IDS = { "n1", "n2", "n3", "n4", "n5", "n6" }
 
-local function any(list)
-  return list[math.random(#list)]
-end
+local function any(list) return list[math.random(#list)] end
 
 -- Returns a random next configuration, which differs in one server or in several.
 local function another(members)
@@ -38,9 +36,7 @@ local function another(members)
   local next_one = { voters = {}, learners = {}, priorities = priorities }
   for id, kind in pairs(role) do
     table.insert(next_one[kind], id)
-    if chance(20) then
-      priorities[id] = math.random(0, 2)
-    end
+    if chance(20) then priorities[id] = math.random(0, 2) end
   end
   return next_one
 end
@@ -76,15 +72,9 @@ end
 
 local function work_at(c, server)
   random.disk_work(server, 1)
-  if server.deadline_us and server.deadline_us <= c.now_us then
-    server:timer()
-  end
-  if server:role() == "leader" then
-    operate(c, server)
-  end
-  if chance(8) then
-    read_somewhere(c, server)
-  end
+  if server.deadline_us and server.deadline_us <= c.now_us then server:timer() end
+  if server:role() == "leader" then operate(c, server) end
+  if chance(8) then read_somewhere(c, server) end
 end
 
 -- Checks that each server's configuration is the last one in its log.
@@ -126,7 +116,7 @@ local function begin(seed)
   for _, id in ipairs(IDS) do
     rates[id] = 1 + (math.random() - 0.5) * 0.08
   end
-  local c = Cluster.new({
+  local c = Cluster.new {
     ids = IDS,
     seed = seed * 1000,
     rates = seed % 2 == 0 and rates or nil,
@@ -139,22 +129,20 @@ local function begin(seed)
       leases = seed % 3 ~= 0,
       clock_drift_ppm = 40000,
     },
-  })
+  }
   c.watch_configurations, c.proposed, c.asked, c.counts = true, 0, 0, {}
   return c
 end
 
 local function end_well(c)
   local leader = random.recover(c, 20 * T)
-  local code = leader:propose("last")
+  local code = leader:propose "last"
   for _ = 1, 20 do
     -- it may be transferring leadership, or leading only until its removal is committed
-    if code == "ok" then
-      break
-    end
+    if code == "ok" then break end
     c:advance(2 * T)
     leader = assert(c:leader(), "no leader in the end")
-    code = leader:propose("last")
+    code = leader:propose "last"
   end
   assert.equal("ok", code)
   c:settle()
@@ -163,7 +151,7 @@ local function end_well(c)
   leader = c:leader()
   local configuration = leader:status().configuration
   assert.same({}, configuration.outgoing)
-  for _, kind in ipairs({ "voters", "learners" }) do
+  for _, kind in ipairs { "voters", "learners" } do
     for _, id in ipairs(configuration[kind]) do
       assert(c[id].applied == leader.applied, id .. " lags behind in the end")
       assert.equal(leader.disk.log[leader.applied].chain, c[id].disk.log[c[id].applied].chain)
@@ -177,31 +165,21 @@ local function run(seed)
     c.now_us = c.now_us + math.random(20000)
     for _, server in ipairs(c.servers) do
       if not server.core then
-        if chance(8) then
-          server:start()
-        end
+        if chance(8) then server:start() end
       elseif chance(0.2) then
         crash(c, server)
       else
         work_at(c, server)
       end
     end
-    if chance(0.3) then
-      c:isolate(any(IDS))
-    end
-    if chance(3) then
-      c:heal()
-    end
+    if chance(0.3) then c:isolate(any(IDS)) end
+    if chance(3) then c:heal() end
     random.shuffle_network(c, 25, 7, 4)
-    if step % 20 == 0 then
-      check_recomputed(c)
-    end
+    if step % 20 == 0 then check_recomputed(c) end
   end
   end_well(c)
   for _, server in ipairs(c.servers) do
-    if server.core then
-      count_reads(c, server)
-    end
+    if server.core then count_reads(c, server) end
   end
   c.counts.terms = 0
   for _ in pairs(c.leaders) do
@@ -215,31 +193,32 @@ describe("with constant membership changes, crashes and an unreliable network,",
   it("no step violates an invariant, and the members agree in the end", function()
     local totals = {}
     local first, last =
-      tonumber(os.getenv("MOONCLAVE_CHURN_FIRST") or 1),
-      tonumber(os.getenv("MOONCLAVE_CHURN") or 40)
+      tonumber(os.getenv "MOONCLAVE_CHURN_FIRST" or 1),
+      tonumber(os.getenv "MOONCLAVE_CHURN" or 40)
     for seed = first, last do
       local ok, result = xpcall(run, debug.traceback, seed)
-      if not ok then
-        error(("seed %d: %s"):format(seed, result))
-      end
+      if not ok then error(("seed %d: %s"):format(seed, result)) end
       for name, count in pairs(result) do
         totals[name] = (totals[name] or 0) + count
       end
     end
-    if os.getenv("MOONCLAVE_CHURN_VERBOSE") then
+    if os.getenv "MOONCLAVE_CHURN_VERBOSE" then
       for name, count in pairs(totals) do
         print(name, count)
       end
     end
     -- The invariants did not hold merely because nothing happened.
-    for name, min in pairs({
+    for name, min in pairs {
       changes = 5,
       joint = 0.5,
       transfers = 1,
       reads_answered = 40,
       terms = 3,
-    }) do
-      assert((totals[name] or 0) >= min * (last - first + 1), name .. ": " .. (totals[name] or 0))
+    } do
+      assert(
+        (totals[name] or 0) >= min * (last - first + 1),
+        name .. ": " .. (totals[name] or 0)
+      )
     end
   end)
 end)

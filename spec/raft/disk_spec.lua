@@ -1,9 +1,9 @@
 -- The gate between the core and its disk: numbered writes, the entries that each completion makes
 -- durable, and a full disk.
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
-local scene = require("raft.support.snapshot_scene")
-local core = require("native.core")
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
+local scene = require "raft.support.snapshot_scene"
+local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local RETRY = 500000
 local played = scenes.played
@@ -19,7 +19,7 @@ end
 describe("disk writes", function()
   it("are numbered consecutively, one per step, and contain only the changes", function()
     local c = played()
-    local log = Cluster.log({ 1, 1, 1, 2 })
+    local log = Cluster.log { 1, 1, 1, 2 }
     c:append("b", "a", 1, log, 0, 2)
     c:append("b", "a", 1, log, 2, 1)
     c:append("b", "a", 1, log, 3, 0)
@@ -35,13 +35,13 @@ describe("disk writes", function()
 
   it("can be completed several at a time, and a stale report changes nothing", function()
     local c = played()
-    local log = Cluster.log({ 1, 1, 1 })
+    local log = Cluster.log { 1, 1, 1 }
     for prev = 0, 2 do
       c:append("b", "a", 1, log, prev, 1)
     end
     c.a:persist(2)
     assert.equal(2, c.a:status().durable_index)
-    c.a:event({ type = "persisted", sequence = 1 }) -- old news
+    c.a:event { type = "persisted", sequence = 1 } -- old news
     assert.equal(2, c.a:status().durable_index)
     c.a:persist()
     assert.equal(3, c.a:status().durable_index)
@@ -49,8 +49,8 @@ describe("disk writes", function()
 
   it("never mark as durable an entry that has replaced theirs (bug 26)", function()
     local c = played()
-    c:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 0, 3)
-    local log = Cluster.log({ 1, 2, 2, 2 })
+    c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3)
+    local log = Cluster.log { 1, 2, 2, 2 }
     c:append("c", "a", 2, log, 1, 3)
     assert.equal(2, c.a.writes[2].truncate_from)
     c.a:persist(1)
@@ -65,23 +65,26 @@ describe("disk writes", function()
     assert.equal(4, answers[#answers].match)
   end)
 
-  it("that are truncated twice while outstanding count only for the remaining entries", function()
-    local c = played()
-    c:append("b", "a", 1, Cluster.log({ 1, 1, 1, 1 }), 0, 4)
-    c:append("c", "a", 2, Cluster.log({ 1, 1, 1, 2 }), 3, 1)
-    c:append("b", "a", 3, Cluster.log({ 1, 3 }), 1, 1)
-    for _, expected in ipairs({ 1, 1, 2 }) do
-      c.a:persist(1)
-      assert.equal(expected, c.a:status().durable_index)
+  it(
+    "that are truncated twice while outstanding count only for the remaining entries",
+    function()
+      local c = played()
+      c:append("b", "a", 1, Cluster.log { 1, 1, 1, 1 }, 0, 4)
+      c:append("c", "a", 2, Cluster.log { 1, 1, 1, 2 }, 3, 1)
+      c:append("b", "a", 3, Cluster.log { 1, 3 }, 1, 1)
+      for _, expected in ipairs { 1, 1, 2 } do
+        c.a:persist(1)
+        assert.equal(expected, c.a:status().durable_index)
+      end
+      assert.same({ 1, 3 }, Cluster.terms(c.a.disk.log))
     end
-    assert.same({ 1, 3 }, Cluster.terms(c.a.disk.log))
-  end)
+  )
 
   it("on a quorum are needed to commit, and on the server itself to apply", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.b.stuck, c.c.stuck = true, true
-    c.a:propose("x")
+    c.a:propose "x"
     c:settle()
     assert.equal(1, c.a:status().commit_index)
     c.b:persist()
@@ -96,8 +99,8 @@ end)
 
 describe("a restart", function()
   it("keeps the entries that were durable, and loses the others", function()
-    local c = played({ disks = { a = { term = 1 } } })
-    local log = Cluster.log({ 1, 1, 1 })
+    local c = played { disks = { a = { term = 1 } } }
+    local log = Cluster.log { 1, 1, 1 }
     c:append("b", "a", 1, log, 0, 2, { commit = 2 })
     c.a:persist()
     c:append("b", "a", 1, log, 2, 1, { commit = 3 })
@@ -137,33 +140,45 @@ describe("a restart", function()
   it("fails with CORRUPT if the durable state is inconsistent", function()
     local function start(durable)
       local _, code =
-        core.new({ id = "a" }):step({ type = "start", now_us = 1, seed = 1, durable = durable })
+        core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
       return code
     end
-    assert.equal("ok", start({ term = 1, last_index = 1, runs = { { first = 1, term = 1 } } }))
-    assert.equal("corrupt", start({ term = 1, last_index = 1 }))
-    assert.equal("corrupt", start({ term = 1, last_index = 1, runs = { { first = 2, term = 1 } } }))
+    assert.equal("ok", start { term = 1, last_index = 1, runs = { { first = 1, term = 1 } } })
+    assert.equal("corrupt", start { term = 1, last_index = 1 })
     assert.equal(
       "corrupt",
-      start({
+      start { term = 1, last_index = 1, runs = { { first = 2, term = 1 } } }
+    )
+    assert.equal(
+      "corrupt",
+      start {
         term = 2,
         last_index = 9,
         runs = { { first = 1, term = 2 }, { first = 2, term = 1 } },
-      })
+      }
     )
-    assert.equal("corrupt", start({ term = 1, last_index = 1, runs = { { first = 1, term = 2 } } }))
-    assert.equal("corrupt", start({ term = 1, last_index = 3, snapshot = { index = 4, term = 1 } }))
-    assert.equal("corrupt", start({ term = 1, snapshot = { configuration = "no msgpack at all" } }))
     assert.equal(
       "corrupt",
-      start({
+      start { term = 1, last_index = 1, runs = { { first = 1, term = 2 } } }
+    )
+    assert.equal(
+      "corrupt",
+      start { term = 1, last_index = 3, snapshot = { index = 4, term = 1 } }
+    )
+    assert.equal(
+      "corrupt",
+      start { term = 1, snapshot = { configuration = "no msgpack at all" } }
+    )
+    assert.equal(
+      "corrupt",
+      start {
         term = 1,
         last_index = 1,
         runs = { { first = 1, term = 1 } },
         configurations = {
-          { type = 1, index = 2, term = 1, payload = Cluster.configuration({ "a" }) },
+          { type = 1, index = 2, term = 1, payload = Cluster.configuration { "a" } },
         },
-      })
+      }
     )
   end)
 end)
@@ -171,28 +186,28 @@ end)
 describe("a full disk", function()
   it("makes a leader step down, tell a follower to campaign, and reject proposals", function()
     local c = played()
-    c:crown("a")
+    c:crown "a"
     c.a:persist()
     c:ack("b", "a", 1)
-    c.a:propose("x")
-    c:take("b")
+    c.a:propose "x"
+    c:take "b"
     c.a:refuse()
     local status = c.a:status()
     assert.same(
       { "follower", 1, "", true },
       { status.role, status.term, status.leader, status.disk_full }
     )
-    local told = c:take("b")
+    local told = c:take "b"
     assert.same({ 1, "timeout_now", 1 }, { #told, told[1].type, told[1].term })
     assert.equal(0, #c:take("c", "timeout_now")) -- it has not answered in this term
-    assert.equal("disk_full", (c.a:propose("y")))
+    assert.equal("disk_full", (c.a:propose "y"))
     c.a:read(1)
     assert.equal("failed", c.a.reads[1])
   end)
 
   it("keeps a server from campaigning until a retry succeeds", function()
     local c = played()
-    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
     c.a:refuse()
     local refused_us = c.now_us
     assert.equal(refused_us + RETRY, c.a.deadline_us)
@@ -208,13 +223,13 @@ describe("a full disk", function()
     c.a:persist()
     assert.is_false(c.a:status().disk_full)
     assert(c.a.deadline_us >= c.now_us + T)
-    c:timeout("a")
+    c:timeout "a"
     assert.equal("pre-candidate", c.a:role())
   end)
 
   it("is retried with every unwritten change: hard state, truncation and entries", function()
-    local c = played({ disks = { a = { term = 1, log = Cluster.log({ 1, 1, 1 }) } } })
-    local log = Cluster.log({ 1, 2, 2, 2 })
+    local c = played { disks = { a = { term = 1, log = Cluster.log { 1, 1, 1 } } } }
+    local log = Cluster.log { 1, 2, 2, 2 }
     c:append("b", "a", 2, log, 1, 2)
     c:append("b", "a", 2, log, 3, 1)
     assert.same({ 1, 2 }, sequences(c.a))
@@ -222,22 +237,25 @@ describe("a full disk", function()
     assert.equal(1, c.a:status().durable_index)
     c.a:timer_after(RETRY)
     local write = c.a.writes[1]
-    assert.same({ 3, 2, "", 2 }, { write.sequence, write.term, write.vote, write.truncate_from })
+    assert.same(
+      { 3, 2, "", 2 },
+      { write.sequence, write.term, write.vote, write.truncate_from }
+    )
     assert.same({ 2, 3, 4 }, scenes.indexes(write))
     c.a:persist()
     assert.same({ 1, 2, 2, 2 }, Cluster.terms(c.a.disk.log))
     assert.equal(4, c.a:status().durable_index)
-    local answers = c:take("b")
+    local answers = c:take "b"
     assert.equal(4, answers[#answers].match)
   end)
 
   it("that rejects the second of two writes keeps the first", function()
     local c = played()
-    local log = Cluster.log({ 1, 1, 1 })
+    local log = Cluster.log { 1, 1, 1 }
     c:append("b", "a", 1, log, 0, 1)
     c:append("b", "a", 1, log, 1, 2)
     local second = table.remove(c.a.writes)
-    c.a:event({ type = "persist_refused", sequence = second.sequence })
+    c.a:event { type = "persist_refused", sequence = second.sequence }
     c.a:timer_after(RETRY)
     assert.same({ 1, 3 }, sequences(c.a))
     assert.same({ 2, 3 }, scenes.indexes(c.a.writes[2]))
@@ -245,30 +263,30 @@ describe("a full disk", function()
     assert.same({ 1, true }, { c.a:status().durable_index, c.a:status().disk_full })
     c.a:persist(1)
     assert.same({ 3, false }, { c.a:status().durable_index, c.a:status().disk_full })
-    c.a:event({ type = "persist_refused", sequence = 2 }) -- old news
+    c.a:event { type = "persist_refused", sequence = 2 } -- old news
     assert.is_false(c.a:status().disk_full)
   end)
 
   it("delays held messages until the retry is durable", function()
     local c = played()
-    c.a:receive({ type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 })
+    c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
     c.a:refuse()
     c.a:timer_after(RETRY)
     c.a:refuse()
-    assert.equal(0, #c:take("b"))
+    assert.equal(0, #c:take "b")
     c.a:timer_after(RETRY)
     c.a:persist()
-    assert.is_true(c:take("b")[1].granted)
+    assert.is_true(c:take "b"[1].granted)
   end)
 
   it("makes a follower ignore new entries, but still answer heartbeats", function()
     local c = played()
-    local log = Cluster.log({ 1, 1, 1, 1 })
+    local log = Cluster.log { 1, 1, 1, 1 }
     c:append("b", "a", 1, log, 0, 1)
     c.a:persist()
     c:append("b", "a", 1, log, 1, 1)
     c.a:refuse()
-    c:take("b")
+    c:take "b"
     local bytes = c.a:status().tail_bytes
     for _ = 1, 20 do
       c.now_us = c.now_us + HEARTBEAT
@@ -278,11 +296,11 @@ describe("a full disk", function()
       { 2, bytes, "b" },
       { c.a:status().last_index, c.a:status().tail_bytes, c.a:status().leader }
     )
-    assert.equal(0, #c:take("b"))
+    assert.equal(0, #c:take "b")
     c:append("b", "a", 1, log, 2, 0, { round = 5 })
-    local answer = c:take("b")[1]
+    local answer = c:take "b"[1]
     assert.same({ true, 1, 5 }, { answer.success, answer.match, answer.round })
-    c.a:receive({ type = "request_vote", from = "c", term = 9, last_index = 9, last_term = 9 })
+    c.a:receive { type = "request_vote", from = "c", term = 9, last_index = 9, last_term = 9 }
     assert.equal(1, c.a:status().term) -- still true to its leader
   end)
 
@@ -295,7 +313,7 @@ describe("a full disk", function()
     end
     c.a:timer_after(RETRY)
     c.a:persist()
-    local answers = c:take("b")
+    local answers = c:take "b"
     assert.same({ 1, 100 }, { #answers, answers[1].round })
   end)
 
@@ -303,20 +321,23 @@ describe("a full disk", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.a.full = true
-    c.a:propose("x")
+    c.a:propose "x"
     c:advance(6 * T)
     local leader = c:leader()
     assert(leader and leader.id ~= "a")
-    assert.equal("ok", (leader:propose("y")))
+    assert.equal("ok", (leader:propose "y"))
     c:settle()
     assert.equal(leader:status().last_index, leader:status().commit_index)
     c.a.full = false
     c:advance(2 * T)
-    assert.same({ false, leader:status().commit_index }, { c.a:status().disk_full, c.a.applied })
+    assert.same(
+      { false, leader:status().commit_index },
+      { c.a:status().disk_full, c.a.applied }
+    )
   end)
 
   it("at a follower limits the leader to one append per heartbeat", function()
-    local c = scenes.led({ settings = { append_bytes_max = 100 } })
+    local c = scenes.led { settings = { append_bytes_max = 100 } }
     c.c.full = true
     for i = 1, 20 do
       c.a:propose("x" .. i)
@@ -339,11 +360,11 @@ describe("a full disk", function()
   end)
 
   it("in a cluster of one loses no entry, and the server leads again afterwards", function()
-    local c = Cluster.new({ ids = { "a" } })
+    local c = Cluster.new { ids = { "a" } }
     c:settle()
-    c.a:propose("x")
+    c.a:propose "x"
     c.a:refuse()
-    assert.same({ "follower", "disk_full" }, { c.a:role(), (c.a:propose("y")) })
+    assert.same({ "follower", "disk_full" }, { c.a:role(), (c.a:propose "y") })
     c:advance(4 * T)
     assert.equal("leader", c.a:role())
     assert.same({ 1, 1, 2 }, Cluster.terms(c.a.disk.log))
@@ -353,7 +374,7 @@ end)
 
 describe("a restarted server", function()
   it("stops at a snapshot that contradicts its last committed entry", function()
-    local c = scene.follower(Cluster.log({ 1, 1, 1, 1, 1 }))
+    local c = scene.follower(Cluster.log { 1, 1, 1, 1, 1 })
     c.a.disk.committed = 5
     c.a:restart()
     assert.equal("corrupt", (c:chunk("b", "a", 2, scene.snapshot, 1)))
@@ -364,11 +385,11 @@ describe("the durable state at startup", function()
   local function start(durable)
     durable.term = durable.term or 5
     local _, code =
-      core.new({ id = "a" }):step({ type = "start", now_us = 1, seed = 1, durable = durable })
+      core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
     return code
   end
   local function configuration(index)
-    return { type = 1, index = index, term = 3, payload = Cluster.configuration({ "a" }) }
+    return { type = 1, index = index, term = 3, payload = Cluster.configuration { "a" } }
   end
 
   it("may have entries of the snapshot's term or later, up to the stored term", function()
@@ -384,9 +405,7 @@ describe("the durable state at startup", function()
   end)
 
   it("is corrupt if its runs of terms repeat, overlap or exceed the log", function()
-    local function runs(...)
-      return { last_index = 3, runs = { ... } }
-    end
+    local function runs(...) return { last_index = 3, runs = { ... } } end
     assert.equal(
       "ok",
       start(runs({ first = 1, term = 1 }, { first = 2, term = 2 }, { first = 3, term = 4 }))
@@ -419,16 +438,16 @@ describe("the durable state at startup", function()
   end)
 
   it("supplies the snapshot's chain for when the whole log is truncated", function()
-    local log = Cluster.log({ 1, 1, 1, 1, 2, 3 })
+    local log = Cluster.log { 1, 1, 1, 1, 2, 3 }
     local function cut_off(forged)
-      local a = core.new({ id = "a" })
+      local a = core.new { id = "a" }
       local snapshot = {
         index = 4,
         term = 1,
         chain = log[4].chain,
-        configuration = Cluster.configuration({ "a", "b" }),
+        configuration = Cluster.configuration { "a", "b" },
       }
-      a:step({
+      a:step {
         type = "start",
         now_us = 1,
         seed = 1,
@@ -439,7 +458,7 @@ describe("the durable state at startup", function()
           last_chain = log[5].chain,
           runs = { { first = 5, term = 2 } },
         },
-      })
+      }
       local other =
         Cluster.log({ 1, 1, 1, 1, 3 }, forged and { [2] = { payload = "forged" } } or nil)
       local append = {
@@ -451,27 +470,27 @@ describe("the durable state at startup", function()
         prev_term = 1,
         entries = { other[5] },
       }
-      local _, code = a:step({ type = "receive", now_us = 2, message = append })
+      local _, code = a:step { type = "receive", now_us = 2, message = append }
       return code
     end
     assert.same({ "ok", "corrupt" }, { cut_off(false), cut_off(true) })
   end)
 
   it("is corrupt if the log ends before the snapshot, but not at it", function()
-    assert.equal("ok", start({ last_index = 4, snapshot = { index = 4, term = 3 } }))
-    assert.equal("corrupt", start({ last_index = 3, snapshot = { index = 4, term = 3 } }))
+    assert.equal("ok", start { last_index = 4, snapshot = { index = 4, term = 3 } })
+    assert.equal("corrupt", start { last_index = 3, snapshot = { index = 4, term = 3 } })
   end)
 end)
 
 describe("the messages that wait for a write", function()
   it("are kept per type and peer, so a vote does not replace an append result", function()
     local c = played()
-    c.a:receive({ type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 })
+    c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
     c:append("b", "a", 4, {}, 0, 0, { round = 3 })
-    assert.equal(0, #c:take("b"))
+    assert.equal(0, #c:take "b")
     c.a:persist()
     local kinds = {}
-    for _, message in ipairs(c:take("b")) do
+    for _, message in ipairs(c:take "b") do
       kinds[message.type] = message
     end
     assert.is_true(kinds.vote.granted)
@@ -481,8 +500,8 @@ end)
 
 describe("a full disk", function()
   it("stays full when an earlier write completes, and has one retry at a time", function()
-    local c = played({ settings = { disk_retry_us = 1000 } })
-    local log = Cluster.log({ 1, 1 })
+    local c = played { settings = { disk_retry_us = 1000 } }
+    local log = Cluster.log { 1, 1 }
     c:append("b", "a", 1, log, 0, 1)
     c:append("b", "a", 1, log, 1, 1)
     local first = table.remove(c.a.writes, 1)
@@ -502,39 +521,40 @@ end)
 describe("a stale report from the disk", function()
   it("sends no message and does not depose the leader", function()
     local c = played()
-    local log = Cluster.log({ 1, 1 })
+    local log = Cluster.log { 1, 1 }
     c:append("b", "a", 1, log, 0, 1)
     c.a:persist()
     c:append("b", "a", 1, log, 1, 1)
-    c:take("b")
-    c.a:event({ type = "persisted", sequence = 1 })
-    assert.equal(0, #c:take("b"))
+    c:take "b"
+    c.a:event { type = "persisted", sequence = 1 }
+    assert.equal(0, #c:take "b")
     local d = scenes.leader()
-    d.a:event({ type = "persist_refused", sequence = 1 })
+    d.a:event { type = "persist_refused", sequence = 1 }
     assert.same({ "leader", false }, { d.a:role(), d.a:status().disk_full })
   end)
 end)
 
 describe("the core", function()
   it("reports its role at the start, and every change of role or term", function()
-    local uninitialized = Cluster.new({ ids = { "x" }, members = false })
+    local uninitialized = Cluster.new { ids = { "x" }, members = false }
     local role = uninitialized.x.last_role
     assert.same({ "follower", 0, "" }, { role.role, role.term, role.leader })
     local c = played()
-    c:timeout("a")
+    c:timeout "a"
     assert.same({ "pre-candidate", 0 }, { c.a.last_role.role, c.a.last_role.term })
-    c.a:receive({ type = "vote", from = "b", term = 7, pre = true, granted = false })
+    c.a:receive { type = "vote", from = "b", term = 7, pre = true, granted = false }
     assert.same({ "follower", 7 }, { c.a.last_role.role, c.a.last_role.term })
-    c.a:receive({ type = "vote", from = "b", term = 9, pre = true, granted = false })
+    c.a:receive { type = "vote", from = "b", term = 9, pre = true, granted = false }
     assert.same({ "follower", 9 }, { c.a.last_role.role, c.a.last_role.term })
   end)
 
   it("returns VERSION and no effects for a configuration of a newer format", function()
     local c = played()
-    local bytes = Cluster.configuration({ "a", "b", "c" })
+    local bytes = Cluster.configuration { "a", "b", "c" }
     local newer, count = bytes:gsub("version\1", "version\2")
     assert.equal(1, count)
-    local code = c:append("b", "a", 1, Cluster.log({ 1 }, { { type = 1, payload = newer } }), 0, 1)
+    local code =
+      c:append("b", "a", 1, Cluster.log({ 1 }, { { type = 1, payload = newer } }), 0, 1)
     assert.same({ "version", 0 }, { code, #c.a.effects })
   end)
 end)

@@ -1,6 +1,6 @@
 -- Servers whose disks have dropped the end of the log after a power loss (raft_durable.dropped).
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T = Cluster.T
 local UNKNOWN = -1 -- RAFT_INDEX_UNKNOWN
 
@@ -32,10 +32,10 @@ local function torn_cluster(lengths, torn)
   local ids, disks = {}, {}
   for id, length in pairs(lengths) do
     ids[#ids + 1] = id
-    disks[id] = { log = Cluster.log({ table.unpack({ 1, 1, 1, 1 }, 1, length) }) }
+    disks[id] = { log = Cluster.log { table.unpack({ 1, 1, 1, 1 }, 1, length) } }
   end
   table.sort(ids)
-  local c = Cluster.new({ ids = ids, disks = disks })
+  local c = Cluster.new { ids = ids, disks = disks }
   c:drop()
   for _, id in ipairs(torn) do
     c[id].disk.dropped = { term = 1, index = lengths[id] + 1 }
@@ -49,7 +49,7 @@ describe("a server that has dropped committed entries", function()
     local c = blackout()
     c.b:start()
     c.c:start()
-    for _, id in ipairs({ "b", "c" }) do
+    for _, id in ipairs { "b", "c" } do
       c:timeout(id)
       c:settle()
     end
@@ -66,25 +66,25 @@ describe("a server that has dropped committed entries", function()
     local c = blackout()
     c.a:start()
     c.b:start()
-    c:elect("a")
+    c:elect "a"
   end)
 
   it("is an ordinary voter again once it has received those entries", function()
     local c = blackout()
     c.a:start()
     c.b:start()
-    c:elect("a")
+    c:elect "a"
     c.a:crash()
     c.c:start()
-    c:elect("b")
+    c:elect "b"
   end)
 end)
 
 describe("the vote of a server that has dropped entries up to index 4 of term 2", function()
-  local LOG = Cluster.log({ 1, 2, 2, 2 })
+  local LOG = Cluster.log { 1, 2, 2, 2 }
 
   local function voter(dropped)
-    local c = scenes.played({ disks = { a = { term = 2, log = { LOG[1] } } } })
+    local c = scenes.played { disks = { a = { term = 2, log = { LOG[1] } } } }
     c.a.disk.dropped = dropped or { term = 2, index = 4 }
     c.a:restart()
     return c
@@ -92,14 +92,14 @@ describe("the vote of a server that has dropped entries up to index 4 of term 2"
 
   local function ask(c, last_term, last_index, pre)
     c.now_us = c.now_us + T
-    c.a:receive({
+    c.a:receive {
       type = "request_vote",
       from = "c",
       term = 9,
       pre = pre,
       last_term = last_term,
       last_index = last_index,
-    })
+    }
     c:settle()
     local vote = c:take("c", "vote")[1]
     return not vote.granted and (vote.unsure and "both" or "refused")
@@ -108,14 +108,14 @@ describe("the vote of a server that has dropped entries up to index 4 of term 2"
   end
 
   it("is sure only for a log that reaches that position", function()
-    for _, row in ipairs({
+    for _, row in ipairs {
       { 0, 0, "refused" },
       { 1, 1, "unsure" },
       { 1, 9, "unsure" },
       { 2, 3, "unsure" },
       { 2, 4, "sure" },
       { 3, 2, "sure" },
-    }) do
+    } do
       assert.equal(row[3], ask(voter(), row[1], row[2], true))
       assert.equal(row[3], ask(voter(), row[1], row[2], false))
     end
@@ -130,9 +130,9 @@ describe("the vote of a server that has dropped entries up to index 4 of term 2"
   end)
 
   it("stays unsure until an entry of a later term if the position is unknown", function()
-    assert.equal("unsure", ask(voter({ term = 2, index = UNKNOWN }), 8, 100))
-    local c = voter({ term = 2, index = UNKNOWN })
-    c:append("b", "a", 3, Cluster.log({ 1, 3 }), 1, 1)
+    assert.equal("unsure", ask(voter { term = 2, index = UNKNOWN }, 8, 100))
+    local c = voter { term = 2, index = UNKNOWN }
+    c:append("b", "a", 3, Cluster.log { 1, 3 }, 1, 1)
     assert.equal("sure", ask(c, 3, 2))
   end)
 end)
@@ -145,11 +145,11 @@ describe("after a power loss with torn writes,", function()
   end)
 
   it("all voters together elect the best log if every server was affected", function()
-    for _, lengths in ipairs({
+    for _, lengths in ipairs {
       { a = 2, b = 3 },
       { a = 2, b = 3, c = 1 },
       { a = 2, b = 3, c = 1, d = 2, e = 2 },
-    }) do
+    } do
       local all = {}
       for id in pairs(lengths) do
         all[#all + 1] = id
@@ -164,19 +164,19 @@ describe("after a power loss with torn writes,", function()
   it("a majority of unaffected servers can elect the affected server", function()
     local c = torn_cluster({ a = 2, b = 2, c = 2, d = 2, e = 2 }, { "a" })
     c.e:crash()
-    c:elect("a")
+    c:elect "a"
   end)
 
   it("a unanimous election waits for an outgoing voter, but not for a learner", function()
-    for _, row in ipairs({
+    for _, row in ipairs {
       { members = { voters = { "a", "b" }, learners = { "c" } }, leads = true },
       {
         members = { voters = { "a", "b" }, leaving = { "c" }, outgoing = { "a", "b", "c" } },
         leads = false,
       },
-    }) do
+    } do
       local c =
-        Cluster.new({ ids = { "a", "b" }, members = row.members, disks = { b = { term = 1 } } })
+        Cluster.new { ids = { "a", "b" }, members = row.members, disks = { b = { term = 1 } } }
       c.b.disk.dropped = { term = 1, index = 1 }
       c.b:restart()
       c:advance(10 * T)

@@ -1,7 +1,7 @@
 -- Early elections, which do not wait for the election timeout: after the leader's process has
 -- ended, and after a start. bugs/reads.lua covers their interaction with leases.
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local STEP = HEARTBEAT // 5
 
@@ -12,17 +12,18 @@ end
 local function kill_leader(c)
   c.a:crash()
   for _, server in ipairs(c.servers) do
-    if server.core then
-      server:gone("a")
-    end
+    if server.core then server:gone "a" end
   end
 end
 
 describe("a leader that is reported gone", function()
   it("is replaced at once by the first follower, the only one to campaign", function()
-    local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
+    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
     kill_leader(c)
-    assert.same({ "pre-candidate", "follower", "follower" }, { c.b:role(), c.c:role(), c.e:role() })
+    assert.same(
+      { "pre-candidate", "follower", "follower" },
+      { c.b:role(), c.c:role(), c.e:role() }
+    )
     c:settle()
     assert_leads(c.b, 2)
     c:advance(3 * T)
@@ -31,32 +32,32 @@ describe("a leader that is reported gone", function()
 
   it("is replaced by the follower with the highest priority", function()
     local c =
-      scenes.led({ members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } })
+      scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } }
     kill_leader(c)
     c:settle()
     assert_leads(c.c, 2)
   end)
 
   it("is replaced without waiting for a learner", function()
-    local c = scenes.led({
+    local c = scenes.led {
       ids = { "a", "b", "c", "d" },
       members = { voters = { "a", "c", "d" }, learners = { "b" } },
-    })
+    }
     kill_leader(c)
     c:settle()
     assert_leads(c.c, 2)
   end)
 
   it("ignores such a report about itself", function()
-    local c = scenes.led({})
-    c.a:gone("a")
+    local c = scenes.led {}
+    c.a:gone "a"
     assert_leads(c.a, 1)
   end)
 
   it("is replaced one step later by the second follower if its log is better", function()
-    local c = scenes.led({})
+    local c = scenes.led {}
     c:cut("a", "b")
-    c.a:propose("x")
+    c.a:propose "x"
     c:settle()
     kill_leader(c)
     c:advance(STEP)
@@ -64,18 +65,18 @@ describe("a leader that is reported gone", function()
   end)
 
   it("is replaced one step after the last follower has received the report", function()
-    local c = scenes.led({})
+    local c = scenes.led {}
     c.a:crash()
-    c.b:gone("a")
+    c.b:gone "a"
     c:settle()
     assert.equal("pre-candidate", c.b:role())
-    c.c:gone("a")
+    c.c:gone "a"
     c:advance(STEP)
     assert_leads(c.b, 2)
   end)
 
   it("is replaced without a split vote when two followers' requests cross", function()
-    local c = scenes.led({})
+    local c = scenes.led {}
     kill_leader(c)
     c.c:timer_after(STEP)
     assert.same({ "pre-candidate", "pre-candidate" }, { c.b:role(), c.c:role() })
@@ -84,17 +85,17 @@ describe("a leader that is reported gone", function()
   end)
 
   it("has only one would-be successor until a majority has the report", function()
-    local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
+    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
     c.a:crash()
-    c.c:gone("a")
+    c.c:gone "a"
     c:advance(STEP)
-    c.b:gone("a")
+    c.b:gone "a"
     c:advance(T // 2)
     assert.same({ "pre-candidate", "follower" }, { c.b:role(), c.c:role() })
   end)
 
   it("causes no second election while the voters' disks are slow", function()
-    local c = scenes.led({})
+    local c = scenes.led {}
     kill_leader(c)
     c.c.stuck = true
     c:settle()
@@ -106,7 +107,7 @@ describe("a leader that is reported gone", function()
   end)
 
   it("is replaced after a timeout if the first follower reaches no majority", function()
-    local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
+    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
     c.e:crash()
     c:cut("b", "d")
     kill_leader(c)
@@ -115,10 +116,10 @@ describe("a leader that is reported gone", function()
   end)
 
   it("remains the leader if only one follower has received the report", function()
-    local c = scenes.led({})
+    local c = scenes.led {}
     for _ = 1, 20 do
-      c.b:gone("a")
-      c.c:gone("b")
+      c.b:gone "a"
+      c.c:gone "b"
       c:advance(HEARTBEAT)
     end
     c:advance(HEARTBEAT // 2)
@@ -129,13 +130,13 @@ end)
 
 describe("servers that have just started", function()
   local function restarted(settings)
-    local c = scenes.led({ settings = settings })
+    local c = scenes.led { settings = settings }
     for _, server in ipairs(c.servers) do
       server:restart()
     end
-    c.a:reached("b")
-    c.b:reached("c")
-    c.c:reached("a")
+    c.a:reached "b"
+    c.b:reached "c"
+    c.c:reached "a"
     return c
   end
 
@@ -148,13 +149,13 @@ describe("servers that have just started", function()
   it("time their early election from their first connection, not a later one", function()
     local c = restarted()
     c:advance(STEP // 2)
-    c.a:reached("c")
+    c.a:reached "c"
     c:advance(STEP // 2)
     assert_leads(c.a, 2)
   end)
 
   it("wait for their lease promises to expire before they elect a leader", function()
-    local c = restarted({ leases = true })
+    local c = restarted { leases = true }
     c:advance(T - 1)
     for _, server in ipairs(c.servers) do
       assert.equal(1, server:status().term)
@@ -164,12 +165,12 @@ describe("servers that have just started", function()
   end)
 
   it("cancel their early election when they hear an existing leader", function()
-    local c = scenes.led({})
+    local c = scenes.led {}
     c.b:restart()
-    c.b:reached("a")
-    c.a:reached("b")
+    c.b:reached "a"
+    c.a:reached "b"
     c:settle()
-    c.b:reached("c")
+    c.b:reached "c"
     c.b:timer_after(T // 2)
     assert.same({ "follower", "a" }, { c.b:role(), c.b:status().leader })
   end)

@@ -1,18 +1,16 @@
 -- A follower that receives a snapshot: its responses, how it tells snapshots apart, and how it
 -- handles late messages and disk reports.
-local Cluster = require("raft.support.cluster")
+local Cluster = require "raft.support.cluster"
 local follower = require("raft.support.snapshot_scene").follower
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
 local MEMBERS = { "a", "b", "c" }
-local log = Cluster.log({ 1, 1, 1, 2, 2, 2 })
+local log = Cluster.log { 1, 1, 1, 2, 2, 2 }
 local configuration = Cluster.configuration(MEMBERS)
 local snapshot = Cluster.snapshot_of(log, 5, configuration)
 local half = #snapshot.bytes // 2
 
-local function answers(c, from)
-  return c:take(from or "b", "snapshot_result")
-end
+local function answers(c, from) return c:take(from or "b", "snapshot_result") end
 
 -- Returns a cluster whose follower has been offered the snapshot by b (term 2, attempt 1), and has
 -- responded with offset 0.
@@ -44,7 +42,7 @@ describe("a snapshot offer", function()
   end)
 
   it("from the same leader in a later term may reuse a lower attempt number", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 7)
     c.a:persist()
     c.a:write_chunk()
@@ -64,20 +62,20 @@ describe("a snapshot offer", function()
     c:chunk("b", "a", 2, snapshot, 1, 0, half)
     c:chunk("b", "a", 2, snapshot, 2)
     assert.is_nil(c.a.reads[1])
-    c.a:receive({
+    c.a:receive {
       type = "read_index_result",
       from = "b",
       term = 2,
       identity = question.identity,
       success = true,
       index = 5,
-    })
+    }
     assert.equal(5, c.a.reads[1])
   end)
 
   it("that is duplicated or outdated causes no further disk request", function()
     local c = offered()
-    for _, attempt in ipairs({ 1, 3, 3, 2 }) do
+    for _, attempt in ipairs { 1, 3, 3, 2 } do
       c:chunk("b", "a", 2, snapshot, attempt)
     end
     assert.equal(1, #c.a.chunk_writes)
@@ -95,7 +93,7 @@ describe("a snapshot offer", function()
       state_hash = 1,
       size = #snapshot.bytes + 1,
       configuration_index = 1,
-      configuration = Cluster.configuration({ "a", "b" }),
+      configuration = Cluster.configuration { "a", "b" },
     }
     for name, value in pairs(other) do
       local c = offered()
@@ -113,8 +111,8 @@ describe("a snapshot offer", function()
   end)
 
   it("with index 0 or term 0 is ignored", function()
-    for _, name in ipairs({ "index", "term" }) do
-      local c = follower({})
+    for _, name in ipairs { "index", "term" } do
+      local c = follower {}
       local meta = {}
       for key, was in pairs(snapshot.meta) do
         meta[key] = was
@@ -122,12 +120,15 @@ describe("a snapshot offer", function()
       meta[name] = 0
       c:chunk("b", "a", 2, { meta = meta, bytes = "" }, 1)
       c.a:persist()
-      assert.same({ 0, 0, 0 }, { #c.a.chunk_writes, #answers(c), c.a:status().installing_index })
+      assert.same(
+        { 0, 0, 0 },
+        { #c.a.chunk_writes, #answers(c), c.a:status().installing_index }
+      )
     end
   end)
 
   it("of an empty snapshot leads straight to the install", function()
-    local c = follower({})
+    local c = follower {}
     local meta = {}
     for key, was in pairs(snapshot.meta) do
       meta[key] = was
@@ -142,17 +143,17 @@ describe("a snapshot offer", function()
   it("at the index of the follower's own snapshot is answered as installed", function()
     local c = follower(log)
     c:append("b", "a", 2, log, 5, 0, { commit = 5 })
-    c.a:event({ type = "applied", index = 5 })
+    c.a:event { type = "applied", index = 5 }
     c.a:take_snapshot()
     c.a:compact()
     assert.same({ 6, 5 }, { c.a:status().first_index, c.a:status().commit_index })
-    c:take("b")
+    c:take "b"
     c:chunk("b", "a", 2, snapshot, 1)
     assert.same({ 0, INSTALLED }, { #c.a.chunk_writes, answers(c)[1].status })
   end)
 
   it("covered by the log is answered as installed only once that log is durable", function()
-    local c = follower({})
+    local c = follower {}
     c:append("b", "a", 2, log, 0, 6)
     c:chunk("b", "a", 2, snapshot, 1)
     assert.equal(0, #c.a.chunk_writes)
@@ -166,7 +167,7 @@ end)
 
 describe("a snapshot chunk", function()
   it("is ignored until the disk has reported how much is already written", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 1)
     c:chunk("b", "a", 2, snapshot, 1, 0, half)
     assert.equal(1, #c.a.chunk_writes) -- the offer's
@@ -179,7 +180,7 @@ describe("a snapshot chunk", function()
   it("that extends past the end of the snapshot is ignored", function()
     local c = offered()
     local function send(offset, chunk)
-      c.a:receive({
+      c.a:receive {
         type = "install_snapshot",
         from = "b",
         term = 2,
@@ -187,7 +188,7 @@ describe("a snapshot chunk", function()
         attempt = 1,
         offset = offset,
         chunk = chunk,
-      })
+      }
       assert.same({ 0, 0 }, { #answers(c), #c.a.chunk_writes })
     end
     send(#snapshot.bytes + 1, "x")
@@ -241,7 +242,7 @@ describe("the disk's report of a chunk write", function()
   end)
 
   it("for an older offer does not affect the newer offer", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 1)
     c:chunk("b", "a", 2, snapshot, 2)
     c.a:persist()
@@ -253,21 +254,19 @@ describe("the disk's report of a chunk write", function()
   end)
 
   it("is ignored once the whole snapshot has been written", function()
-    for _, before in ipairs({ true, false }) do
+    for _, before in ipairs { true, false } do
       local c = offered()
       c:append("b", "a", 2, log, 0, 1)
       c:chunk("b", "a", 2, snapshot, 1, 0, half)
       c:chunk("b", "a", 2, snapshot, 1, half, #snapshot.bytes)
       local first, last = c.a.chunk_writes[1], c.a.chunk_writes[2]
       c.a.chunk_writes, c.a.disk.incoming.bytes = {}, snapshot.bytes
-      c.a:event({ type = "chunk_written", token = last.token, offset = #snapshot.bytes })
-      if before then
-        c.a:persist()
-      end -- the install is given out before, or after
-      c:take("b")
-      c.a:event({ type = "chunk_written", token = first.token, offset = half })
-      c.a:event({ type = "chunk_written", token = first.token, offset = #snapshot.bytes })
-      c.a:event({ type = "snapshot_failed", token = first.token })
+      c.a:event { type = "chunk_written", token = last.token, offset = #snapshot.bytes }
+      if before then c.a:persist() end -- the install is given out before, or after
+      c:take "b"
+      c.a:event { type = "chunk_written", token = first.token, offset = half }
+      c.a:event { type = "chunk_written", token = first.token, offset = #snapshot.bytes }
+      c.a:event { type = "snapshot_failed", token = first.token }
       c.a:persist()
       assert.same({ 0, 1 }, { #answers(c), #c.a.installs })
       c.a:install()
@@ -316,7 +315,7 @@ describe("the install of a snapshot", function()
     local c = given()
     c.a:write_chunk()
     assert.equal(1, #c.a.installs)
-    c:take("b")
+    c:take "b"
     local newer = Cluster.snapshot_of(log, 6, configuration)
     c:chunk("b", "a", 2, snapshot, 2)
     c:chunk("b", "a", 2, snapshot, 2, 0, half)
@@ -349,7 +348,7 @@ describe("the install of a snapshot", function()
   it("is reported to the leader if it fails, and a retry reuses the written bytes", function()
     local c = given()
     c.a:write_chunk()
-    c:take("b")
+    c:take "b"
     c.a:fail_install()
     local answer = answers(c)[1]
     assert.same(

@@ -2,10 +2,10 @@
 -- test must fail there, or it proves nothing. Each of the 39 numbered bugs must have a mutant in
 -- scripts/verify/mutants/named.lua that has its number and is killed. This needs a build with
 -- MUTANTS=1, which scripts/test makes and names in MOONCLAVE_MUTANTS_BUILD.
-local bugs = require("raft.bugs.all")
+local bugs = require "raft.bugs.all"
 
 local NUMBERS = 39
-local build = os.getenv("MOONCLAVE_MUTANTS_BUILD")
+local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
 
 -- The mutants of exactly-once execution, settings, stalled disks, the replicated time and the
 -- journal. Each row has the mutant, the spec file, and a part of the title of the test that must
@@ -52,12 +52,10 @@ local function run_stories(file, title, mutant)
     .. "busted --lua=lua5.4 -o spec/support/report.lua %s spec/%s_spec.lua 2>&1"
   ):format(build, counts, mutant or "", filter, file)
   local pipe = assert(io.popen(command))
-  local output = pipe:read("a")
+  local output = pipe:read "a"
   pipe:close()
   local written = io.open(counts)
-  if not written then
-    return nil, nil, output
-  end
+  if not written then return nil, nil, output end
   local passed, failed = written:read("n", "n")
   written:close()
   os.remove(counts)
@@ -69,17 +67,17 @@ local function assert_noticed(file, title, mutant)
   local passed, failed, output = run_stories(file, title, mutant)
   assert(not output:find("has no mutant", 1, true), output)
   assert(passed == nil or (passed == 0 and failed == 1), output)
-  assert(passed or output:find("Assertion"), output)
+  assert(passed or output:find "Assertion", output)
 end
 
 -- Returns the set of bug numbers of each mutant, by its name. The set is empty for a mutant of an
 -- unnumbered check.
 local function known_mutants()
   local known = {}
-  for _, mutant in ipairs(dofile("scripts/verify/mutants/named.lua")) do
+  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
     local name, bug = mutant[1], mutant[2]
     known[name] = {}
-    for number in (bug:match("^([%d, ]+):") or ""):gmatch("%d+") do
+    for number in (bug:match "^([%d, ]+):" or ""):gmatch "%d+" do
       known[name][math.tointeger(number)] = true
     end
   end
@@ -88,7 +86,7 @@ end
 
 describe("a disabled check #extra", function()
   if not build then
-    pending("is detected by its test (no build with mutants: MOONCLAVE_MUTANTS_BUILD)")
+    pending "is detected by its test (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return
   end
   local known, killed, noticed = known_mutants(), {}, {}
@@ -112,22 +110,28 @@ describe("a disabled check #extra", function()
       it(mutant .. " is noticed: " .. bugs.name(story), function()
         assert_noticed("raft/bugs", bugs.name(story), mutant)
         noticed[mutant] = true
-        if known[mutant][story.number] then
-          killed[story.number] = true
-        end
+        if known[mutant][story.number] then killed[story.number] = true end
       end)
     end
   end
 
-  it("unsynced_snapshot is noticed at every call of the store's file system", function()
-    assert_noticed("store/snapshot", "snapshots 29: survives a power cut", "unsynced_snapshot")
-  end)
+  it(
+    "unsynced_snapshot is noticed at every call of the store's file system",
+    function()
+      assert_noticed(
+        "store/snapshot",
+        "snapshots 29: survives a power cut",
+        "unsynced_snapshot"
+      )
+    end
+  )
 
   for _, story in ipairs(once) do
     local mutant, file, title = table.unpack(story)
-    it(mutant .. " is noticed: " .. file .. ": " .. title, function()
-      assert_noticed(file, title, mutant)
-    end)
+    it(
+      mutant .. " is noticed: " .. file .. ": " .. title,
+      function() assert_noticed(file, title, mutant) end
+    )
   end
 
   it("exists for each numbered bug, and that bug's test detects it", function()
@@ -152,16 +156,16 @@ end)
 
 describe("a regression test #extra", function()
   if not build then
-    pending("fails with its bug put back (no build with mutants: MOONCLAVE_MUTANTS_BUILD)")
+    pending "fails with its bug put back (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return
   end
-  local find_spec = dofile("scripts/verify/mutants/find_spec.lua")
+  local find_spec = dofile "scripts/verify/mutants/find_spec.lua"
 
-  for _, mutant in ipairs(dofile("scripts/verify/mutants/named.lua")) do
+  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
     local name, title = mutant[1], mutant.killed_by
     if title then
       it(("passes without the mutant %s, and fails with it"):format(name), function()
-        local file = assert(find_spec(title)):match("^spec/(.*)_spec%.lua$")
+        local file = assert(find_spec(title)):match "^spec/(.*)_spec%.lua$"
         local passed, failed, output = run_stories(file, title)
         assert(passed == 1 and failed == 0, output)
         assert_noticed(file, title, name)

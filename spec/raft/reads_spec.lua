@@ -1,6 +1,6 @@
 -- Linearizable reads: which heartbeat round confirms a read, and when a read fails.
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
 
@@ -8,7 +8,7 @@ local function leader(options)
   options = options or {}
   options.ids, options.run = options.ids or { "a", "b", "c" }, { "a" }
   local c = Cluster.new(options)
-  c:crown("a")
+  c:crown "a"
   c.a:persist()
   c:ack("b", "a", 1)
   for _, id in ipairs(options.ids) do
@@ -21,7 +21,7 @@ describe("a read", function()
   it("starts a heartbeat round at once, and is confirmed by a quorum", function()
     local c = leader()
     c.a:read(7)
-    local heartbeat = c:take("b")[1]
+    local heartbeat = c:take "b"[1]
     assert.same({ 1, 0 }, { heartbeat.round, #heartbeat.entries })
     assert.is_nil(c.a.reads[7])
     c:ack("c", "a", 0, { round = 1 })
@@ -31,7 +31,7 @@ describe("a read", function()
   it("is also confirmed by a rejected append, which acknowledges the leader", function()
     local c = leader()
     c.a:read(7)
-    c.a:receive({
+    c.a:receive {
       type = "append_result",
       from = "c",
       term = 1,
@@ -39,7 +39,7 @@ describe("a read", function()
       prev_index = 0,
       last_index = 0,
       round = 1,
-    })
+    }
     assert.equal(1, c.a.reads[7])
   end)
 
@@ -59,15 +59,15 @@ describe("a read", function()
   it("that arrives during a round waits for the next, with all other new reads", function()
     local c = leader()
     c.a:read(1)
-    c:take("b")
+    c:take "b"
     for context = 2, 50 do
       c.a:read(context)
     end
-    assert.equal(0, #c:take("b"))
+    assert.equal(0, #c:take "b")
     c:ack("b", "a", 1, { round = 1 })
     assert.equal(1, c.a.reads[1])
     assert.is_nil(c.a.reads[2])
-    local heartbeats = c:take("b")
+    local heartbeats = c:take "b"
     assert.same({ 1, 2 }, { #heartbeats, heartbeats[1].round })
     c:ack("b", "a", 1, { round = 2 })
     for context = 2, 50 do
@@ -77,7 +77,7 @@ describe("a read", function()
 
   it("sees every write acknowledged before it", function()
     local c = leader()
-    c.a:propose("x")
+    c.a:propose "x"
     c.a:persist()
     c:ack("b", "a", 2)
     c.a:read(1)
@@ -97,12 +97,12 @@ describe("a read", function()
   end)
 
   it("waits for the first commit of the leader's term (bug 2)", function()
-    local c = Cluster.new({
+    local c = Cluster.new {
       ids = { "a", "b", "c" },
       run = { "a" },
-      disks = { a = { log = Cluster.log({ 1, 1 }) } },
-    })
-    c:crown("a")
+      disks = { a = { log = Cluster.log { 1, 1 } } },
+    }
+    c:crown "a"
     c.a:read(1)
     c:ack("b", "a", 2, { round = 0 })
     assert.is_nil(c.a.reads[1])
@@ -114,7 +114,7 @@ describe("a read", function()
   end)
 
   it("fails at once at a server that is not the leader", function()
-    local c = Cluster.new({ ids = { "a", "b", "c" } })
+    local c = Cluster.new { ids = { "a", "b", "c" } }
     c.b:read(1)
     assert.equal("failed", c.b.reads[1])
   end)
@@ -123,22 +123,22 @@ describe("a read", function()
     local c = leader()
     c.a:read(1)
     c.a:read(2)
-    c.a:receive({
+    c.a:receive {
       type = "append_result",
       from = "b",
       term = 9,
       success = false,
       prev_index = 0,
       round = 2,
-    })
+    }
     assert.same({ "failed", "failed" }, { c.a.reads[1], c.a.reads[2] })
   end)
 
   it("fails at an isolated leader after another leader has committed a write", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
-    c:isolate("a")
-    c:elect("b"):propose("newer")
+    c:isolate "a"
+    c:elect "b":propose "newer"
     c:settle()
     assert.equal("leader", c.a:role()) -- it does not know yet
     c.a:read(1)
@@ -154,12 +154,12 @@ describe("a read", function()
     c.a:read(1)
     c:append("b", "a", 2, c.a.disk.log, 1, 0)
     assert.equal("failed", c.a.reads[1])
-    c:crown("a")
+    c:crown "a"
     c.a:persist()
     c:ack("b", "a", 2)
-    c:take("b")
+    c:take "b"
     c.a:read(2)
-    assert.equal(2, c:take("b")[1].round)
+    assert.equal(2, c:take "b"[1].round)
     c:ack("b", "a", 2, { round = 1 })
     assert.is_nil(c.a.reads[2])
     c:ack("b", "a", 2, { round = 2 })
@@ -170,19 +170,19 @@ describe("a read", function()
     local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.b.stuck, c.c.stuck = true, true
-    c.a:propose("x")
+    c.a:propose "x"
     c.a:read(1)
     c:settle()
     assert.equal(1, c.a.reads[1])
   end)
 
   it("is not confirmed by a learner (bug 37)", function()
-    local c = Cluster.new({
+    local c = Cluster.new {
       ids = { "a", "b", "c" },
       run = { "a" },
       members = { voters = { "a", "b" }, learners = { "c" } },
-    })
-    c:crown("a")
+    }
+    c:crown "a"
     c.a:persist()
     c:ack("b", "a", 1)
     c.a:read(1)
@@ -195,14 +195,14 @@ end)
 
 describe("a read in a cluster of one", function()
   it("waits for the term's first commit, and sees only durable entries (bug 3)", function()
-    local c = Cluster.new({ ids = { "a" }, disks = { a = { log = Cluster.log({ 1, 1 }) } } })
+    local c = Cluster.new { ids = { "a" }, disks = { a = { log = Cluster.log { 1, 1 } } } }
     c.a:persist() -- its term and its vote
     assert.equal("leader", c.a:role())
     c.a:read(1)
     assert.is_nil(c.a.reads[1])
     c.a:persist() -- its NOOP
     assert.equal(3, c.a.reads[1])
-    c.a:propose("x")
+    c.a:propose "x"
     c.a:read(2)
     assert.equal(3, c.a.reads[2]) -- an entry that a crash could lose is not readable
     c.a:persist()
@@ -212,9 +212,7 @@ describe("a read in a cluster of one", function()
 end)
 
 -- Makes a the leader of scripted peers, which have acknowledged its NOOP.
-local function leader_with(settings)
-  return scenes.leader({ settings = settings })
-end
+local function leader_with(settings) return scenes.leader { settings = settings } end
 
 -- Makes a follow the scripted leader b in term 1.
 local function follower(settings, options)
@@ -223,13 +221,11 @@ local function follower(settings, options)
   local c = Cluster.new(options)
   c:append("b", "a", 1, {}, 0, 0)
   c.a:persist()
-  c:take("b")
+  c:take "b"
   return c
 end
 
-local function questions(c)
-  return c:take("b", "read_index")
-end
+local function questions(c) return c:take("b", "read_index") end
 
 local function reply(c, question, fields)
   local message = {
@@ -249,12 +245,12 @@ end
 describe("a leader that is asked for a read index", function()
   it("rejects a request of an older term", function()
     local c = leader_with()
-    c.a:receive({ type = "append_result", from = "b", term = 4, success = false, prev_index = 1 })
+    c.a:receive { type = "append_result", from = "b", term = 4, success = false, prev_index = 1 }
     c.a:persist()
-    c:crown("a")
+    c:crown "a"
     c.a:persist()
     c:ack("b", "a", 2)
-    c.a:receive({ type = "read_index", from = "c", term = 4, identity = 5 })
+    c.a:receive { type = "read_index", from = "c", term = 4, identity = 5 }
     local answer = c:take("c", "read_index_result")[1]
     assert.same({ 5, false, 5 }, { answer.identity, answer.success, answer.term })
   end)
@@ -262,16 +258,16 @@ end)
 
 describe("a higher term", function()
   it("in a read index request or response makes the leader a follower", function()
-    for _, type in ipairs({ "read_index", "read_index_result" }) do
+    for _, type in ipairs { "read_index", "read_index_result" } do
       local c = leader_with()
-      c.a:receive({
+      c.a:receive {
         type = type,
         from = "b",
         term = 9,
         identity = 0x0101010101010101,
         success = true,
         index = 1,
-      })
+      }
       assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term })
       c:close()
     end
@@ -337,8 +333,8 @@ describe("a follower that asks for a read index", function()
   end)
 
   it("times the read out on schedule while it retries a write to a full disk", function()
-    local c = follower({ disk_retry_us = HEARTBEAT })
-    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+    local c = follower { disk_retry_us = HEARTBEAT }
+    c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
     c.a:refuse()
     c.a:timer_after(HEARTBEAT)
     assert.equal(1, #c.a.writes) -- the retry, which takes long

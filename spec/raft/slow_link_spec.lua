@@ -1,7 +1,7 @@
 -- Bytes that arrive slowly are a sign of life (src/raft/slow_link.c). No complete message arrives
 -- in these tests unless they say so.
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 
 -- For `us` microseconds, `receivers` get bytes from `sender`. Only their RECEIVING messages get
@@ -12,16 +12,12 @@ local function trickle(c, sender, receivers, us)
     for _, id in ipairs(receivers) do
       c[id]:arriving(sender)
     end
-    c:drop(function(message)
-      return message.type ~= "receiving"
-    end)
+    c:drop(function(message) return message.type ~= "receiving" end)
     c:deliver()
   end
 end
 
-local function roles(c)
-  return { c.a:role(), c.b:role(), c.c:role() }
-end
+local function roles(c) return { c.a:role(), c.b:role(), c.c:role() } end
 
 describe("bytes of an incomplete message", function()
   it("from the leader prevent elections, and keep the leader from stepping down", function()
@@ -44,9 +40,9 @@ describe("bytes of an incomplete message", function()
   end)
 
   it("commit no entry, confirm no read and extend no lease", function()
-    local c = scenes.led({ settings = { leases = true } })
+    local c = scenes.led { settings = { leases = true } }
     local before = c.a:status()
-    c.a:propose("x")
+    c.a:propose "x"
     c.a:persist()
     trickle(c, "a", { "b", "c" }, 2 * T)
     c.a:read(1, "lease")
@@ -71,7 +67,7 @@ describe("bytes of an incomplete message", function()
     local c = scenes.leader()
     for _ = 1, 11 do
       c:advance(HEARTBEAT)
-      c.a:receive({ type = "receiving", from = "b", term = 0 })
+      c.a:receive { type = "receiving", from = "b", term = 0 }
     end
     assert.not_equal("leader", c.a:role())
   end)
@@ -80,13 +76,11 @@ end)
 describe("a leader with a slow link", function()
   it("confirms reads with a second heartbeat that can overtake entries", function()
     local c = scenes.led()
-    c.a:propose("large")
+    c.a:propose "large"
     trickle(c, "a", { "b", "c" }, HEARTBEAT)
     c.a:read(1)
     -- the ordinary heartbeats follow the entry
-    c:drop(function(message)
-      return message.prev_index == 2
-    end)
+    c:drop(function(message) return message.prev_index == 2 end)
     c:deliver()
     c:deliver()
     assert.equal(1, c.a.reads[1])
@@ -100,16 +94,14 @@ end)
 describe("a large probe on a slow link", function()
   it("is sent only once, even if heartbeats are answered before it is durable", function()
     local c = scenes.led()
-    c.a:unreachable("b")
-    c.a:propose("large")
+    c.a:unreachable "b"
+    c.a:propose "large"
     c.b.stuck = true
     c:advance(HEARTBEAT)
     assert.equal(2, c.b:status().last_index)
     local sent, queue = 0, c.queue
     function c.queue(self, server, message)
-      if message.to == "b" and message.type == "append" then
-        sent = sent + #message.entries
-      end
+      if message.to == "b" and message.type == "append" then sent = sent + #message.entries end
       queue(self, server, message)
     end
     c:advance(5 * HEARTBEAT)

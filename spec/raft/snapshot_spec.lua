@@ -1,10 +1,10 @@
 -- Snapshots: which entries may be compacted, how a snapshot is sent, and what remains of a log that
 -- it replaces. The numbered bugs are in bugs/snapshots.lua.
-local Cluster = require("raft.support.cluster")
-local merged = require("support.merged")
-local scene = require("raft.support.snapshot_scene")
-local scenes = require("raft.support.scenes")
-local core = require("native.core")
+local Cluster = require "raft.support.cluster"
+local merged = require "support.merged"
+local scene = require "raft.support.snapshot_scene"
+local scenes = require "raft.support.scenes"
+local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
@@ -23,9 +23,7 @@ end
 local function assembled(messages)
   local bytes = ""
   for _, message in ipairs(messages) do
-    if message.offset == #bytes then
-      bytes = bytes .. message.chunk
-    end
+    if message.offset == #bytes then bytes = bytes .. message.chunk end
   end
   return bytes
 end
@@ -89,14 +87,14 @@ describe("taking a snapshot", function()
     local c = leader(9)
     local meta = c.a.disk.snapshot.meta
     c.a.compactions = {}
-    c.a:event({ type = "snapshot_taken", snapshot = meta })
+    c.a:event { type = "snapshot_taken", snapshot = meta }
     meta.index = 4
-    c.a:event({ type = "snapshot_taken", snapshot = meta })
+    c.a:event { type = "snapshot_taken", snapshot = meta }
     assert.same({ 0, 10 }, { #c.a.compactions, c.a:status().snapshot_index })
   end)
 
   it("lets a single server restart from that snapshot", function()
-    local c = Cluster.new({ ids = { "a" }, settings = { trailing_entries = 1 } })
+    local c = Cluster.new { ids = { "a" }, settings = { trailing_entries = 1 } }
     c:advance(3 * T)
     for i = 1, 5 do
       c.a:propose("x" .. i)
@@ -107,9 +105,12 @@ describe("taking a snapshot", function()
     c.a:restart()
     c:settle()
     c:advance(3 * T)
-    c.a:propose("y")
+    c.a:propose "y"
     c:settle()
-    assert.same({ 6, 6, 8 }, { c.a:status().snapshot_index, c.a:status().first_index, c.a.applied })
+    assert.same(
+      { 6, 6, 8 },
+      { c.a:status().snapshot_index, c.a:status().first_index, c.a.applied }
+    )
     c:close()
   end)
 end)
@@ -132,7 +133,7 @@ describe("a leader whose follower needs compacted entries", function()
       { "replicate", 10, 11 },
       { c.a:status().peers.b.progress, c.a:status().peers.b.match, c.a:status().peers.b.next }
     )
-    c.a:propose("more")
+    c.a:propose "more"
     assert.equal(10, c:take("b", "append")[1].prev_index)
   end)
 
@@ -165,7 +166,7 @@ describe("a leader whose follower needs compacted entries", function()
     local offer = ask(c)
     want(c, offer, 0)
     read_all(c)
-    c:take("b")
+    c:take "b"
     want(c, offer, 4)
     want(c, offer, 4) -- said again: there is a gap
     local again = c:take("b", "install_snapshot")[1]
@@ -204,12 +205,8 @@ describe("a leader whose follower needs compacted entries", function()
         offers[#offers + 1], sent[#sent + 1] = offer, beat
       end
       -- five heartbeats on the way
-      if #offers > 0 and sent[#sent] + 5 == beat then
-        want(c, offers[#offers], 4)
-      end
-      if #c.a.chunk_reads > 0 then
-        break
-      end
+      if #offers > 0 and sent[#sent] + 5 == beat then want(c, offers[#offers], 4) end
+      if #c.a.chunk_reads > 0 then break end
     end
     assert.same({ 0, 2, 6 }, sent)
     read_all(c)
@@ -222,9 +219,9 @@ describe("a leader whose follower needs compacted entries", function()
     want(c, offer, 0)
     c.a:answer_chunk_read()
     want(c, offer, 10)
-    c:take("b")
-    c.a:unreachable("b")
-    c.a:propose("later")
+    c:take "b"
+    c.a:unreachable "b"
+    c.a:propose "later"
     c.a:persist()
     c:ack("c", "a", 11)
     applied(c)
@@ -238,38 +235,41 @@ describe("a leader whose follower needs compacted entries", function()
     assert.equal(10, c:take("b", "install_snapshot")[1].offset)
   end)
 
-  it("keeps the snapshot being sent, and the log after it, despite newer ones (bug 32)", function()
-    local c = leader(9)
-    local offer = ask(c)
-    want(c, offer, 0)
-    c.a:compact()
-    for i = 1, 5 do
-      c.a:propose("y" .. i)
-      c.a:persist()
-      c:ack("c", "a", 10 + i)
-      applied(c)
-      c.a:take_snapshot()
-    end
-    while #c.a.compactions > 0 do
+  it(
+    "keeps the snapshot being sent, and the log after it, despite newer ones (bug 32)",
+    function()
+      local c = leader(9)
+      local offer = ask(c)
+      want(c, offer, 0)
       c.a:compact()
+      for i = 1, 5 do
+        c.a:propose("y" .. i)
+        c.a:persist()
+        c:ack("c", "a", 10 + i)
+        applied(c)
+        c.a:take_snapshot()
+      end
+      while #c.a.compactions > 0 do
+        c.a:compact()
+      end
+      assert.same({ 11, 15 }, { c.a:status().first_index, c.a:status().snapshot_index })
+      read_all(c)
+      assert.equal(c.a.disk.snapshots[10].bytes, assembled(c:take("b", "install_snapshot")))
+      installed(c, "b", 10)
+      assert.equal(11, c:take("b", "append")[1].entries[1].index)
+      assert.same({ type = "compact", up_to = 10, snapshot_from = 15 }, c.a.compactions[1])
+      c:ack("b", "a", 13) -- it has not caught up
+      assert.equal(14, c.a:status().first_index)
+      c:ack("b", "a", 15)
+      assert.equal(16, c.a:status().first_index)
     end
-    assert.same({ 11, 15 }, { c.a:status().first_index, c.a:status().snapshot_index })
-    read_all(c)
-    assert.equal(c.a.disk.snapshots[10].bytes, assembled(c:take("b", "install_snapshot")))
-    installed(c, "b", 10)
-    assert.equal(11, c:take("b", "append")[1].entries[1].index)
-    assert.same({ type = "compact", up_to = 10, snapshot_from = 15 }, c.a.compactions[1])
-    c:ack("b", "a", 13) -- it has not caught up
-    assert.equal(14, c.a:status().first_index)
-    c:ack("b", "a", 15)
-    assert.equal(16, c.a:status().first_index)
-  end)
+  )
 
   it("gives up after a long silence, and later offers the newest snapshot", function()
     local c = leader(9)
     ask(c)
     c.a:compact()
-    c.a:propose("later")
+    c.a:propose "later"
     c.a:persist()
     c:ack("c", "a", 11)
     applied(c)
@@ -281,8 +281,8 @@ describe("a leader whose follower needs compacted entries", function()
       c.a:timer()
     end
     assert.same({ "probe", 12 }, { c.a:status().peers.b.progress, c.a:status().first_index })
-    c:take("b")
-    c.a:receive({
+    c:take "b"
+    c.a:receive {
       type = "append_result",
       from = "b",
       term = 1,
@@ -290,14 +290,14 @@ describe("a leader whose follower needs compacted entries", function()
       prev_index = 11,
       last_index = 0,
       conflict_index = 1,
-    })
+    }
     assert.equal(11, c:take("b", "install_snapshot")[1].meta.index)
   end)
 
   it("offers again after a delay if it is rejected, or cannot read the snapshot", function()
     local c = leader(9)
     local offer = ask(c)
-    c.a:receive({
+    c.a:receive {
       type = "snapshot_result",
       from = "b",
       term = 1,
@@ -305,12 +305,12 @@ describe("a leader whose follower needs compacted entries", function()
       index = 10,
       snapshot_term = 1,
       attempt = offer.attempt,
-    })
+    }
     assert.equal(0, #c:take("b", "install_snapshot"))
     c.a:timer_after(2 * HEARTBEAT)
     offer = c:take("b", "install_snapshot")[1]
     want(c, offer, 0)
-    c.a:answer_chunk_read("")
+    c.a:answer_chunk_read ""
     assert.equal(0, #c:take("b", "install_snapshot"))
     c.a:timer_after(2 * HEARTBEAT)
     assert.equal("", c:take("b", "install_snapshot")[1].chunk)
@@ -320,19 +320,22 @@ describe("a leader whose follower needs compacted entries", function()
     local c = leader(9)
     ask(c)
     c:ack("b", "a", 10)
-    assert.same({ "replicate", 11 }, { c.a:status().peers.b.progress, c.a:status().peers.b.next })
+    assert.same(
+      { "replicate", 11 },
+      { c.a:status().peers.b.progress, c.a:status().peers.b.next }
+    )
   end)
 
   it("ignores responses that belong to other snapshots, terms or attempts", function()
     local c = leader(9)
     local offer = ask(c)
-    for _, fields in ipairs({
+    for _, fields in ipairs {
       { index = 9 },
       { attempt = 99 },
       { offset = 1000 },
       { from = "x" },
       { term = 0 },
-    }) do
+    } do
       c.a:receive(merged({
         type = "snapshot_result",
         from = "b",
@@ -355,8 +358,8 @@ describe("a follower that is sent a snapshot", function()
 
   it("writes it chunk by chunk, installs it, and continues with appends", function()
     collectgarbage() -- the cores of other stories
-    local blobs = require("native.core").blobs()
-    local c = follower({})
+    local blobs = require "native.core".blobs()
+    local c = follower {}
     send_all(c, 2, snapshot)
     assert.equal(5, c.a:status().installing_index)
     assert.equal(1, #c.a.installs)
@@ -380,11 +383,11 @@ describe("a follower that is sent a snapshot", function()
       { c.a:status().snapshot_index, c.a:status().last_index, c.a:status().commit_index }
     )
     c:close()
-    assert.equal(blobs, require("native.core").blobs())
+    assert.equal(blobs, require "native.core".blobs())
   end)
 
   it("reports an offset only once the bytes before it are written", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:persist()
     assert.is_nil(answer(c))
@@ -398,7 +401,7 @@ describe("a follower that is sent a snapshot", function()
   end)
 
   it("accepts chunks only in order, and reports a gap", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:persist()
     c.a:write_chunk()
@@ -412,7 +415,7 @@ describe("a follower that is sent a snapshot", function()
   end)
 
   it("keeps the written part across attempts, leaders and restarts", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:persist()
     c.a:write_chunk()
@@ -432,27 +435,30 @@ describe("a follower that is sent a snapshot", function()
     assert.equal(0, c:take("c", "snapshot_result")[1].offset)
   end)
 
-  it("does not mistake the completed write of another snapshot's chunk for this one's", function()
-    local c = follower({})
-    local long = Cluster.snapshot_of(log, 4, configuration)
-    local short = Cluster.snapshot_of(log, 6, configuration)
-    assert(#short.bytes < #long.bytes)
-    c:chunk("b", "a", 2, long, 1)
-    c.a:persist()
-    c.a:write_chunk()
-    c:chunk("b", "a", 2, long, 1, 0, #short.bytes)
-    c:chunk("b", "a", 2, short, 2, 5, 5) -- its offer was lost
-    answer(c)
-    c.a:write_chunk() -- as many bytes as the other one has
-    assert.same({ 6, 0 }, { c.a:status().installing_index, #c.a.installs })
-    assert.is_nil(answer(c))
-    send_all(c, 2, short, 3)
-    c.a:install()
-    assert.equal(6, c.a:status().last_index)
-  end)
+  it(
+    "does not mistake the completed write of another snapshot's chunk for this one's",
+    function()
+      local c = follower {}
+      local long = Cluster.snapshot_of(log, 4, configuration)
+      local short = Cluster.snapshot_of(log, 6, configuration)
+      assert(#short.bytes < #long.bytes)
+      c:chunk("b", "a", 2, long, 1)
+      c.a:persist()
+      c.a:write_chunk()
+      c:chunk("b", "a", 2, long, 1, 0, #short.bytes)
+      c:chunk("b", "a", 2, short, 2, 5, 5) -- its offer was lost
+      answer(c)
+      c.a:write_chunk() -- as many bytes as the other one has
+      assert.same({ 6, 0 }, { c.a:status().installing_index, #c.a.installs })
+      assert.is_nil(answer(c))
+      send_all(c, 2, short, 3)
+      c.a:install()
+      assert.equal(6, c.a:status().last_index)
+    end
+  )
 
   it("rejects it if a write or the install fails, and accepts a later attempt", function()
-    local c = follower({})
+    local c = follower {}
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:persist()
     c.a:fail_chunk()
@@ -469,7 +475,7 @@ describe("a follower that is sent a snapshot", function()
   end)
 
   it("freezes its log between the last chunk and the install", function()
-    local c = follower({})
+    local c = follower {}
     c:append("b", "a", 2, log, 0, 2)
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:write_chunk()
@@ -480,9 +486,9 @@ describe("a follower that is sent a snapshot", function()
     assert.equal(1, #c.a.installs)
     c:append("b", "a", 2, log, 2, 4, { commit = 6 })
     assert.same({ 2, 0 }, { c.a:status().last_index, c.a:status().commit_index })
-    c:timeout("a")
+    c:timeout "a"
     assert.equal("follower", c.a:role())
-    c.a:receive({ type = "request_vote", from = "c", term = 7, last_index = 9, last_term = 6 })
+    c.a:receive { type = "request_vote", from = "c", term = 7, last_index = 9, last_term = 6 }
     c.a:install()
     c.a:persist()
     assert.same({ 5, 7 }, { c.a:status().last_index, c.a.disk.term })
@@ -490,13 +496,13 @@ describe("a follower that is sent a snapshot", function()
   end)
 
   it("does not install it if it has begun to campaign", function()
-    local c = follower({})
+    local c = follower {}
     c:append("b", "a", 2, log, 0, 2)
     c.a:persist()
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:write_chunk()
     c:chunk("b", "a", 2, snapshot, 1, 0, #snapshot.bytes)
-    c:timeout("a")
+    c:timeout "a"
     assert.equal("pre-candidate", c.a:role())
     c.a:write_chunk()
     assert.equal(0, #c.a.installs)
@@ -508,7 +514,7 @@ describe("a follower that is sent a snapshot", function()
   end)
 
   it("ignores malformed and damaged chunks, and stops at an invalid configuration", function()
-    local c = follower({})
+    local c = follower {}
     local function offer(fields, meta_fields)
       local meta = {}
       for name, value in pairs(snapshot.meta) do
@@ -559,11 +565,11 @@ end)
 
 describe("a follower that was partitioned for a long time", function()
   it("catches up through a snapshot, and then applies new entries", function()
-    local c = scenes.elected({
+    local c = scenes.elected {
       ids = MEMBERS,
       settings = { snapshot_chunk_bytes = 3, snapshot_window = 2 },
-    })
-    c:isolate("c")
+    }
+    c:isolate "c"
     for i = 1, 10 do
       c.a:propose("x" .. i)
       c:settle()
@@ -574,7 +580,7 @@ describe("a follower that was partitioned for a long time", function()
     c:heal()
     c:advance(6 * T)
     local leads = c:leader()
-    leads:propose("y")
+    leads:propose "y"
     c:settle()
     c:advance(2 * HEARTBEAT)
     assert.equal(leads.applied, c.c.applied)
@@ -583,9 +589,7 @@ describe("a follower that was partitioned for a long time", function()
   end)
 end)
 
-local function report_applied(c)
-  c.a:event({ type = "applied", index = c.a.applied })
-end
+local function report_applied(c) c.a:event { type = "applied", index = c.a.applied } end
 
 local function compact(c)
   while #c.a.compactions > 0 do
@@ -611,8 +615,8 @@ end
 local function compacted_leader(settings, ids)
   settings = settings or {}
   settings.snapshot_chunk_bytes = settings.snapshot_chunk_bytes or 10
-  local c = Cluster.new({ ids = ids or MEMBERS, run = { "a" }, settings = settings })
-  c:crown("a")
+  local c = Cluster.new { ids = ids or MEMBERS, run = { "a" }, settings = settings }
+  c:crown "a"
   grow(c, 10, ids and { "c", "d" })
   compact(c)
   for _, id in ipairs(ids or MEMBERS) do
@@ -624,7 +628,7 @@ end
 -- The follower `from` rejects the append after `prev_index`, and asks for the entries from `index`
 -- on.
 local function refuse(c, from, prev_index, index)
-  return c.a:receive({
+  return c.a:receive {
     type = "append_result",
     from = from,
     term = c.a:status().term,
@@ -633,19 +637,15 @@ local function refuse(c, from, prev_index, index)
     last_index = index - 1,
     conflict_index = index,
     conflict_term = 0,
-  })
+  }
 end
 
-local function peer(c, id)
-  return c.a:status().peers[id]
-end
+local function peer(c, id) return c.a:status().peers[id] end
 
 local function offers(c, id)
   local found = {}
   for _, message in ipairs(c:take(id or "b", "install_snapshot")) do
-    if message.chunk == "" then
-      found[#found + 1] = message
-    end
+    if message.chunk == "" then found[#found + 1] = message end
   end
   return found
 end
@@ -669,28 +669,28 @@ local function answer_offer(c, offer, fields)
 end
 
 local function installed_at_10(c, id, match)
-  return c.a:receive({
+  return c.a:receive {
     type = "snapshot_result",
     from = id,
     term = c.a:status().term,
     status = INSTALLED,
     index = 10,
     match = match,
-  })
+  }
 end
 
 describe("a compacted log", function()
-  local log = Cluster.log({ 1, 1, 2, 2, 2, 4, 4 })
+  local log = Cluster.log { 1, 1, 2, 2, 2, 4, 4 }
 
   -- a follows b, and has compacted its log at `index`.
   local function cut(index)
-    local c = Cluster.new({ ids = MEMBERS, run = { "a" }, disks = { a = { log = log } } })
+    local c = Cluster.new { ids = MEMBERS, run = { "a" }, disks = { a = { log = log } } }
     c:append("b", "a", 4, log, index, 0, { commit = index })
     c.a:persist()
     report_applied(c)
     c.a:take_snapshot()
     compact(c)
-    c:take("b")
+    c:take "b"
     assert.equal(index + 1, c.a:status().first_index)
     return c
   end
@@ -713,7 +713,7 @@ describe("a compacted log", function()
     for index = 1, 6 do
       local c = cut(index)
       for term = 1, 3 do -- of a leader whose entry 7 is of that term
-        c.a:receive({
+        c.a:receive {
           type = "append",
           from = "b",
           term = 4,
@@ -722,12 +722,10 @@ describe("a compacted log", function()
           commit = 0,
           round = 0,
           entries = {},
-        })
+        }
         local best = index
         for i = index + 1, 7 do
-          if log[i].term <= term then
-            best = i
-          end
+          if log[i].term <= term then best = i end
         end
         local result = c:take("b", "append_result")[1]
         assert.same(
@@ -740,8 +738,8 @@ describe("a compacted log", function()
   end)
 
   it("accepts entries of the same or a later term, and can be compacted again", function()
-    for _, term in ipairs({ 4, 5 }) do
-      local longer = Cluster.log({ 1, 1, 2, 2, 2, 4, 4, term, term })
+    for _, term in ipairs { 4, 5 } do
+      local longer = Cluster.log { 1, 1, 2, 2, 2, 4, 4, term, term }
       local c = cut(7)
       c:append("b", "a", term, longer, 7, 2, { commit = 8 })
       c.a:persist()
@@ -753,8 +751,11 @@ describe("a compacted log", function()
         { 9, 0, term, term },
         { c.a:status().first_index, c.a.core:term(7), c.a.core:term(8), c.a.core:term(9) }
       )
-      c:append("c", "a", 6, Cluster.log({ 1, 1, 2, 2, 2, 4, 4, term, 6 }), 8, 1)
-      assert.same({ term, 6, 9 }, { c.a.core:term(8), c.a.core:term(9), c.a:status().last_index })
+      c:append("c", "a", 6, Cluster.log { 1, 1, 2, 2, 2, 4, 4, term, 6 }, 8, 1)
+      assert.same(
+        { term, 6, 9 },
+        { c.a.core:term(8), c.a.core:term(9), c.a:status().last_index }
+      )
       c:close()
     end
   end)
@@ -765,12 +766,12 @@ describe("a compacted log", function()
       [4] = Cluster.configuration_entry(1, MEMBERS),
       [6] = Cluster.configuration_entry(1, { "a", "c" }),
     })
-    local c = Cluster.new({
+    local c = Cluster.new {
       ids = MEMBERS,
       run = { "a" },
       settings = { trailing_entries = 4 },
       disks = { a = { log = mine } },
-    })
+    }
     c:append("b", "a", 1, mine, 5, 0, { commit = 5 })
     report_applied(c)
     c.a:take_snapshot()
@@ -782,7 +783,7 @@ describe("a compacted log", function()
       { c.a:status().configuration_index, c.a:status().configuration.voters }
     )
     assert.equal(4, c.a.core:prepare(5).configuration_index)
-    c:append("b", "a", 2, Cluster.log({ 1, 1, 1, 1, 1, 2 }), 5, 1) -- the last one is undone
+    c:append("b", "a", 2, Cluster.log { 1, 1, 1, 1, 1, 2 }, 5, 1) -- the last one is undone
     assert.same(
       { 4, MEMBERS },
       { c.a:status().configuration_index, c.a:status().configuration.voters }
@@ -793,7 +794,7 @@ end)
 describe("a server whose log and snapshot contradict each other", function()
   local function start(change)
     local snapshot =
-      Cluster.snapshot_of(Cluster.log({ 1, 1, 2 }), 3, Cluster.configuration(MEMBERS)).meta
+      Cluster.snapshot_of(Cluster.log { 1, 1, 2 }, 3, Cluster.configuration(MEMBERS)).meta
     local durable = {
       term = 2,
       vote = "",
@@ -806,27 +807,33 @@ describe("a server whose log and snapshot contradict each other", function()
       runs = { { first = 2, term = 1 }, { first = 3, term = 2 } },
     }
     change(durable)
-    local raft = core.new({ id = "a", election_timeout_us = T, heartbeat_us = HEARTBEAT })
-    local _, code, text = raft:step({ type = "start", now_us = 1, seed = 1, durable = durable })
+    local raft = core.new { id = "a", election_timeout_us = T, heartbeat_us = HEARTBEAT }
+    local _, code, text = raft:step { type = "start", now_us = 1, seed = 1, durable = durable }
     raft:close()
     return code, text
   end
 
-  it("does not start if the log begins after the snapshot, or has another term there", function()
-    assert.equal("ok", (start(function() end)))
-    local code, text = start(function(durable)
-      durable.base = { index = 4, term = 2, chain = 5 }
-      durable.last_index, durable.runs = 5, { { first = 5, term = 2 } }
-    end)
-    assert.same({ "corrupt", "the log begins after 4, its snapshot ends at 3" }, { code, text })
-    code, text = start(function(durable)
-      durable.runs = { { first = 2, term = 1 }, { first = 4, term = 2 } }
-    end)
-    assert.same(
-      { "corrupt", "the log has term 1 at 3, where its snapshot ends in term 2" },
-      { code, text }
-    )
-  end)
+  it(
+    "does not start if the log begins after the snapshot, or has another term there",
+    function()
+      assert.equal("ok", (start(function() end)))
+      local code, text = start(function(durable)
+        durable.base = { index = 4, term = 2, chain = 5 }
+        durable.last_index, durable.runs = 5, { { first = 5, term = 2 } }
+      end)
+      assert.same(
+        { "corrupt", "the log begins after 4, its snapshot ends at 3" },
+        { code, text }
+      )
+      code, text = start(
+        function(durable) durable.runs = { { first = 2, term = 1 }, { first = 4, term = 2 } } end
+      )
+      assert.same(
+        { "corrupt", "the log has term 1 at 3, where its snapshot ends in term 2" },
+        { code, text }
+      )
+    end
+  )
 end)
 
 describe("taking a snapshot", function()
@@ -837,7 +844,7 @@ describe("taking a snapshot", function()
       meta[name] = value
     end
     meta.size = 1
-    c.a:event({ type = "snapshot_taken", snapshot = meta })
+    c.a:event { type = "snapshot_taken", snapshot = meta }
     local size = #c.a.disk.snapshot.bytes
     assert.equal(size, ask_for_offer(c).meta.size)
     assert.same(
@@ -850,13 +857,13 @@ describe("taking a snapshot", function()
     local c = compacted_leader()
     ask_for_offer(c)
     local log = c.a.disk.log
-    c:append("c", "a", 2, Cluster.log({ 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2 }), 10, 0)
+    c:append("c", "a", 2, Cluster.log { 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2 }, 10, 0)
     assert.equal("follower", c.a:role())
     for index = 11, 12 do
       local entry =
         { index = index, type = Cluster.TYPE.command, term = 2, payload = "x", time_ms = 0 }
-      entry.chain = require("native.formats").entry_chain(entry, log[index - 1].chain)
-      c.a:receive({
+      entry.chain = require "native.formats".entry_chain(entry, log[index - 1].chain)
+      c.a:receive {
         type = "append",
         from = "c",
         term = 2,
@@ -865,7 +872,7 @@ describe("taking a snapshot", function()
         commit = index,
         round = 0,
         entries = { entry },
-      })
+      }
       c.a:persist()
     end
     report_applied(c)
@@ -889,21 +896,21 @@ describe("sending a snapshot", function()
   end)
 
   it("begins at once, even if later entries were already in flight", function()
-    for _, wanted in ipairs({ 5, 10 }) do
-      local c = Cluster.new({ ids = MEMBERS, run = { "a" } })
-      c:crown("a")
+    for _, wanted in ipairs { 5, 10 } do
+      local c = Cluster.new { ids = MEMBERS, run = { "a" } }
+      c:crown "a"
       c.a:persist()
       c:ack("b", "a", 1) -- and is sent all that follows
       grow(c, 10)
       compact(c)
       for _ = 1, 2 do
-        c.a:propose("behind it")
+        c.a:propose "behind it"
       end
       assert.same(
         { "replicate", 13, 11 },
         { peer(c, "b").progress, peer(c, "b").next, c.a:status().first_index }
       )
-      c:take("b")
+      c:take "b"
       refuse(c, "b", 12, wanted) -- what was on its way is lost
       assert.equal("snapshot", peer(c, "b").progress)
       assert.same({ 0, 1 }, { #c:take("b", "append"), #offers(c) })
@@ -916,7 +923,7 @@ describe("sending a snapshot", function()
     c:ack("b", "a", 10)
     grow(c, 11)
     compact(c)
-    c.a:unreachable("b")
+    c.a:unreachable "b"
     refuse(c, "b", peer(c, "b").next - 1, 11)
     assert.equal("snapshot", peer(c, "b").progress)
     while peer(c, "b").progress == "snapshot" do
@@ -962,7 +969,7 @@ describe("sending a snapshot", function()
   end)
 
   it("keeps the same snapshot, and the log after it, while offers are held", function()
-    local c = compacted_leader({ holds_offers = true })
+    local c = compacted_leader { holds_offers = true }
     local index = ask_for_offer(c).meta.index
     grow(c, 12)
     c.a:timer_after(2 * HEARTBEAT)
@@ -1039,10 +1046,13 @@ describe("sending a snapshot", function()
     local c = compacted_leader()
     local offer = ask_for_offer(c)
     installed_at_10(c, "b", 10)
-    c.a:propose("behind it")
+    c.a:propose "behind it"
     assert.equal(11, c:take("b", "append")[1].entries[1].index)
     installed_at_10(c, "b", 10)
-    assert.same({ 12, 1, 0 }, { peer(c, "b").next, peer(c, "b").in_flight, #c:take("b", "append") })
+    assert.same(
+      { 12, 1, 0 },
+      { peer(c, "b").next, peer(c, "b").in_flight, #c:take("b", "append") }
+    )
     c.a:persist()
     c:ack("b", "a", 11)
     grow(c, 12)
@@ -1056,7 +1066,7 @@ describe("sending a snapshot", function()
   it("ends when an acknowledgement reaches the beginning of the leader's log", function()
     local c = compacted_leader()
     for _ = 1, 3 do
-      c.a:propose("behind it")
+      c.a:propose "behind it"
     end
     ask_for_offer(c)
     c:ack("b", "a", 10)
@@ -1068,7 +1078,7 @@ describe("sending a snapshot", function()
   it("to two followers continues with the old snapshot when a newer one is taken", function()
     local c = compacted_leader({}, { "a", "b", "c", "d", "e" })
     local first, second = ask_for_offer(c, "b"), ask_for_offer(c, "e")
-    for id, offer in pairs({ b = first, e = second }) do
+    for id, offer in pairs { b = first, e = second } do
       answer_offer(c, offer, { from = id, offset = 1 })
     end
     grow(c, 12, { "c", "d" })
@@ -1076,7 +1086,7 @@ describe("sending a snapshot", function()
     while #c.a.chunk_reads > 0 do
       c.a:answer_chunk_read()
     end
-    for _, id in ipairs({ "b", "e" }) do
+    for _, id in ipairs { "b", "e" } do
       local chunk = c:take(id, "install_snapshot")[1]
       assert.same({ 10, 1 }, { chunk.meta.index, chunk.offset })
     end
@@ -1085,12 +1095,12 @@ end)
 
 describe("sending a snapshot to a learner that is the only other server", function()
   it("continues with the same snapshot when newer ones are taken", function()
-    local c = Cluster.new({
+    local c = Cluster.new {
       ids = { "a", "b" },
       run = { "a" },
       members = { voters = { "a" }, learners = { "b" } },
-    })
-    c:crown("a")
+    }
+    c:crown "a"
     grow(c, 10, {})
     compact(c)
     local offer = ask_for_offer(c)
@@ -1154,28 +1164,28 @@ describe("a server that is removed while it is being sent a snapshot", function(
     local offer = ask_for_offer(c)
     answer_offer(c, offer)
     assert.equal(1, #c.a.chunk_reads)
-    assert.equal("ok", (c.a:configure({ "a", "c", "d" })))
+    assert.equal("ok", (c.a:configure { "a", "c", "d" }))
     c.a:persist()
-    for _, id in ipairs({ "c", "d" }) do
+    for _, id in ipairs { "c", "d" } do
       c:ack(id, "a", 11)
     end
     local until_us = c.now_us + 4 * T
     while c.now_us < until_us do
-      for _, id in ipairs({ "c", "d" }) do
+      for _, id in ipairs { "c", "d" } do
         c:ack(id, "a", 11)
       end
       assert.equal("departed", peer(c, "b").membership)
       c.a:timer_after(HEARTBEAT)
     end
     assert.is_nil(peer(c, "b"))
-    c:take("b")
+    c:take "b"
     return c
   end
 
   it("is not sent a chunk that is read after the leader has dropped it", function()
     local c = removed()
     c.a:answer_chunk_read()
-    assert.equal(0, #c:take("b"))
+    assert.equal(0, #c:take "b")
   end)
 
   it("does not hold back compaction once the leader has dropped it", function()

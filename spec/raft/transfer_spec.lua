@@ -1,13 +1,13 @@
 -- Leadership transfer (Ongaro §3.10), and priorities. The known bugs are in bugs/transfer.lua.
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 
 describe("a leadership transfer", function()
   it("completes without waiting for any timeout", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:transfer("c")))
+    assert.equal("ok", (c.a:transfer "c"))
     c:settle()
     assert.same({ "follower", "leader", 2 }, { c.a:role(), c.c:role(), c.c:status().term })
     assert.same({ "c", "" }, { c.a.last_role.leader, c.a:status().transfer_target })
@@ -19,7 +19,7 @@ describe("a leadership transfer", function()
     c.b.stuck = true
     c.a:propose("x", "y")
     c:settle()
-    assert.equal("ok", (c.a:transfer("b")))
+    assert.equal("ok", (c.a:transfer "b"))
     assert.equal("b", c.a:status().transfer_target)
     c:advance(2 * HEARTBEAT)
     assert.equal("leader", c.a:role())
@@ -31,10 +31,10 @@ describe("a leadership transfer", function()
 
   it("is abandoned after an election timeout, and proposals are accepted again", function()
     local c = scenes.led()
-    c:isolate("b")
-    c.a:propose("x")
-    assert.equal("ok", (c.a:transfer("b")))
-    local code, _, text = c.a:propose("y")
+    c:isolate "b"
+    c.a:propose "x"
+    assert.equal("ok", (c.a:transfer "b"))
+    local code, _, text = c.a:propose "y"
     assert.equal("unavailable", code)
     assert.matches("being transferred to b", text, 1, true)
     c:advance(T - HEARTBEAT)
@@ -44,25 +44,20 @@ describe("a leadership transfer", function()
       { "b", "", "leader", 1 },
       { c.a.transfer_failed, c.a:status().transfer_target, c.a:role(), c.a:status().term }
     )
-    assert.equal("ok", (c.a:propose("y")))
+    assert.equal("ok", (c.a:propose "y"))
   end)
 
   it("resends TimeoutNow if the message is lost", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:transfer("b")))
-    assert.equal(
-      1,
-      c:drop(function(message)
-        return message.type == "timeout_now"
-      end)
-    )
+    assert.equal("ok", (c.a:transfer "b"))
+    assert.equal(1, c:drop(function(message) return message.type == "timeout_now" end))
     c:advance(2 * HEARTBEAT)
     assert.equal("leader", c.b:role())
   end)
 
   it("does not busy-loop while it waits for the target", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:transfer("b")))
+    assert.equal("ok", (c.a:transfer "b"))
     c:drop()
     c.b.stuck = true
     local before = c.a.steps
@@ -72,9 +67,9 @@ describe("a leadership transfer", function()
 
   it("without a target chooses a caught-up voter over a lagging preferred one", function()
     local c =
-      scenes.led({ members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } })
+      scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } }
     c.b.stuck = true
-    c.a:propose("x")
+    c.a:propose "x"
     c:advance(T + T // 2)
     assert.equal("ok", (c.a:transfer()))
     assert.equal("c", c.a:status().transfer_target)
@@ -84,27 +79,30 @@ describe("a leadership transfer", function()
 
   it("is rejected by a follower, during another transfer, and in a cluster of one", function()
     local c = scenes.led()
-    assert.equal("not_leader", (c.b:transfer("c")))
+    assert.equal("not_leader", (c.b:transfer "c"))
     c.b.stuck = true
-    c.a:propose("x")
+    c.a:propose "x"
     c:settle()
-    assert.equal("ok", (c.a:transfer("b")))
-    local code, text = c.a:transfer("c")
+    assert.equal("ok", (c.a:transfer "b"))
+    local code, text = c.a:transfer "c"
     assert.same({ "unavailable", "leadership is being transferred to b" }, { code, text })
-    local changed, refusal = c.a:configure({ "a", "b" })
+    local changed, refusal = c.a:configure { "a", "b" }
     assert.same({ "unavailable", "transfer" }, { changed, refusal })
-    local lone = Cluster.new({ ids = { "a" } })
+    local lone = Cluster.new { ids = { "a" } }
     lone:settle()
     assert.equal("unavailable", (lone.a:transfer()))
   end)
 
   it("flags its vote requests, so that voters that hear the leader accept them", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:transfer("b")))
+    assert.equal("ok", (c.a:transfer "b"))
     c:deliver()
     c.b:persist()
     local request = c.messages[1]
-    assert.same({ "request_vote", false, true }, { request.type, request.pre, request.transfer })
+    assert.same(
+      { "request_vote", false, true },
+      { request.type, request.pre, request.transfer }
+    )
     c:settle()
     assert.equal("leader", c.b:role())
   end)
@@ -113,10 +111,10 @@ describe("a leadership transfer", function()
     local c = scenes.led()
     local code, entries = c.a:propose("x", "y", "z")
     assert.equal("ok", code)
-    assert.equal("ok", (c.a:transfer("b")))
+    assert.equal("ok", (c.a:transfer "b"))
     c:settle()
     c:advance(HEARTBEAT)
-    for _, id in ipairs({ "a", "b", "c" }) do
+    for _, id in ipairs { "a", "b", "c" } do
       assert.equal(entries[3].chain, c[id].disk.log[4].chain)
       assert.is_true(c[id].applied >= 4)
     end
@@ -127,18 +125,16 @@ describe("a higher priority", function()
   it("makes a server campaign first, but others are elected if it is down", function()
     local first = 0
     for seed = 1, 20 do
-      local c = Cluster.new({
+      local c = Cluster.new {
         ids = { "a", "b", "c" },
         seed = seed * 100,
         members = { voters = { "a", "b", "c" }, priorities = { c = 5 } },
-      })
+      }
       c:advance(3 * T)
-      if c.leaders[1] == "c" then
-        first = first + 1
-      end
+      if c.leaders[1] == "c" then first = first + 1 end
       c.c:crash()
       c:advance(7 * T)
-      assert.truthy(c:leader() and c:leader().id:match("[ab]"), "nobody leads without c")
+      assert.truthy(c:leader() and c:leader().id:match "[ab]", "nobody leads without c")
       c:close()
     end
     assert.equal(20, first)
@@ -146,7 +142,7 @@ describe("a higher priority", function()
 
   it("makes the leader transfer leadership to that server, where it stays", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:configure({ voters = { "a", "b", "c" }, priorities = { b = 1 } })))
+    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
     c:advance(3 * T)
     assert.equal("leader", c.a:role()) -- not at once
     c:advance(3 * T)
@@ -158,7 +154,7 @@ describe("a higher priority", function()
 
   it("does not depose the current leader if that server cannot take over", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:configure({ voters = { "a", "b", "c" }, priorities = { b = 1 } })))
+    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
     c:settle()
     c.b.full = true
     for i = 1, 12 do
@@ -175,27 +171,21 @@ local function leader(members, options)
   options = options or {}
   local ids = options.ids or { "a", "b", "c", "d" }
   local c =
-    Cluster.new({ ids = ids, run = { "a" }, members = members, settings = options.settings })
+    Cluster.new { ids = ids, run = { "a" }, members = members, settings = options.settings }
   c.now_us = c.now_us + 2 * T -- others may be preferred
-  c:crown("a")
+  c:crown "a"
   c.since_us = c.now_us
   c.a:persist()
   for _, id in ipairs(ids) do
-    if id ~= "a" then
-      c:ack(id, "a", 1)
-    end
+    if id ~= "a" then c:ack(id, "a", 1) end
     c:take(id)
   end
   return c
 end
 
-local function target(c)
-  return c.a:status().transfer_target
-end
+local function target(c) return c.a:status().transfer_target end
 
-local function timeout_nows(c, id)
-  return #c:take(id, "timeout_now")
-end
+local function timeout_nows(c, id) return #c:take(id, "timeout_now") end
 
 -- Sends heartbeats until `until_us`. Only the peers in `ids` respond.
 local function live(c, until_us, ids)
@@ -215,15 +205,16 @@ describe("the automatically chosen transfer target", function()
   end
 
   it("is the caught-up voter with the highest priority", function()
-    for _, preferred in ipairs({ "b", "c", "d" }) do
-      local c = leader({ voters = { "a", "b", "c", "d" }, priorities = { [preferred] = 2, a = 1 } })
+    for _, preferred in ipairs { "b", "c", "d" } do
+      local c =
+        leader { voters = { "a", "b", "c", "d" }, priorities = { [preferred] = 2, a = 1 } }
       assert.equal(preferred, chosen(c))
       c:close()
     end
   end)
 
   it("has the longest log among equal priorities, and then the first id", function()
-    for _, furthest in ipairs({ "b", "c", "d" }) do
+    for _, furthest in ipairs { "b", "c", "d" } do
       local c = leader()
       c.a:propose("x", "y")
       c.a:persist()
@@ -235,15 +226,15 @@ describe("the automatically chosen transfer target", function()
   end)
 
   it("is never a learner, however long its log is", function()
-    local c = leader({ voters = { "a", "c", "d" }, learners = { "b" }, priorities = { b = 9 } })
-    c.a:propose("x")
+    local c = leader { voters = { "a", "c", "d" }, learners = { "b" }, priorities = { b = 9 } }
+    c.a:propose "x"
     c:ack("b", "a", 2)
     assert.equal("c", chosen(c))
   end)
 
   it("is never a voter that has been silent for an election timeout", function()
-    for _, silent_us in ipairs({ T - 1, T }) do
-      local c = leader({ voters = { "a", "b", "c", "d" }, priorities = { b = 9 } })
+    for _, silent_us in ipairs { T - 1, T } do
+      local c = leader { voters = { "a", "b", "c", "d" }, priorities = { b = 9 } }
       local heard_us = c.now_us
       live(c, heard_us + silent_us, { "c", "d" })
       assert.equal(silent_us < T and "b" or "c", chosen(c))
@@ -251,24 +242,27 @@ describe("the automatically chosen transfer target", function()
     end
   end)
 
-  it("does not exist if the only other voter has been silent for an election timeout", function()
-    for _, silent_us in ipairs({ T - 1, T }) do
-      local c = leader(nil, { ids = { "a", "b" } })
-      c.now_us = c.now_us + silent_us
-      assert.equal(silent_us < T and "b" or "unavailable", chosen(c))
-      c:close()
+  it(
+    "does not exist if the only other voter has been silent for an election timeout",
+    function()
+      for _, silent_us in ipairs { T - 1, T } do
+        local c = leader(nil, { ids = { "a", "b" } })
+        c.now_us = c.now_us + silent_us
+        assert.equal(silent_us < T and "b" or "unavailable", chosen(c))
+        c:close()
+      end
     end
-  end)
+  )
 
   it("is never a voter that has not responded, even just after the clock starts", function()
-    local c = Cluster.new({
+    local c = Cluster.new {
       ids = { "a", "b", "c" },
       run = { "a" },
       settings = { election_timeout_us = 100 * T },
-    })
-    c.a:receive({ type = "timeout_now", from = "b", term = 0 })
+    }
+    c.a:receive { type = "timeout_now", from = "b", term = 0 }
     c.a:persist()
-    c.a:receive({ type = "vote", from = "b", term = 1, granted = true })
+    c.a:receive { type = "vote", from = "b", term = 1, granted = true }
     assert.equal("leader", c.a:role())
     assert.is_true(c.now_us < 100 * T)
     assert.equal("unavailable", chosen(c))
@@ -280,8 +274,8 @@ end)
 describe("TimeoutNow", function()
   it("is not sent until the target has the whole log", function()
     local c = leader()
-    c.a:propose("x")
-    assert.equal("ok", (c.a:transfer("b")))
+    c.a:propose "x"
+    assert.equal("ok", (c.a:transfer "b"))
     c.a:timer()
     assert.equal(0, timeout_nows(c, "b"))
     c:ack("b", "a", 2)
@@ -293,7 +287,7 @@ describe("TimeoutNow", function()
   it("is repeated exactly one heartbeat interval after it was sent", function()
     local c = leader()
     c:advance(HEARTBEAT // 2)
-    assert.equal("ok", (c.a:transfer("b")))
+    assert.equal("ok", (c.a:transfer "b"))
     assert.equal(1, timeout_nows(c, "b"))
     c:advance(HEARTBEAT - 1)
     assert.equal(0, timeout_nows(c, "b"))
@@ -304,10 +298,10 @@ describe("TimeoutNow", function()
   it("is given up after one election timeout, even if heartbeats are rarer", function()
     local c = leader(nil, { settings = { heartbeat_us = 5 * T } })
     c:advance(T // 4)
-    c.a:propose("x")
-    assert.equal("ok", (c.a:transfer("b")))
+    c.a:propose "x"
+    assert.equal("ok", (c.a:transfer "b"))
     c:advance(T // 4)
-    for _, id in ipairs({ "b", "c", "d" }) do
+    for _, id in ipairs { "b", "c", "d" } do
       c:ack(id, "a", 1)
     end
     c:advance(3 * T // 4 - 1)
@@ -320,13 +314,13 @@ describe("TimeoutNow", function()
     local c = leader({ voters = { "a", "b", "c" }, learners = { "d" } })
     assert.equal("ok", (c.a:configure({ "a", "b", "d" }, { forced = true })))
     c:ack("b", "a", 2)
-    assert.equal("ok", (c.a:transfer("b")))
+    assert.equal("ok", (c.a:transfer "b"))
     assert.equal(1, timeout_nows(c, "b"))
     c.a:persist() -- the joint configuration is committed, and another entry follows
     assert.equal(3, c.a:status().last_index)
     local before = c.a.steps
     for _ = 1, 4 do
-      for _, id in ipairs({ "b", "c", "d" }) do
+      for _, id in ipairs { "b", "c", "d" } do
         c:ack(id, "a", 2)
       end
       c:advance(HEARTBEAT)
@@ -338,47 +332,47 @@ describe("TimeoutNow", function()
   end)
 
   it("is obeyed by a follower that does not know its leader yet", function()
-    local c = Cluster.new({ ids = { "a", "b", "c" }, run = { "a" } })
-    c.a:receive({ type = "request_vote", from = "b", term = 2, last_index = 0, last_term = 0 })
+    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
+    c.a:receive { type = "request_vote", from = "b", term = 2, last_index = 0, last_term = 0 }
     c.a:persist()
     assert.same({ "", 2 }, { c.a:status().leader, c.a:status().term })
-    c.a:receive({ type = "timeout_now", from = "b", term = 2 })
+    c.a:receive { type = "timeout_now", from = "b", term = 2 }
     assert.same({ "candidate", 3 }, { c.a:role(), c.a:status().term })
   end)
 
   it("is ignored by a candidate", function()
-    local c = Cluster.new({ ids = { "a", "b", "c" }, run = { "a" } })
-    c:timeout("a")
-    c.a:receive({ type = "vote", from = "c", term = 1, pre = true, granted = true })
+    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
+    c:timeout "a"
+    c.a:receive { type = "vote", from = "c", term = 1, pre = true, granted = true }
     c.a:persist()
     assert.same({ "candidate", 1 }, { c.a:role(), c.a:status().term })
-    c.a:receive({ type = "timeout_now", from = "b", term = 1 }) -- it has won, and it goes
+    c.a:receive { type = "timeout_now", from = "b", term = 1 } -- it has won, and it goes
     assert.same({ "candidate", 1 }, { c.a:role(), c.a:status().term })
   end)
 
   it("is ignored by a learner, and by a server whose disk is full", function()
-    local c = Cluster.new({
+    local c = Cluster.new {
       ids = { "a", "b", "c" },
       run = { "a" },
       members = { voters = { "b", "c" }, learners = { "a" } },
-    })
+    }
     c:append("b", "a", 1, {}, 0, 0)
-    c.a:receive({ type = "timeout_now", from = "b", term = 1 })
+    c.a:receive { type = "timeout_now", from = "b", term = 1 }
     assert.same({ "follower", 1 }, { c.a:role(), c.a:status().term })
     local full =
-      Cluster.new({ ids = { "a", "b", "c" }, run = { "a" }, settings = { disk_retry_us = T } })
-    full:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+      Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { disk_retry_us = T } }
+    full:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
     full.a:refuse()
-    full.a:receive({ type = "timeout_now", from = "b", term = 1 })
+    full.a:receive { type = "timeout_now", from = "b", term = 1 }
     assert.same({ "follower", 1 }, { full.a:role(), full.a:status().term })
   end)
 end)
 
 describe("a leader that is removed", function()
   it("hands over to a voter with the whole log, not to a lagging preferred one", function()
-    local c = leader({ voters = { "a", "b", "c", "d" }, priorities = { d = 9 } })
+    local c = leader { voters = { "a", "b", "c", "d" }, priorities = { d = 9 } }
     local priorities = { d = 9 }
-    assert.equal("ok", (c.a:configure({ voters = { "b", "c", "d" }, priorities = priorities })))
+    assert.equal("ok", (c.a:configure { voters = { "b", "c", "d" }, priorities = priorities }))
     c.a:persist()
     c:ack("d", "a", 1)
     c:ack("c", "a", 2)
@@ -405,9 +399,9 @@ describe("a transfer to a server of higher priority", function()
   end)
 
   it("does not begin before the leader has committed an entry of its term", function()
-    local c = Cluster.new({ ids = THREE, run = { "a" }, members = PREFERS_C })
+    local c = Cluster.new { ids = THREE, run = { "a" }, members = PREFERS_C }
     c.now_us = c.now_us + 2 * T
-    c:crown("a") -- and its disk is slow from now on, b's is full
+    c:crown "a" -- and its disk is slow from now on, b's is full
     c.since_us = c.now_us
     c:ack("c", "a", 1)
     live(c, c.since_us + 4 * T + HEARTBEAT, { "b", "c" })
@@ -420,7 +414,7 @@ describe("a transfer to a server of higher priority", function()
 
   it("does not begin during a membership change", function()
     local c = leader(PREFERS_C, { ids = THREE })
-    assert.equal("ok", (c.a:configure({ voters = { "a", "b", "c" }, priorities = { c = 2 } })))
+    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { c = 2 } }))
     c:ack("c", "a", 2)
     live(c, c.since_us + 4 * T + HEARTBEAT, { "b", "c" })
     assert.same(
@@ -440,12 +434,12 @@ describe("a voter", function()
       end
       local waits = math.min(count, 2)
       for seed = 1, 5 do
-        local c = Cluster.new({
+        local c = Cluster.new {
           ids = { "a", "b", "c", "d" },
           run = { "a" },
           seed = 10 * seed,
           members = { voters = { "a", "b", "c", "d" }, priorities = priorities },
-        })
+        }
         local began_us = c.now_us
         c.now_us = began_us + (1 + waits) * T - 1
         c.a:timer()
@@ -462,20 +456,18 @@ end)
 
 describe("a server that is told to campaign", function()
   it("ignores that during a disk stall, and for eight election timeouts afterwards", function()
-    for i, row in ipairs({
+    for i, row in ipairs {
       { write_us = T - 1, term = 2 },
       { write_us = T, term = 1 },
       { write_us = T, after_us = 8 * T - 1, term = 1 },
       { write_us = T, after_us = 8 * T, term = 2 },
-    }) do
+    } do
       local c = played()
-      c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
+      c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
       c.now_us = c.now_us + row.write_us
-      if row.after_us then
-        c.a:persist()
-      end
+      if row.after_us then c.a:persist() end
       c.now_us = c.now_us + (row.after_us or 0)
-      c.a:receive({ type = "timeout_now", from = "b", term = 1 })
+      c.a:receive { type = "timeout_now", from = "b", term = 1 }
       assert.equal(row.term, c.a:status().term, i)
     end
   end)
@@ -484,12 +476,12 @@ end)
 describe("a transfer whose target the leader chooses", function()
   -- The disks of these servers stall for more than an election timeout, and then recover.
   local function stall(c, ...)
-    for _, id in ipairs({ ... }) do
+    for _, id in ipairs { ... } do
       c[id].stuck = true
     end
-    c.a:propose("x")
+    c.a:propose "x"
     c:advance(T + 6 * HEARTBEAT)
-    for _, id in ipairs({ ... }) do
+    for _, id in ipairs { ... } do
       c[id].stuck = false
     end
     c:advance(2 * HEARTBEAT)
@@ -501,12 +493,8 @@ describe("a transfer whose target the leader chooses", function()
     local offered, queue = {}, c.queue
     function c.queue(self, server, message)
       local offer = message.type == "timeout_now"
-      if offer and offered[#offered] ~= message.to then
-        offered[#offered + 1] = message.to
-      end
-      if not (offer and ignoring[message.to]) then
-        queue(self, server, message)
-      end
+      if offer and offered[#offered] ~= message.to then offered[#offered + 1] = message.to end
+      if not (offer and ignoring[message.to]) then queue(self, server, message) end
     end
     return offered
   end
@@ -523,7 +511,7 @@ describe("a transfer whose target the leader chooses", function()
     local c = scenes.led()
     stall(c, "b", "c")
     c.a.stuck = true
-    c.a:propose("y")
+    c.a:propose "y"
     c:advance(T)
     c.a:transfer()
     c:settle()
@@ -541,11 +529,11 @@ describe("a transfer whose target the leader chooses", function()
   it(
     "ends after one election timeout, and the next transfer tries other followers first",
     function()
-      local c = scenes.led({ ids = { "a", "b", "c", "d", "e" } })
+      local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
       local offered = ignore(c, { b = true, c = true })
       c.a:transfer()
       c:advance(T)
-      assert.equal("ok", (c.a:propose("x")))
+      assert.equal("ok", (c.a:propose "x"))
       c:settle()
       c.a:transfer()
       c:settle()
@@ -557,7 +545,7 @@ describe("a transfer whose target the leader chooses", function()
     local c = scenes.led()
     assert.equal(
       "ok",
-      (c.a:configure({ voters = { "a", "b", "c" }, priorities = { b = 2, c = 1 } }))
+      (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 2, c = 1 } })
     )
     local offered = ignore(c, { b = true })
     c:advance(5 * T)

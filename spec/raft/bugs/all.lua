@@ -24,22 +24,21 @@ local M = { stories = {} }
 function M.of(number)
   local found = {}
   for _, story in ipairs(M.stories) do
-    if (story.number or 0) == number then
-      found[#found + 1] = story
-    end
+    if (story.number or 0) == number then found[#found + 1] = story end
   end
   return found
 end
 
 -- Returns the title of a story's test, with its number: "24. a follower ...".
-function M.name(story)
-  return (story.number and story.number .. ". " or "") .. story.title
-end
+function M.name(story) return (story.number and story.number .. ". " or "") .. story.title end
 
 for _, file in ipairs(FILES) do
-  require("raft.bugs." .. file)(function(number, title, mutants, run)
-    M.stories[#M.stories + 1] = { number = number, title = title, mutants = mutants, run = run }
-  end)
+  require("raft.bugs." .. file)(
+    function(number, title, mutants, run)
+      M.stories[#M.stories + 1] =
+        { number = number, title = title, mutants = mutants, run = run }
+    end
+  )
 end
 
 return M

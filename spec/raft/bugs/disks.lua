@@ -1,8 +1,8 @@
 -- Bugs of disks that fail, lag or forget (see all.lua).
-local assert = require("luassert")
-local Cluster = require("raft.support.cluster")
-local merged = require("support.merged")
-local scenes = require("raft.support.scenes")
+local assert = require "luassert"
+local Cluster = require "raft.support.cluster"
+local merged = require "support.merged"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 
@@ -26,7 +26,7 @@ return function(bug)
     { "full_disk_leads" },
     function()
       local c = leader()
-      c.a:propose("x")
+      c.a:propose "x"
       c.a:refuse() -- rolled back
       c:ack("b", "a", 2)
       assert.same(
@@ -44,8 +44,8 @@ return function(bug)
     { "old_write_vouches" },
     function()
       local c = played()
-      c:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 0, 3)
-      c:append("c", "a", 2, Cluster.log({ 1, 2, 2 }), 1, 2)
+      c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3)
+      c:append("c", "a", 2, Cluster.log { 1, 2, 2 }, 1, 2)
       c.a:persist(1)
       assert.equal(1, c.a:status().durable_index)
       for _, answer in ipairs(c:take("c", "append_result")) do
@@ -60,7 +60,7 @@ return function(bug)
     { "ack_not_durable" },
     function()
       local c = played()
-      local log = Cluster.log({ 1, 1, 1 })
+      local log = Cluster.log { 1, 1, 1 }
       c:append("b", "a", 1, log, 0, 1)
       c.a:persist()
       c:append("b", "a", 1, log, 1, 2)
@@ -80,25 +80,31 @@ return function(bug)
     { "forgetting_believed" },
     function()
       local c = scenes.elected()
-      c:isolate("c")
+      c:isolate "c"
       c:advance(8 * HEARTBEAT)
-      c.a:propose("x")
+      c.a:propose "x"
       c:settle()
       assert.equal(2, c.a:status().commit_index) -- a and b have it
       c.b:crash()
       c.b.disk.log[2] = nil
       c.b:restart()
       c:advance(3 * HEARTBEAT)
-      assert.same({ { type = "forgot", peer = "b", acknowledged = 2, last = 1 } }, c.a.forgotten)
-      assert.same({ true, false }, { c.a:status().peers.b.forgot, c.a:status().peers.b.caught_up })
+      assert.same(
+        { { type = "forgot", peer = "b", acknowledged = 2, last = 1 } },
+        c.a.forgotten
+      )
+      assert.same(
+        { true, false },
+        { c.a:status().peers.b.forgot, c.a:status().peers.b.caught_up }
+      )
       -- others count on its being there: it is sent again
       assert.equal(2, c.b:status().durable_index)
-      c.a:propose("y")
+      c.a:propose "y"
       c.a:read(1)
       c:settle()
       assert.same({ 3, 2 }, { c.b:status().durable_index, c.a:status().commit_index })
       assert.is_nil(c.a.reads[1]) -- for b may have forgotten a vote, too
-      assert.equal("unavailable", (c.a:transfer("b")))
+      assert.equal("unavailable", (c.a:transfer "b"))
       local term = c.a:status().term
       c:advance(5 * HEARTBEAT)
       -- there is time to send what was lost
@@ -116,7 +122,7 @@ return function(bug)
     { "forgetting_believed" },
     function()
       local c = scenes.elected()
-      c.a:propose("x")
+      c.a:propose "x"
       c:settle()
       c.b:crash()
       c.b.disk.log[2] = nil
@@ -128,32 +134,38 @@ return function(bug)
         c.a:status().peers.b.forgot,
         c.a:status().peers.b.match,
       }) -- c is enough to lead, and b is still not counted
-      c:isolate("c")
-      c.a:propose("y")
+      c:isolate "c"
+      c.a:propose "y"
       c:settle()
       assert.same({ 3, 2 }, { c.a:status().peers.b.match, c.a:status().commit_index })
       c:heal()
       c:advance(2 * HEARTBEAT)
       assert.equal(3, c.a:status().commit_index)
-      assert.equal("ok", (c.a:configure({ "a", "c" })))
+      assert.equal("ok", (c.a:configure { "a", "c" }))
       c:settle()
-      assert.equal("ok", (c.a:configure({ voters = { "a", "c" }, learners = { "b" } })))
+      assert.equal("ok", (c.a:configure { voters = { "a", "c" }, learners = { "b" } }))
       c:settle()
       assert.is_false(c.a:status().peers.b.forgot)
-      assert.equal("ok", (c.a:configure({ "a", "b", "c" })))
-      c:isolate("c")
+      assert.equal("ok", (c.a:configure { "a", "b", "c" }))
+      c:isolate "c"
       c:settle()
-      assert.same({ 1, c.a:status().last_index }, { c.a:status().term, c.a:status().commit_index })
+      assert.same(
+        { 1, c.a:status().last_index },
+        { c.a:status().term, c.a:status().commit_index }
+      )
       assert.equal(1, #c.a.forgotten)
     end
   )
 
   bug(39, "a removed server's loss of entries is not reported", {}, function()
     local c = leader()
-    assert.equal("ok", (c.a:configure({ "a", "c" })))
+    assert.equal("ok", (c.a:configure { "a", "c" }))
     c.a:persist()
     c:ack("c", "a", 2)
-    assert.same({ "departed", 1 }, { c.a:status().peers.b.membership, c.a:status().peers.b.match })
+    assert.same(
+      { "departed", 1 },
+      { c.a:status().peers.b.membership, c.a:status().peers.b.match }
+    )
     for round = 0, 1 do
       c.a:read(round)
       refusal(c, "b", { prev_index = 2, round = round })
@@ -172,12 +184,12 @@ return function(bug)
       end
       c.a:persist()
       c:ack("b", "a", 5)
-      c.a:event({ type = "applied", index = c.a.applied })
+      c.a:event { type = "applied", index = c.a.applied }
       c.a:take_snapshot()
-      c:take("b")
+      c:take "b"
       refusal(c, "b", { prev_index = 5, last_index = 2, conflict_index = 3, conflict_term = 1 })
       assert.is_false(c.a:status().peers.b.forgot) -- it may have said so long ago
-      local round = c:take("b")[1].round
+      local round = c:take "b"[1].round
       refusal(
         c,
         "b",
@@ -188,14 +200,14 @@ return function(bug)
         { c.a:status().peers.b.forgot, c.a:status().peers.b.progress }
       )
       assert.equal(5, c:take("b", "install_snapshot")[1].meta.index)
-      c.a:receive({
+      c.a:receive {
         type = "snapshot_result",
         from = "b",
         term = 1,
         status = Cluster.INSTALLED,
         index = 5,
         match = 5,
-      })
+      }
       assert.same({ true, 5, "replicate" }, {
         c.a:status().peers.b.forgot,
         c.a:status().peers.b.match,
@@ -213,24 +225,24 @@ return function(bug)
       c.a:propose("x", "y", "z")
       c.a:persist()
       c:ack("b", "a", 4)
-      c:take("b")
+      c:take "b"
       c:ack("b", "a", 2) -- it was said before
       refusal(c, "b", { prev_index = 3, last_index = 1, conflict_index = 2, conflict_term = 1 })
-      local sent = c:take("b")
+      local sent = c:take "b"
       -- a round that will tell, one for all
       assert.same({ 1, 1, 0 }, { #sent, sent[1].round, #sent[1].entries })
       c:ack("b", "a", 3)
       c:ack("b", "a", 4, { round = 1 }) -- all is well
-      c.a:propose("more")
+      c.a:propose "more"
       c.a:persist()
       c:ack("b", "a", 5, { round = 1 })
       c:ack("b", "a", 4, { round = 1 }) -- an older answer of the same round
       assert.same(
         { false, 5, 2 },
-        { c.a:status().peers.b.forgot, c.a:status().peers.b.match, c:take("b")[2].round }
+        { c.a:status().peers.b.forgot, c.a:status().peers.b.match, c:take "b"[2].round }
       )
       assert.same({}, c.a.forgotten)
-      assert.equal("ok", (c.a:transfer("b")))
+      assert.equal("ok", (c.a:transfer "b"))
       c:ack("b", "a", 4, { round = 2 })
       assert.same({ true, "b" }, { c.a:status().peers.b.forgot, c.a.transfer_failed })
       c:ack("b", "a", 5, { round = 1 }) -- from before the loss
@@ -258,7 +270,7 @@ return function(bug)
 
   bug(39, "one rejection of acknowledged entries does not lower the match index", {}, function()
     local c = leader()
-    c.a:propose("x")
+    c.a:propose "x"
     c.a:persist()
     c:ack("b", "a", 2)
     refusal(c, "b", { prev_index = 2 })

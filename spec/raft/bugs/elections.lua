@@ -1,8 +1,8 @@
 -- Bugs of votes and pre-votes (see all.lua).
-local assert = require("luassert")
-local Cluster = require("raft.support.cluster")
-local merged = require("support.merged")
-local scenes = require("raft.support.scenes")
+local assert = require "luassert"
+local Cluster = require "raft.support.cluster"
+local merged = require "support.merged"
+local scenes = require "raft.support.scenes"
 local T = Cluster.T
 local played = scenes.played
 
@@ -21,12 +21,12 @@ return function(bug)
     "a pre-candidate with an old term is told the current term",
     { "silent_refusal" },
     function()
-      local c = played({ disks = { a = { term = 7 } } })
+      local c = played { disks = { a = { term = 7 } } }
       ask(c, "b", 3, { pre = true, last_index = 9, last_term = 2 })
-      local answer = c:take("b")[1]
+      local answer = c:take "b"[1]
       assert.same({ false, 7 }, { answer.granted, answer.term })
-      c:timeout("a")
-      c.a:receive({ type = "vote", from = "b", term = 9, pre = true, granted = false })
+      c:timeout "a"
+      c.a:receive { type = "vote", from = "b", term = 9, pre = true, granted = false }
       -- and any node that is told learns it
       assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term })
     end
@@ -37,16 +37,16 @@ return function(bug)
     "an election succeeds when the server with the best log has an older term",
     { "silent_refusal" },
     function()
-      for _, first in ipairs({ "a", "b" }) do
-        local c = played({
+      for _, first in ipairs { "a", "b" } do
+        local c = played {
           run = { "a", "b", "c" },
           disks = {
-            a = { term = 1, log = Cluster.log({ 1, 1, 1 }) },
-            b = { term = 5, log = Cluster.log({ 1 }) },
+            a = { term = 1, log = Cluster.log { 1, 1, 1 } },
+            b = { term = 5, log = Cluster.log { 1 } },
           },
-        })
+        }
         c.c:crash()
-        for _, id in ipairs({ first, "a", "a", "a" }) do
+        for _, id in ipairs { first, "a", "a", "a" } do
           if not c:leader() then
             c:timeout(id)
             c:settle()
@@ -58,14 +58,19 @@ return function(bug)
     end
   )
 
-  bug(19, "a follower grants the pre-vote of its own leader", { "own_leader_refused" }, function()
-    local c = played()
-    c:append("b", "a", 1, Cluster.log({ 1 }), 0, 1)
-    c.a:persist()
-    c:take("b")
-    ask(c, "b", 2, { pre = true, last_index = 1, last_term = 1 })
-    assert.is_true(c:take("b")[1].granted)
-  end)
+  bug(
+    19,
+    "a follower grants the pre-vote of its own leader",
+    { "own_leader_refused" },
+    function()
+      local c = played()
+      c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
+      c.a:persist()
+      c:take "b"
+      ask(c, "b", 2, { pre = true, last_index = 1, last_term = 1 })
+      assert.is_true(c:take "b"[1].granted)
+    end
+  )
 
   bug(
     19,
@@ -76,7 +81,7 @@ return function(bug)
       local deadline = c.a.deadline_us
       c.now_us = deadline - 1
       ask(c, "b", 1, { pre = true })
-      assert.is_true(c:take("b")[1].granted)
+      assert.is_true(c:take "b"[1].granted)
       c.now_us = deadline
       c.a:timer()
       assert.equal("pre-candidate", c.a:role())
@@ -88,10 +93,10 @@ return function(bug)
     "a vote is not cleared when another server turns out to be the leader",
     { "vote_forgotten" },
     function()
-      local c = played({ ids = { "a", "b", "c", "d", "e" } })
+      local c = played { ids = { "a", "b", "c", "d", "e" } }
       ask(c, "b", 1)
       c.a:persist()
-      c:append("c", "a", 1, Cluster.log({ 1 }), 0, 1)
+      c:append("c", "a", 1, Cluster.log { 1 }, 0, 1)
       assert.equal("b", c.a:status().vote)
       c.a:persist()
       c.a:restart() -- knows no leader any more, and has still voted
@@ -106,11 +111,11 @@ return function(bug)
     "a vote for the winner survives its first append, and a restart",
     { "vote_forgotten" },
     function()
-      local c = Cluster.new({ ids = { "a", "b", "c" }, run = { "a" } })
+      local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
       ask(c, "b", 2, { last_index = 9, last_term = 1 })
       c.a:persist()
       assert.is_true(c:take("b", "vote")[1].granted)
-      c:append("b", "a", 2, Cluster.log({ 2 }), 0, 1)
+      c:append("b", "a", 2, Cluster.log { 2 }, 0, 1)
       c.a:persist()
       assert.equal("b", c.a:status().vote)
       c.a:restart()
@@ -125,8 +130,8 @@ return function(bug)
     "a candidate's log is compared with entries that are not yet durable, too",
     { "log_not_compared" },
     function()
-      local c = played({ disks = { a = { log = Cluster.log({ 1 }) } } })
-      c:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 1, 2) -- not written yet
+      local c = played { disks = { a = { log = Cluster.log { 1 } } } }
+      c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 1, 2) -- not written yet
       c.now_us = c.now_us + 3 * T
       ask(c, "c", 2, { last_index = 2, last_term = 1 })
       c.a:persist()
@@ -139,8 +144,8 @@ return function(bug)
     "a candidate's log is compared with uncommitted entries, too",
     { "log_not_compared" },
     function()
-      local c = Cluster.new({ ids = { "a", "b", "c" }, run = { "a" } })
-      c:append("b", "a", 1, Cluster.log({ 1, 1, 1 }), 0, 3, { commit = 1 })
+      local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
+      c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3, { commit = 1 })
       c.a:persist() -- a majority may have them by now: they may be committed
       c.now_us = c.now_us + 2 * T
       ask(c, "c", 2, { last_index = 2, last_term = 1 })
@@ -153,11 +158,11 @@ return function(bug)
   )
 
   bug(33, "a vote is not sent before it is durable", { "ungated_vote" }, function()
-    local c = played({ disks = { a = { term = 3 } } })
+    local c = played { disks = { a = { term = 3 } } }
     ask(c, "b", 4)
-    assert.equal(0, #c:take("b"))
+    assert.equal(0, #c:take "b")
     c.a:persist()
-    assert.is_true(c:take("b")[1].granted)
+    assert.is_true(c:take "b"[1].granted)
   end)
 
   bug(
@@ -165,10 +170,10 @@ return function(bug)
     "a candidate does not request votes before its term is durable",
     { "ungated_vote_request" },
     function()
-      local c = played({ disks = { a = { term = 3 } } })
-      c:timeout("a")
-      c:take("b")
-      c.a:receive({ type = "vote", from = "b", term = 4, pre = true, granted = true })
+      local c = played { disks = { a = { term = 3 } } }
+      c:timeout "a"
+      c:take "b"
+      c.a:receive { type = "vote", from = "b", term = 4, pre = true, granted = true }
       assert.equal(0, #c:take("b", "request_vote"))
       c.a:persist()
       assert.equal(4, c:take("b", "request_vote")[1].term)
@@ -182,7 +187,7 @@ return function(bug)
     c.a:restart()
     ask(c, "c", 4)
     c.a:persist()
-    assert.is_false(c:take("c")[1].granted)
+    assert.is_false(c:take "c"[1].granted)
   end)
 
   bug(
@@ -190,8 +195,8 @@ return function(bug)
     "a late vote from an earlier campaign does not elect a server that is behind",
     { "old_vote_counted" },
     function()
-      local c = Cluster.new({ ids = { "a", "b", "c" } })
-      c:timeout("a")
+      local c = Cluster.new { ids = { "a", "b", "c" } }
+      c:timeout "a"
       c:deliver()
       local pre_vote = c.messages[1]
       c:deliver()
@@ -203,13 +208,13 @@ return function(bug)
         { "b", true, "b", true },
         { pre_vote.from, pre_vote.pre, vote.from, vote.granted }
       )
-      c:isolate("a") -- both are late, and come twice
-      c:elect("b")
-      c.b:propose("x")
+      c:isolate "a" -- both are late, and come twice
+      c:elect "b"
+      c.b:propose "x"
       c:settle()
       assert.equal(2, c.acknowledged)
       for _ = 1, 2 do -- the second time it would be in a term that nobody leads
-        c:timeout("a")
+        c:timeout "a"
         c.a:receive(pre_vote)
         c.a:persist()
       end

@@ -1,7 +1,7 @@
 -- Bugs that the host prevents, because the core knows neither the disk behind an id nor which
 -- request waits for an index (see all.lua).
-local assert = require("luassert")
-local world = require("host.world")
+local assert = require "luassert"
+local world = require "host.world"
 
 return function(bug)
   bug(
@@ -9,20 +9,20 @@ return function(bug)
     "the host does not answer a request with another leader's entry at its index",
     { "answer_by_index" },
     function()
-      local w <close> = world.cluster({ nodes = 3 })
-      w:isolate("n1")
+      local w <close> = world.cluster { nodes = 3 }
+      w:isolate "n1"
       local lost = w.n1:submit("lost", { timeout_ms = 60000 })
       w:settle()
-      w:elect("n2")
-      w:heal("n1")
+      w:elect "n2"
+      w:heal "n1"
       w:advance(150)
       assert.equal("unavailable", w.n1:answer(lost))
     end
   )
 
   bug(26, "the host stops after a failed write", { "failed_write_ignored" }, function()
-    local w <close> = world.elected({ nodes = 3 })
-    w.n1:submit("x")
+    local w <close> = world.elected { nodes = 3 }
+    w.n1:submit "x"
     w.n1:turn()
     w.n1.host:persisted(w.n1.writes[1].sequence, "io_error", "it clicks")
     assert.equal("io_error", w.n1.fatal and w.n1.fatal.code)
@@ -34,7 +34,7 @@ return function(bug)
     "the host rejects a wiped voter that returns under its old id",
     { "wiped_believed" },
     function()
-      local w <close> = world.elected({ nodes = 3 })
+      local w <close> = world.elected { nodes = 3 }
       w.n3:crash()
       w.n3:wipe()
       w.n3:start()
@@ -52,8 +52,8 @@ return function(bug)
     "the host logs a follower that has lost acknowledged entries",
     { "forgetting_believed" },
     function()
-      local w <close> = world.elected({ nodes = 3 })
-      w.n1:submit("x")
+      local w <close> = world.elected { nodes = 3 }
+      w.n1:submit "x"
       w:advance(150)
       w.n2:crash()
       w:lose("n1", "n2")

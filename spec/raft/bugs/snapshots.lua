@@ -1,7 +1,7 @@
 -- Bugs of snapshots, and of installing them (see all.lua).
-local assert = require("luassert")
-local Cluster = require("raft.support.cluster")
-local scene = require("raft.support.snapshot_scene")
+local assert = require "luassert"
+local Cluster = require "raft.support.cluster"
+local scene = require "raft.support.snapshot_scene"
 local INSTALLED = Cluster.INSTALLED
 local MEMBERS, log, configuration, snapshot =
   scene.MEMBERS, scene.log, scene.configuration, scene.snapshot
@@ -15,7 +15,7 @@ return function(bug)
     "an install discards a log that has another term at the snapshot's index",
     { "conflict_kept" },
     function()
-      local mine = Cluster.log({ 1, 1, 1, 1, 1, 1, 1, 1 })
+      local mine = Cluster.log { 1, 1, 1, 1, 1, 1, 1, 1 }
       local c = follower(mine)
       send_all(c, 2, snapshot)
       c.a:persist()
@@ -32,17 +32,22 @@ return function(bug)
     end
   )
 
-  bug(9, "a log that has the snapshot's last entry is kept, and needs no install", {}, function()
-    local c = follower(log)
-    c:chunk("b", "a", 2, snapshot, 1)
-    c.a:persist()
-    local result = answer(c)
-    assert.same({ INSTALLED, 5 }, { result.status, result.match })
-    assert.same(
-      { 6, 5, 5, 0 },
-      { c.a:status().last_index, c.a:status().commit_index, c.a.applied, #c.a.chunk_writes }
-    )
-  end)
+  bug(
+    9,
+    "a log that has the snapshot's last entry is kept, and needs no install",
+    {},
+    function()
+      local c = follower(log)
+      c:chunk("b", "a", 2, snapshot, 1)
+      c.a:persist()
+      local result = answer(c)
+      assert.same({ INSTALLED, 5 }, { result.status, result.match })
+      assert.same(
+        { 6, 5, 5, 0 },
+        { c.a:status().last_index, c.a:status().commit_index, c.a.applied, #c.a.chunk_writes }
+      )
+    end
+  )
 
   bug(
     10,
@@ -80,7 +85,7 @@ return function(bug)
         { [6] = Cluster.configuration_entry(1, { "b", "c" }) }
       )
       local c = follower(mine)
-      local of_two = Cluster.snapshot_of(log, 5, Cluster.configuration({ "a", "c" }), 3)
+      local of_two = Cluster.snapshot_of(log, 5, Cluster.configuration { "a", "c" }, 3)
       send_all(c, 2, of_two)
       c.a:persist()
       c.a:install()
@@ -135,7 +140,7 @@ return function(bug)
       c:append("b", "a", 2, log, 5, 0, { commit = 5 })
       applied(c)
       c.a:take_snapshot()
-      c:take("b")
+      c:take "b"
       for prev_index = 0, 5 do
         assert.equal("ok", (c:append("b", "a", 2, log, prev_index, 6 - prev_index)))
         local result = c:take("b", "append_result")[1]
@@ -151,11 +156,11 @@ return function(bug)
     "a follower acknowledges an append that ends before its snapshot",
     { "rejected_below_snapshot" },
     function()
-      local c = follower({})
+      local c = follower {}
       send_all(c, 2, snapshot)
       c.a:persist()
       c.a:install()
-      c:take("b")
+      c:take "b"
       for prev_index = 0, 4 do
         assert.equal("ok", (c:append("b", "a", 2, log, prev_index, prev_index % 2)))
         local result = c:take("b", "append_result")[1]
@@ -171,8 +176,8 @@ return function(bug)
     function()
       local c = follower(log)
       c:append("b", "a", 2, log, 6, 0, { commit = 6 })
-      c:take("b")
-      local older = Cluster.snapshot_of(Cluster.log({ 1, 1, 1 }), 3, configuration)
+      c:take "b"
+      local older = Cluster.snapshot_of(Cluster.log { 1, 1, 1 }, 3, configuration)
       c:chunk("b", "a", 2, older, 1)
       local result = answer(c)
       assert.same({ INSTALLED, 6 }, { result.status, result.match })
@@ -180,7 +185,7 @@ return function(bug)
       c:append("b", "a", 2, log, 6, 0, { commit = 6 })
       applied(c)
       c.a:take_snapshot()
-      c:take("b")
+      c:take "b"
       for attempt = 1, 2 do
         c:chunk("b", "a", 2, snapshot, attempt, 0, attempt == 2 and 5 or 0)
       end
@@ -193,13 +198,11 @@ return function(bug)
   )
 
   bug(29, "a crash around an install leaves either the old log or the snapshot", {}, function()
-    for _, done in ipairs({ false, true }) do
-      local c = follower(Cluster.log({ 1, 1, 1, 1 }))
+    for _, done in ipairs { false, true } do
+      local c = follower(Cluster.log { 1, 1, 1, 1 })
       send_all(c, 2, snapshot)
       c.a:persist()
-      if done then
-        c.a:install()
-      end
+      if done then c.a:install() end
       c.a:restart()
       assert.equal(done and 5 or 4, c.a:status().last_index)
       c:chunk("b", "a", 2, snapshot, 5)
@@ -221,23 +224,23 @@ return function(bug)
       local c = leader(9)
       want(c, ask(c), 0)
       local read = c.a.chunk_reads[1]
-      c.a:receive({
+      c.a:receive {
         type = "append_result",
         from = "c",
         term = 2,
         success = false,
         prev_index = 0,
-      })
+      }
       assert.equal("follower", c.a:role())
       c.a:persist()
-      c:crown("a")
-      c:take("b")
+      c:crown "a"
+      c:take "b"
       assert.same({ "probe", 0, 0 }, {
         c.a:status().peers.b.progress,
         c.a:status().peers.b.match,
         c.a:status().peers.b.snapshot_index,
       })
-      c.a:event({ type = "chunk_read", token = read.token, bytes = "0123456789" })
+      c.a:event { type = "chunk_read", token = read.token, bytes = "0123456789" }
       assert.equal(0, #c:take("b", "install_snapshot"))
     end
   )

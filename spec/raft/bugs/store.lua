@@ -1,10 +1,8 @@
 -- Bugs that the store prevents, on a disk that loses what was not synced, and lies (see all.lua).
-local assert = require("luassert")
-local support = require("store.support")
+local assert = require "luassert"
+local support = require "store.support"
 
-local function bytes_of(index, size)
-  return ("%d "):format(index):rep(size):sub(1, size)
-end
+local function bytes_of(index, size) return ("%d "):format(index):rep(size):sub(1, size) end
 
 local function meta_of(index, term, chain, size)
   return {
@@ -29,42 +27,24 @@ local function install_story()
   local function step(snapshot, last, act)
     steps[#steps + 1] = { act = act, snapshot = snapshot, last = last }
   end
-  step(0, 0, function(s)
-    return s:bootstrap(support.CONFIGURATION_BYTES, 4711)
-  end)
-  step(0, 4, function(s)
-    return s:persist({ { entries = entries, hard_state = { term = 1, vote = "n1" } } })
-  end)
-  step(0, 4, function(s)
-    return s:snapshot_begin(own)
-  end)
-  step(0, 4, function(s)
-    return s:snapshot_write(bytes_of(3, 100))
-  end)
-  step(0, 4, function(s)
-    return s:snapshot_write(bytes_of(3, 170):sub(101))
-  end)
-  step(0, 4, function(s)
-    return s:snapshot_finish(own)
-  end)
-  step(3, 4, function(s)
-    return s:adopt(own)
-  end)
-  step(3, 4, function(s)
-    return s:incoming_begin(theirs)
-  end)
-  step(3, 4, function(s)
-    return s:incoming_write(0, bytes_of(20, 150))
-  end)
-  step(3, 4, function(s)
-    return s:incoming_write(150, bytes_of(20, 200):sub(151))
-  end)
-  step(3, 4, function(s)
-    return s:incoming_finish()
-  end)
-  step(20, 20, function(s)
-    return s:install(theirs)
-  end)
+  step(0, 0, function(s) return s:bootstrap(support.CONFIGURATION_BYTES, 4711) end)
+  step(
+    0,
+    4,
+    function(s)
+      return s:persist { { entries = entries, hard_state = { term = 1, vote = "n1" } } }
+    end
+  )
+  step(0, 4, function(s) return s:snapshot_begin(own) end)
+  step(0, 4, function(s) return s:snapshot_write(bytes_of(3, 100)) end)
+  step(0, 4, function(s) return s:snapshot_write(bytes_of(3, 170):sub(101)) end)
+  step(0, 4, function(s) return s:snapshot_finish(own) end)
+  step(3, 4, function(s) return s:adopt(own) end)
+  step(3, 4, function(s) return s:incoming_begin(theirs) end)
+  step(3, 4, function(s) return s:incoming_write(0, bytes_of(20, 150)) end)
+  step(3, 4, function(s) return s:incoming_write(150, bytes_of(20, 200):sub(151)) end)
+  step(3, 4, function(s) return s:incoming_finish() end)
+  step(20, 20, function(s) return s:install(theirs) end)
   return steps
 end
 
@@ -72,13 +52,9 @@ end
 -- opened.
 local function play(disk, steps)
   local s = support.open(disk, { snapshot_block = 64 })
-  if not s then
-    return 0
-  end
+  if not s then return 0 end
   for done, step in ipairs(steps) do
-    if not step.act(s) then
-      return done - 1, s
-    end
+    if not step.act(s) then return done - 1, s end
   end
   return #steps, s
 end
@@ -117,12 +93,10 @@ return function(bug)
         local done, s = play(disk, steps)
         all = done == #steps and disk:counts() < call
         local context = ("cut at call %d, after %d steps"):format(call, done)
-        disk:power_cut("all")
-        if s then
-          s:close()
-        end
+        disk:power_cut "all"
+        if s then s:close() end
         check(disk, steps, done, context)
-        disk:power_cut("all") -- and what was found is not forgotten by the next one
+        disk:power_cut "all" -- and what was found is not forgotten by the next one
         check(disk, steps, done, context .. ", then another")
       until all
       assert(call > 50, "it crashes between any two")

@@ -1,26 +1,22 @@
 -- Bugs of leadership transfer, and of leases in it (see all.lua).
-local assert = require("luassert")
-local Cluster = require("raft.support.cluster")
-local scenes = require("raft.support.scenes")
+local assert = require "luassert"
+local Cluster = require "raft.support.cluster"
+local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local leader = scenes.leader
 
-local function led(settings)
-  return scenes.led({ settings = settings })
-end
+local function led(settings) return scenes.led { settings = settings } end
 
-local function is_timeout_now(message)
-  return message.type == "timeout_now"
-end
+local function is_timeout_now(message) return message.type == "timeout_now" end
 
 -- b takes over in a term that a does not hear of, and acknowledges a write.
 local function overtake(c)
   c:cut("b", "a")
   c:cut("c", "a")
-  c:settle_among({ "b", "c" })
+  c:settle_among { "b", "c" }
   assert.equal("leader", c.b:role())
-  c.b:propose("newer")
-  c:settle_among({ "b", "c" })
+  c.b:propose "newer"
+  c:settle_among { "b", "c" }
   assert(c.acknowledged > c.a:status().commit_index)
   assert.equal("leader", c.a:role())
 end
@@ -31,10 +27,10 @@ return function(bug)
     "no lease holds after an abandoned transfer, since TimeoutNow may still arrive",
     { "lease_after_transfer" },
     function()
-      local c = led({ leases = true })
+      local c = led { leases = true }
       c.a:read(1, "lease")
       assert.equal(1, c.a.reads[1])
-      assert.equal("ok", (c.a:transfer("b")))
+      assert.equal("ok", (c.a:transfer "b"))
       local late = {}
       for _ = 1, 12 do -- the network keeps the order, and lets everything else pass
         for i = #c.messages, 1, -1 do
@@ -65,10 +61,10 @@ return function(bug)
     { "old_timeout_now" },
     function()
       local c = led()
-      c.b:receive({ type = "timeout_now", from = "a", term = 0 })
+      c.b:receive { type = "timeout_now", from = "a", term = 0 }
       assert.same({ "follower", 1 }, { c.b:role(), c.b:status().term })
       -- nor one by somebody who does not lead
-      c.b:receive({ type = "timeout_now", from = "c", term = 1 })
+      c.b:receive { type = "timeout_now", from = "c", term = 1 }
       assert.same({ "follower", 1 }, { c.b:role(), c.b:status().term })
     end
   )
@@ -78,8 +74,8 @@ return function(bug)
     "no read is answered by the lease during a leadership transfer",
     { "lease_in_transfer" },
     function()
-      local c = led({ leases = true })
-      assert.equal("ok", (c.a:transfer("b")))
+      local c = led { leases = true }
+      assert.equal("ok", (c.a:transfer "b"))
       c:deliver(is_timeout_now)
       overtake(c)
       c.a:read(1, "lease")
@@ -94,11 +90,11 @@ return function(bug)
     function()
       local c = leader()
       c:append("b", "a", 2, c.a.disk.log, 1, 0) -- the term is b's now
-      local code = c.a:propose("x")
+      local code = c.a:propose "x"
       assert.same({ "not_leader", 1 }, { code, c.a:status().last_index })
-      c:crown("a")
+      c:crown "a"
       local entries
-      code, entries = c.a:propose("y")
+      code, entries = c.a:propose "y"
       assert.same({ "ok", 3, 3 }, { code, entries[1].index, entries[1].term })
       assert.same(
         { 1, 3, 3 },
@@ -109,14 +105,14 @@ return function(bug)
 
   bug(7, "a deposed leader rejects a proposal", { "proposed_too_late" }, function()
     local c = led()
-    c.a:receive({
+    c.a:receive {
       type = "append_result",
       from = "b",
       term = 5,
       success = false,
       prev_index = 1,
-    })
-    local code = c.a:propose("in which term would this be?")
+    }
+    local code = c.a:propose "in which term would this be?"
     assert.same({ "not_leader", 1, 5 }, { code, c.a:status().last_index, c.a:status().term })
   end)
 
@@ -125,20 +121,20 @@ return function(bug)
     "a transfer ends when its leader steps down, and does not block its next term",
     { "transfer_outlives" },
     function()
-      local c = Cluster.new({ ids = { "a", "b", "c" }, run = { "a" } })
-      c:crown("a")
-      assert.equal("ok", (c.a:transfer("b")))
+      local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
+      c:crown "a"
+      assert.equal("ok", (c.a:transfer "b"))
       assert.equal("b", c.a:status().transfer_target)
-      c.a:receive({
+      c.a:receive {
         type = "append_result",
         from = "c",
         term = 5,
         success = false,
         prev_index = 0,
-      })
+      }
       assert.equal("", c.a:status().transfer_target)
-      c:crown("a")
-      assert.equal("ok", (c.a:propose("x")))
+      c:crown "a"
+      assert.equal("ok", (c.a:propose "x"))
       assert.is_nil(c.a.transfer_failed) -- somebody else led meanwhile: it is ROLE that tells
     end
   )
@@ -150,13 +146,13 @@ return function(bug)
     function()
       local c = led()
       local codes = {}
-      c.a:propose("x")
-      assert.equal("ok", (c.a:transfer("b")))
+      c.a:propose "x"
+      assert.equal("ok", (c.a:transfer "b"))
       for _ = 1, 10 do
-        local code = c.a:propose("and another")
+        local code = c.a:propose "and another"
         codes[code] = (codes[code] or 0) + 1
         c:deliver()
-        for _, id in ipairs({ "a", "b", "c" }) do
+        for _, id in ipairs { "a", "b", "c" } do
           c[id]:persist()
         end
       end
@@ -171,11 +167,11 @@ return function(bug)
     "leadership is never transferred to a learner, a non-member or the leader itself",
     { "transfer_to_learner" },
     function()
-      local c = scenes.elected({ members = { voters = { "a", "b" }, learners = { "c" } } })
-      for _, target in ipairs({ "c", "z", "a" }) do
+      local c = scenes.elected { members = { voters = { "a", "b" }, learners = { "c" } } }
+      for _, target in ipairs { "c", "z", "a" } do
         assert.equal("not_found", (c.a:transfer(target)))
       end
-      assert.equal("ok", (c.a:transfer("b")))
+      assert.equal("ok", (c.a:transfer "b"))
       c:settle()
       assert.equal("leader", c.b:role())
       assert.equal(2, c.b:status().term)

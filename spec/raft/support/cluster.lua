@@ -11,9 +11,9 @@
 -- every vote, request and acknowledgement that is sent, a term has one leader, a server votes once
 -- per term, and committed entries never change. snapshots.lua takes, sends and installs snapshots.
 -- Compacted entries stay in its list as { gone = true }.
-local core = require("native.core")
-local formats = require("native.formats")
-local merged = require("support.merged")
+local core = require "native.core"
+local formats = require "native.formats"
+local merged = require "support.merged"
 
 local Cluster, Server = {}, {}
 Cluster.__index, Server.__index = Cluster, Server
@@ -51,9 +51,7 @@ end
 -- priorities, incarnations, ports, where they are not the usual ones.
 function Cluster.configuration(members)
   local servers = {}
-  local function of(table, id, usual)
-    return table and table[id] or usual
-  end
+  local function of(table, id, usual) return table and table[id] or usual end
   local function add(ids, role)
     for _, id in ipairs(ids or {}) do
       servers[#servers + 1] = {
@@ -70,14 +68,12 @@ function Cluster.configuration(members)
   add(members.voters or members, 0)
   add(members.learners, 1)
   add(members.leaving, 2)
-  table.sort(servers, function(x, y)
-    return x.id < y.id
-  end)
-  return formats.configuration_encode({
+  table.sort(servers, function(x, y) return x.id < y.id end)
+  return formats.configuration_encode {
     previous = 0,
     servers = servers,
     outgoing = members.outgoing,
-  })
+  }
 end
 
 function Cluster.configuration_entry(term, members)
@@ -116,9 +112,7 @@ function Server:on_persist(effect)
   self.persists = self.persists + 1
 end
 
-function Server:on_send(effect)
-  self.cluster:queue(self, effect.message)
-end
+function Server:on_send(effect) self.cluster:queue(self, effect.message) end
 
 -- The machine applies in the next step it is given; here it is asked to at once.
 function Server:on_apply(effect)
@@ -132,16 +126,10 @@ function Server:on_apply(effect)
   self.apply_due = true
 end
 
-function Server:on_read_log(effect)
-  self.log_reads[#self.log_reads + 1] = effect
-end
+function Server:on_read_log(effect) self.log_reads[#self.log_reads + 1] = effect end
 
-function Server:on_transfer_failed(effect)
-  self.transfer_failed = effect.target
-end
-function Server:on_forgot(effect)
-  self.forgotten[#self.forgotten + 1] = effect
-end
+function Server:on_transfer_failed(effect) self.transfer_failed = effect.target end
+function Server:on_forgot(effect) self.forgotten[#self.forgotten + 1] = effect end
 
 function Server:on_read_ready(effect)
   assert(self.reads[effect.context] == nil, "a read is answered once")
@@ -157,37 +145,25 @@ function Server:on_read_failed(effect)
   self.reads[effect.context] = "failed"
 end
 
-function Server:on_role(effect)
-  self.last_role = effect
-end
-function Server:on_configuration(effect)
-  self.last_configuration = effect
-end
-function Server:on_deadline(effect)
-  self.deadline_us = math.ceil(effect.at_us / self.rate)
-end
+function Server:on_role(effect) self.last_role = effect end
+function Server:on_configuration(effect) self.last_configuration = effect end
+function Server:on_deadline(effect) self.deadline_us = math.ceil(effect.at_us / self.rate) end
 
-function Server:status()
-  return self.core:status()
-end
-function Server:role()
-  return self:status().role
-end
+function Server:status() return self.core:status() end
+function Server:role() return self:status().role end
 function Server:timer()
   self.deadline_us = nil
-  return self:event({ type = "timer" })
+  return self:event { type = "timer" }
 end
 function Server:receive(message)
   message.to = message.to or self.id
-  return self:event({ type = "receive", message = message })
+  return self:event { type = "receive", message = message }
 end
 function Server:read(context, mode, ask)
   self.floors[context] = self.cluster.acknowledged
-  return self:event({ type = "read", context = context, mode = mode, ask = ask })
+  return self:event { type = "read", context = context, mode = mode, ask = ask }
 end
-function Server:transfer(target)
-  return self:event({ type = "transfer", target = target or "" })
-end
+function Server:transfer(target) return self:event { type = "transfer", target = target or "" } end
 
 -- Asks for a whole new configuration; returns the code, the refusal and the event with the entry's
 -- index and term. options: expected (the present one when absent), forced
@@ -202,36 +178,26 @@ function Server:configure(members, options)
   local code = self:event(event)
   return code, event.refusal, event
 end
-function Server:unreachable(peer)
-  return self:event({ type = "unreachable", peer = peer })
-end
-function Server:gone(peer)
-  return self:event({ type = "gone", peer = peer })
-end
-function Server:arriving(peer)
-  return self:event({ type = "arriving", peer = peer })
-end
-function Server:reached(peer)
-  return self:event({ type = "reached", peer = peer })
-end
+function Server:unreachable(peer) return self:event { type = "unreachable", peer = peer } end
+function Server:gone(peer) return self:event { type = "gone", peer = peer } end
+function Server:arriving(peer) return self:event { type = "arriving", peer = peer } end
+function Server:reached(peer) return self:event { type = "reached", peer = peer } end
 
 -- Proposes one command for each argument; returns the code and the entries as they were assigned.
 function Server:propose(...)
   local entries = {}
-  for i, payload in ipairs({ ... }) do
+  for i, payload in ipairs { ... } do
     entries[i] =
       { type = Cluster.TYPE.command, time_ms = self.cluster.now_us // 1000, payload = payload }
   end
-  local code, text = self:event({ type = "propose", entries = entries })
+  local code, text = self:event { type = "propose", entries = entries }
   return code, entries, text
 end
 
 -- Completes the oldest `count` writes (all of them when absent) with one report.
 function Server:persist(count)
   count = count or #self.writes
-  if count == 0 then
-    return
-  end
+  if count == 0 then return end
   local last
   for _ = 1, count do
     local write = table.remove(self.writes, 1)
@@ -253,14 +219,14 @@ function Server:persist(count)
     end
     last = write.sequence
   end
-  return self:event({ type = "persisted", sequence = last })
+  return self:event { type = "persisted", sequence = last }
 end
 
 -- The disk is full: every outstanding write is rolled back.
 function Server:refuse()
   local first = assert(self.writes[1], "nothing to refuse").sequence
   self.writes = {}
-  return self:event({ type = "persist_refused", sequence = first })
+  return self:event { type = "persist_refused", sequence = first }
 end
 
 function Server:answer_log_read(entries)
@@ -270,17 +236,13 @@ function Server:answer_log_read(entries)
     entries = {}
     for index = read.first, read.last do
       local entry = self.disk.log[index]
-      if entry.gone then
-        break
-      end
+      if entry.gone then break end
       bytes = bytes + 72 + #entry.payload
-      if #entries > 0 and bytes > read.max_bytes then
-        break
-      end
+      if #entries > 0 and bytes > read.max_bytes then break end
       entries[#entries + 1] = entry
     end
   end
-  return self:event({ type = "log_read", token = read.token, entries = entries })
+  return self:event { type = "log_read", token = read.token, entries = entries }
 end
 
 function Server:start()
@@ -302,7 +264,7 @@ function Server:start()
   self.applied, self.deadline_us = disk.snapshot and disk.snapshot.meta.index or 0, nil
   self:begin_snapshots()
   self.cluster.seed = self.cluster.seed + 1
-  return self:event({
+  return self:event {
     type = "start",
     seed = self.cluster.seed,
     incarnation = disk.incarnation or 0,
@@ -321,7 +283,7 @@ function Server:start()
       dropped_term = disk.dropped and disk.dropped.term,
       dropped_index = disk.dropped and disk.dropped.index,
     },
-  })
+  }
 end
 
 -- Crashes the server. Unwritten data is lost, but the messages that it has sent are still
@@ -332,9 +294,7 @@ function Server:crash()
 end
 
 function Server:restart()
-  if self.core then
-    self:crash()
-  end
+  if self.core then self:crash() end
   return self:start()
 end
 
@@ -361,9 +321,7 @@ function Cluster.new(options)
     servers = {},
   }, Cluster)
   local configuration = Cluster.configuration(options.members or options.ids)
-  if options.members == false then
-    configuration = ""
-  end
+  if options.members == false then configuration = "" end
   for _, id in ipairs(options.run or options.ids) do
     local disk = options.disks and options.disks[id] or {}
     local log = disk.log or {}
@@ -390,18 +348,15 @@ function Cluster.new(options)
         vote = disk.vote or "",
         incarnation = disk.incarnation,
         log = table.move(log, 1, #log, 1, {}),
-        configuration = options.uninitialized and options.uninitialized[id] and "" or configuration,
+        configuration = options.uninitialized and options.uninitialized[id] and ""
+          or configuration,
         base = { index = 0, term = 0, chain = 0 },
         snapshots = {},
       },
     }, Server)
-    if disk.compacted then
-      server:begin_compacted(disk.compacted)
-    end
+    if disk.compacted then server:begin_compacted(disk.compacted) end
     local last = server.disk.log[#server.disk.log]
-    if last and server.disk.term < last.term then
-      server.disk.term = last.term
-    end
+    if last and server.disk.term < last.term then server.disk.term = last.term end
     self[id], self.servers[#self.servers + 1], self.ids[id] = server, server, true
   end
   for _, server in ipairs(self.servers) do
@@ -413,9 +368,7 @@ end
 function Cluster:queue(server, message)
   assert(message.from == server.id and message.to ~= "")
   self:check_message(server, message)
-  if self.cut_links[message.from .. ">" .. message.to] then
-    return
-  end
+  if self.cut_links[message.from .. ">" .. message.to] then return end
   if self.ids[message.to] then
     self.messages[#self.messages + 1] = message
   else
@@ -453,9 +406,7 @@ end
 function Cluster:drop(filter)
   local kept = {}
   for _, message in ipairs(self.messages) do
-    if filter and not filter(message) then
-      kept[#kept + 1] = message
-    end
+    if filter and not filter(message) then kept[#kept + 1] = message end
   end
   local dropped = #self.messages - #kept
   self.messages = kept
@@ -482,22 +433,16 @@ function Cluster:settle(rounds)
           busy = true
           server:answer_log_read()
         end
-        if server.core and not server.stuck and server:settle_snapshots() then
-          busy = true
-        end
+        if server.core and not server.stuck and server:settle_snapshots() then busy = true end
         if server.apply_due then
           server.apply_due = false
-          server:event({ type = "applied", index = server.applied })
+          server:event { type = "applied", index = server.applied }
         end
       end
     end
-    if not busy then
-      return
-    end
+    if not busy then return end
   end
-  if not rounds then
-    error("it does not come to rest")
-  end
+  if not rounds then error "it does not come to rest" end
 end
 
 -- Like settle, but only for these servers' disks and the messages among them.
@@ -507,9 +452,7 @@ function Cluster:settle_among(ids)
     among[id] = true
   end
   for _ = 1, 100 do
-    self:deliver(function(message)
-      return among[message.from] and among[message.to]
-    end)
+    self:deliver(function(message) return among[message.from] and among[message.to] end)
     local busy = false
     for _, id in ipairs(ids) do
       local server = self[id]
@@ -521,11 +464,9 @@ function Cluster:settle_among(ids)
     for _, message in ipairs(self.messages) do
       busy = busy or (among[message.from] and among[message.to])
     end
-    if not busy then
-      return
-    end
+    if not busy then return end
   end
-  error("it does not come to rest")
+  error "it does not come to rest"
 end
 
 -- Advances the time, and fires each timer in order.
@@ -539,14 +480,10 @@ function Cluster:advance(us, settle)
         next_one = server
       end
     end
-    if not next_one then
-      break
-    end
+    if not next_one then break end
     self.now_us = math.max(self.now_us, next_one.deadline_us)
     next_one:timer()
-    if settle ~= false then
-      self:settle()
-    end
+    if settle ~= false then self:settle() end
   end
   self.now_us = until_us
 end
@@ -580,13 +517,13 @@ function Cluster:crown(id)
     for peer in pairs(self.played) do
       for _, request in ipairs(self:take(peer, "request_vote")) do
         if server:role() ~= "leader" then
-          server:receive({
+          server:receive {
             type = "vote",
             from = peer,
             term = request.term,
             pre = request.pre,
             granted = true,
-          })
+          }
         end
       end
     end
@@ -639,35 +576,25 @@ function Cluster:leader()
   local found
   for _, server in ipairs(self.servers) do
     if server.core and server:role() == "leader" then
-      if not found or server:status().term > found:status().term then
-        found = server
-      end
+      if not found or server:status().term > found:status().term then found = server end
     end
   end
   return found
 end
 
-function Cluster:cut(from, to)
-  self.cut_links[from .. ">" .. to] = true
-end
+function Cluster:cut(from, to) self.cut_links[from .. ">" .. to] = true end
 function Cluster:isolate(id)
   for other in pairs(self.ids) do
     self:cut(id, other)
     self:cut(other, id)
   end
-  self:drop(function(message)
-    return message.from == id or message.to == id
-  end)
+  self:drop(function(message) return message.from == id or message.to == id end)
 end
-function Cluster:heal()
-  self.cut_links = {}
-end
+function Cluster:heal() self.cut_links = {} end
 
 function Cluster:close()
   for _, server in ipairs(self.servers) do
-    if server.core then
-      server:crash()
-    end
+    if server.core then server:crash() end
   end
 end
 
@@ -678,9 +605,7 @@ function Cluster:check(server)
   if status.role == "leader" then
     local before = self.leaders[status.term]
     assert(not before or before == server.id, ("two leaders in term %d"):format(status.term))
-    if not before then
-      self:check_complete(server)
-    end
+    if not before then self:check_complete(server) end
     self.leaders[status.term] = server.id
     -- A leader acknowledges what it has committed and applied: a client that asks after that must
     -- see it.
@@ -706,15 +631,11 @@ end
 
 -- Checks that at most one configuration is ever uncommitted.
 function Cluster:check_configuration(server, status)
-  if not self.watch_configurations or status.role ~= "leader" then
-    return
-  end
+  if not self.watch_configurations or status.role ~= "leader" then return end
   local uncommitted = 0
   for index = self.commit_index + 1, status.last_index do
     local entry = server.core:entry(index)
-    if entry and entry.type == Cluster.TYPE.configuration then
-      uncommitted = uncommitted + 1
-    end
+    if entry and entry.type == Cluster.TYPE.configuration then uncommitted = uncommitted + 1 end
   end
   assert(uncommitted <= 1, server.id .. " has two uncommitted configurations")
 end
@@ -766,6 +687,6 @@ function Cluster:committed(server, entry)
   self.committed_entries[entry.index] = entry.chain
 end
 
-require("raft.support.snapshots")(Cluster, Server)
+require "raft.support.snapshots"(Cluster, Server)
 
 return Cluster

@@ -2,9 +2,7 @@
 -- slow disks. All randomness comes from math.random, so the seed determines a run.
 local M = {}
 
-function M.chance(percent)
-  return math.random() * 100 < percent
-end -- also of a fraction of one
+function M.chance(percent) return math.random() * 100 < percent end -- also of a fraction of one
 local chance = M.chance
 
 -- Delivers queued messages in random order. `late` percent are delayed, `lost` percent of the rest
@@ -20,9 +18,7 @@ function M.shuffle_network(c, late, lost, twice)
     if chance(late) then
       c.messages[#c.messages + 1] = message
     elseif chance(100 - lost) then
-      if chance(twice) then
-        c.messages[#c.messages + 1] = message
-      end
+      if chance(twice) then c.messages[#c.messages + 1] = message end
       if c[message.to].core then
         local code, text = c[message.to]:receive(message)
         assert(code == "ok", text)
@@ -46,24 +42,20 @@ function M.disk_work(server, refused)
   end
   if server.apply_due and chance(70) then
     server.apply_due = false
-    server:event({ type = "applied", index = server.applied })
+    server:event { type = "applied", index = server.applied }
   end
 end
 
 -- Fires the server's timer if it is due. At random, a leader proposes and reads, and a connection
 -- breaks.
 function M.core_work(c, server)
-  if server.deadline_us and server.deadline_us <= c.now_us then
-    server:timer()
-  end
+  if server.deadline_us and server.deadline_us <= c.now_us then server:timer() end
   if server:role() == "leader" and chance(30) then
     c.proposed = c.proposed + 1
     server:propose("command " .. c.proposed, "and another")
     server:read(c.proposed)
   end
-  if chance(1) then
-    server:unreachable(c.servers[math.random(#c.servers)].id)
-  end
+  if chance(1) then server:unreachable(c.servers[math.random(#c.servers)].id) end
 end
 
 -- The faults end: the network heals, every server runs, and `us` pass. Returns the leader, which
@@ -71,9 +63,7 @@ end
 function M.recover(c, us)
   c:heal()
   for _, server in ipairs(c.servers) do
-    if not server.core then
-      server:start()
-    end
+    if not server.core then server:start() end
   end
   c:advance(us)
   return (assert(c:leader(), "no leader in the end"))
@@ -89,9 +79,7 @@ function M.logs_match(c)
       for index = math.min(#one.disk.log, #other.disk.log), 1, -1 do
         local a, b = one.disk.log[index], other.disk.log[index]
         if a.chain and b.chain then
-          if a.term == b.term then
-            agreed = true
-          end
+          if a.term == b.term then agreed = true end
           assert(
             not agreed or a.chain == b.chain,
             ("logs of %s and %s differ at %d"):format(one.id, other.id, index)

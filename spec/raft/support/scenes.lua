@@ -1,5 +1,5 @@
 -- The starting situations that many specs of the core share.
-local Cluster = require("raft.support.cluster")
+local Cluster = require "raft.support.cluster"
 
 local M = {}
 
@@ -14,13 +14,13 @@ end
 -- A leader whose NOOP is committed, with b and c played.
 function M.leader(options)
   local c = M.played(options)
-  c:crown("a")
+  c:crown "a"
   c.a:persist()
   local last = c.a:status().last_index
   c:ack("b", "a", last)
   c:ack("c", "a", last)
-  c:take("b")
-  c:take("c")
+  c:take "b"
+  c:take "c"
   return c
 end
 
@@ -29,7 +29,7 @@ function M.elected(options)
   options = options or {}
   options.ids = options.ids or { "a", "b", "c" }
   local c = Cluster.new(options)
-  c:elect("a")
+  c:elect "a"
   return c
 end
 

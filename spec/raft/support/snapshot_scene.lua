@@ -1,37 +1,35 @@
 -- Scenes with snapshots, for raft/snapshot_spec.lua and the bugs of snapshots: a server that leads,
 -- or follows, among played peers.
-local assert = require("luassert")
-local Cluster = require("raft.support.cluster")
+local assert = require "luassert"
+local Cluster = require "raft.support.cluster"
 local WANTED = Cluster.WANTED
 
 local MEMBERS = { "a", "b", "c" }
 -- The log of the leader of term 2, and its snapshot.
-local log = Cluster.log({ 1, 1, 1, 2, 2, 2 })
+local log = Cluster.log { 1, 1, 1, 2, 2, 2 }
 local configuration = Cluster.configuration(MEMBERS)
 local snapshot = Cluster.snapshot_of(log, 5, configuration)
 
 -- a, alone among played peers, with this log; as a follower of b in a term of its own.
 local function follower(its_log, options)
   options = options or {}
-  return Cluster.new({
+  return Cluster.new {
     ids = MEMBERS,
     run = { "a" },
     settings = options.settings,
     disks = { a = { log = its_log, term = options.term } },
-  })
+  }
 end
 
-local function applied(c)
-  c.a:event({ type = "applied", index = c.a.applied })
-end
+local function applied(c) c.a:event { type = "applied", index = c.a.applied } end
 
 -- a leads b and c, which it believes to have `match`; the log has `count` commands, a snapshot is
 -- at its end.
 local function leader(count, settings)
   settings = settings or {}
   settings.snapshot_chunk_bytes = settings.snapshot_chunk_bytes or 10
-  local c = Cluster.new({ ids = MEMBERS, run = { "a" }, settings = settings })
-  c:crown("a")
+  local c = Cluster.new { ids = MEMBERS, run = { "a" }, settings = settings }
+  c:crown "a"
   for i = 1, count do
     c.a:propose("x" .. i)
   end
@@ -39,15 +37,15 @@ local function leader(count, settings)
   c:ack("c", "a", count + 1)
   applied(c)
   c.a:take_snapshot()
-  c:take("b")
-  c:take("c")
+  c:take "b"
+  c:take "c"
   return c
 end
 
 -- Makes b ask for compacted entries, and returns the snapshot offer that follows.
 local function ask(c, from)
   local last = c.a:status().last_index
-  c.a:receive({
+  c.a:receive {
     type = "append_result",
     from = from or "b",
     term = c.a:status().term,
@@ -56,13 +54,13 @@ local function ask(c, from)
     last_index = 0,
     conflict_index = 1,
     conflict_term = 0,
-  })
+  }
   assert.equal("snapshot", c.a:status().peers[from or "b"].progress, "last " .. last)
   return c:take(from or "b", "install_snapshot")[1]
 end
 
 local function want(c, offer, offset, from)
-  return c.a:receive({
+  return c.a:receive {
     type = "snapshot_result",
     from = from or "b",
     term = c.a:status().term,
@@ -71,7 +69,7 @@ local function want(c, offer, offset, from)
     snapshot_term = offer.meta.term,
     attempt = offer.attempt,
     offset = offset,
-  })
+  }
 end
 
 -- Returns a's last snapshot response to b.
