@@ -23,6 +23,10 @@ local function ask(w, name, tag)
   )
 end
 
+local function tag_of(reply)
+  return reply.body:match "\xA3tag[\xA0-\xBF](.*)$" or reply.body:match "\xA3tag\xD9.(.*)$"
+end
+
 -- Follows the queries for some seconds, while commands arrive. Returns the longest time that a
 -- command has waited for its answer, in microseconds.
 local function follow(w, names, seconds)
@@ -44,11 +48,7 @@ local function follow(w, names, seconds)
       local reply = w.n1.replies[asked[i]]
       if reply then
         assert.equal("ok", reply.code)
-        asked[i] = ask(
-          w,
-          name,
-          reply.body:match "\xA3tag[\xA0-\xBF](.*)$" or reply.body:match "\xA3tag\xD9.(.*)$"
-        )
+        asked[i] = ask(w, name, tag_of(reply))
       end
     end
     if not more then w:pass(5) end
@@ -114,19 +114,25 @@ describe("live queries on a busy node", function()
   end)
 
   it("run a new query before the fast ones that are due", function()
-    local w <close> = start()
-    local names = many(200, 500)
-    follow(w, names, 0.3)
-    w:advance(900)
-    w.n1:submit "x"
-    w.n1.host:turn()
-    w.n1:flush()
-    w.n1.host:turn()
-    local request_id = ask(w, "100 new")
-    for _ = 1, 3 do
-      w.n1.host:turn()
+    local w <close>, runs = start()
+    for _, name in ipairs(many(200, 500)) do
+      local first = ask(w, name)
+      w:settle()
+      ask(w, name, tag_of(w.n1.replies[first]))
     end
-    assert.equal("ok", w.n1.replies[request_id].code)
+    w:advance(2000)
+    local before, command = spent(runs), w.n1:submit "x"
+    repeat
+      w.n1.host:turn()
+      w.n1:flush()
+    until w.n1.replies[command]
+    local request_id = ask(w, "100 new")
+    repeat
+      w.n1.host:turn()
+    until w.n1.replies[request_id]
+    assert.is_true(spent(runs) - before < 0.01, spent(runs) - before)
+    w:advance(200)
+    assert.near(0.1, spent(runs) - before, 0.001, "all others were due")
   end)
 
   it("do not make a fast query wait for the intervals of slow ones", function()
