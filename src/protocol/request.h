@@ -75,11 +75,11 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
 
 #define REQUEST_KEY_MAX 255 /* bytes of an idempotency key */
 
-/* Does an app's refusal with this HTTP status mean "try again"? 408, 429 and every status above 500
- * do. */
+/* Does an app's rejection with this HTTP status mean "try again"? 408, 429 and every status above
+ * 500 do. */
 bool request_is_retry_status(int status);
 /* Is this reply to a command the answer to every attempt with its sequence or key? Only such
- * replies are kept. They are the app's results, failures and refusals, except for refusals that
+ * replies are kept. They are the app's results, failures and rejections, except for rejections that
  * mean "try again". */
 bool reply_is_final(const struct reply *reply);
 

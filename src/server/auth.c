@@ -31,7 +31,7 @@ static struct slice host_of(struct slice address)
 
 /* ---- the secret file and the certificate ---- */
 
-/* Has the file changed since the last check? Any change counts, so a file that was refused for its
+/* Has the file changed since the last check? Any change counts, so a file that was rejected for its
  * mode is read again after a chmod. */
 static bool has_changed(const char *path, struct stat *seen)
 {
@@ -326,8 +326,8 @@ struct web_page auth_page(const struct server *server, const struct http_request
     return page;
 }
 
-/* Refuses a request of another site's page if it has a cookie, or if the node has no secret. In an
- * app with users it also refuses a POST, which needs no preflight: a form could sign the user in as
+/* Rejects a request of another site's page if it has a cookie, or if the node has no secret. In an
+ * app with users it also rejects a POST, which needs no preflight: a form could sign the user in as
  * somebody else. */
 static enum error_code check_page(const struct server *server, struct principal *principal,
                                   const struct http_request *http, struct error *error)

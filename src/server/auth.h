@@ -4,7 +4,7 @@
  *
  * With a secret file (--secret-file), nodes, commands and clients authenticate by TLS with a key
  * from that secret, or by a token. A client whose secret was removed from the file, or whose token
- * has expired, stays connected, but its requests are refused. So the client knows that they were
+ * has expired, stays connected, but its requests are rejected. So the client knows that they were
  * not done, and can send them again on a new connection. Long requests, such as a stream of events,
  * get no more data, and are closed.
  *
@@ -14,7 +14,7 @@
  * Without a secret, every client that reaches the port has full access, except web pages: a browser
  * on this machine would send whatever any site tells it to. Browsers give such requests headers
  * that a page cannot change. A page that api.cors allows is anonymous. With or without a secret,
- * another site's request with a cookie is refused.
+ * another site's request with a cookie is rejected.
  */
 #ifndef MOONCLAVE_SERVER_AUTH_H
 #define MOONCLAVE_SERVER_AUTH_H

@@ -45,7 +45,7 @@ void *connection_new(struct server *server, const struct connection_type *type,
 void connection_deinit(struct connection *connection);
 /* Closes the connection, but still sends what is queued. */
 void connection_finish(struct connection *connection);
-/* Makes the connection read its input again at the end of the turn. */
+/* Makes the connection read its input again at the end of the event loop iteration. */
 void connection_wake(void *connection);
 /* for net_stream_events.ended: sets `ended`, and serves the input */
 void connection_ended(void *connection);

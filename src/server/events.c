@@ -5,7 +5,7 @@
 #include "protocol/http/json.h"
 #include "server/internal.h"
 
-/* events per second, so that refusals cannot push all other events out of the ring */
+/* events per second, so that rejections cannot push all other events out of the ring */
 #define DENIED_MAX 10
 #define ASKED_MAX  256 /* bytes of a request's name in an event */
 

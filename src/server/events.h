@@ -15,8 +15,8 @@ void events_note(struct server *server, enum event_type type, struct slice data)
  * request. */
 void events_audit(struct server *server, enum event_type type, const char *identity,
                   struct slice asked, const char *address);
-/* Serves the subscribers at the end of the turn. Call it when a worker may have become able to take
- * events. */
+/* Serves the subscribers at the end of the event loop iteration. Call it when a worker may have
+ * become able to take events. */
 void events_wake(struct server *server);
 
 #endif

@@ -1,9 +1,9 @@
 /*
- * The state of a server. Only files under server/ include this header.
+ * The state of a server. Only server/ and its extension include this header.
  *
  * The host must not be called from within one of its ports. So whatever follows from an answer,
  * such as reading a connection's next request, is passed to net_defer and done at the end of the
- * turn.
+ * event loop iteration.
  */
 #ifndef MOONCLAVE_SERVER_INTERNAL_H
 #define MOONCLAVE_SERVER_INTERNAL_H

@@ -181,8 +181,8 @@ static void stream_result(struct live_query *live, struct slice reply)
     web_write(web_of(live), slice_text(json != NULL ? "\n\n" : "null\n\n"), false);
 }
 
-/* Sends the error. The stream goes on only if the host has waited, because a prompt refusal would
- * be repeated without a pause. */
+/* Sends the error. The stream goes on only if the host has waited, because an immediate rejection
+ * would be repeated without a pause. */
 static void stream_failure(struct live_query *live, const struct reply *reply)
 {
     const struct server *server = live->connection->server;
@@ -250,7 +250,7 @@ void live_begin(struct connection *connection, uint64_t id, const struct request
     submit(live);
 }
 
-/* The refusal has its own status, so that an EventSource does not try again. */
+/* The rejection has its own status, so that an EventSource does not try again. */
 void web_begin_live(struct web_connection *connection, const struct request *query,
                     const struct live_options *how)
 {

@@ -17,7 +17,7 @@ enum operation_does {
     OPERATION_BACKUP_READ, /* reads the next bytes of a backup or of the history */
     OPERATION_LOG,         /* reads committed entries, for an archive */
     OPERATION_ARCHIVED,    /* notes how far the archive has come */
-    OPERATION_OVERVIEW,    /* the data of the node's web page */
+    OPERATION_OVERVIEW,    /* the data of the dashboard */
     OPERATION_STATE,       /* one page of a table of the state */
     OPERATION_IMPORT,      /* a command that writes to the state without the app */
     OPERATION_EVENTS,      /* subscribes to the node's events */

@@ -8,12 +8,12 @@
 
 /* false: it is not a number from 0 to INT64_MAX */
 bool options_number(struct slice digits, uint64_t *number);
-/* Refuses a map that has a key which is not in a list like "after, wait". */
+/* Rejects a map that has a key which is not in a list like "after, wait". */
 enum error_code options_check_names(struct slice map, const char *known, struct error *error);
 
 /* Reads `consistency` and `timeout` from a query string, unless `request` is null. The other
  * parameters go to the empty buffer `arguments` as one map, which stays empty without any. If
- * `arguments` is null, they are refused. */
+ * `arguments` is null, they are rejected. */
 enum error_code options_read_query(struct slice query, struct request *request,
                                    struct buffer *arguments, struct error *error);
 /* Reads the headers for exactly-once execution: Moonclave-Session and Moonclave-Sequence, or

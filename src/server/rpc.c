@@ -10,7 +10,7 @@
  *   live/NAME        a live query (protocol/request.h); its options also have "after": a tag, and
  *                    "wait": seconds
  *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum",
- *                    "index"} The argument {"tables": false} leaves out the rows of SQL tables
+ *                    "index"}. The argument {"tables": false} leaves out the rows of SQL tables
  *   backup/history   opens the node's history instead: {"index", "last", "meta", "size",
  *                    "state_hash"}
  *   backup/read      the next bytes of either; the empty string at the end
@@ -20,14 +20,14 @@
  *                    index, "leads"}
  *   state/import     a command whose arguments are those of script/fsm/import.c
  *   auth             params [token]: for clients without TLS, where the node has a secret
- *   cluster/expect   params [cluster id]: later requests are refused unless this node belongs to
+ *   cluster/expect   params [cluster id]: later requests are rejected unless this node belongs to
  *                    that cluster
  *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a
  *                    value
  *   console/eval     a stale query that runs Lua, over the node's unix socket only. Its argument is
  *                    the request of lua/moonclave/console.lua
  *
- * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals
+ * An error is the same map as in every protocol: {"code", "message", ...}. The app's own rejections
  * also have "rejected": true, because their codes may have the names of ours. (HTTP has its status
  * for that.)
  *
@@ -333,8 +333,8 @@ static enum error_code expect_cluster(struct rpc_client *client, uint64_t id, st
     return send_nil(client, id);
 }
 
-/* Must the request be refused because the client expects another cluster? An uninitialized node may
- * report about itself. It must not keep requests, because it may yet join another cluster. */
+/* Must the request be rejected because the client expects another cluster? An uninitialized node
+ * may report about itself. It must not keep requests, because it may yet join another cluster. */
 static bool is_wrong_cluster(const struct rpc_client *client, const struct operation *operation)
 {
     if (client->cluster == 0 || connection_is_anonymous(&client->base)) return false;

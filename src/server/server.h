@@ -113,14 +113,14 @@ void server_set_api(struct server *server, const struct server_api *api);
  * valid. */
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
 /* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
- * each turn. `leader_commit` is the commit index in the last hello of a leader. */
+ * each event loop iteration. `leader_commit` is the commit index in the last hello of a leader. */
 void server_turn(struct server *server, uint64_t leader_commit);
 /* Returns whether this node should get requests: the answer of /readyz. */
 bool server_ready(const struct server *server);
 /* From now on, the server is not ready, and closes each HTTP connection after its answer. It still
  * serves. */
 void server_leave(struct server *server);
-/* From now on, the server refuses new connections, and closes each HTTP connection after its
+/* From now on, the server rejects new connections, and closes each HTTP connection after its
  * answer. */
 void server_stop(struct server *server);
 /* Closes all connections and cancels their requests. The host must still exist. */

@@ -21,7 +21,7 @@
 #define HEARTBEAT_MS    15000 /* between comments on a stream without events */
 #define WAIT_MS_MAX     60000
 #define POLL_EVENTS_MAX 256 /* in one answer */
-#define STREAM_SLICE    16  /* events written to a stream in one turn */
+#define STREAM_SLICE    16  /* events written to a stream in one event loop iteration */
 
 /* The keys of an event's data that need the role operate. */
 static const char *const private_keys[EVENT_TYPES] = {

@@ -4,7 +4,7 @@
  *
  * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its answer is a
  * msgpack map:
- *   {"code", "message"}    the request is refused
+ *   {"code", "message"}    the request is rejected
  *   {"user", "headers"}    `user` is a string with a msgpack map, or is missing for an anonymous
  *                          client. `headers` is a list like "authorization, cookie" with all that
  *                          the function has read of the request; it is missing if the function has

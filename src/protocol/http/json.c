@@ -41,7 +41,7 @@ static size_t string_end(struct slice json, size_t start)
 
 /* Makes 10000000000000000000 "10000000000000000e3 ": 17 digits are enough for any float, and with
  * the exponent never longer than the integer, so that everything else keeps its line and column.
- * Numbers that begin with 0 are left for jansson to refuse. */
+ * Numbers that begin with 0 are left for jansson to reject. */
 static void shorten_integers(uint8_t *json, size_t size)
 {
     for (size_t i = 0; i < size; i++) {
@@ -65,7 +65,7 @@ static void shorten_integers(uint8_t *json, size_t size)
 }
 
 /* An integer of more than 64 bits is a float: JavaScript writes 1e19 with all its digits. jansson
- * refuses such an integer, so it is written as a float and read again; other integers stay
+ * rejects such an integer, so it is written as a float and read again; other integers stay
  * exact. */
 static json_t *load(struct slice json, json_error_t *failure)
 {

@@ -1,18 +1,19 @@
 /*
- * HTTP/1.1 requests out of bytes. llhttp, or its predecessor http-parser, finds where things begin
- * and end; this file decides what is acceptable, and holds one request at a time. No other file
- * knows which library is used.
+ * Parses HTTP/1.1 requests. llhttp, or its predecessor http-parser, finds where things begin and
+ * end; this file decides what is acceptable, and holds one request at a time. No other file knows
+ * which library is used. Both accept the same valid requests, but llhttp rejects more malformed
+ * ones, such as lines that end without CR.
  *
  * The texts of the head are in one buffer, the body in another; both are reused for the next
  * request of the connection. The parser is paused after each complete message, so pipelined bytes
  * stay with the caller until the answer is sent.
  *
- * A request is refused if two readers could disagree about its end (RFC 9112, sections 6.1 and
+ * A request is rejected if two readers could disagree about its end (RFC 9112, sections 6.1 and
  * 6.3): both lengths given, two lengths, an encoding that is not exactly "chunked", a chunked
  * HTTP/1.0 request. Limits do not depend on how the bytes were split.
  *
- * A gzip body is decompressed here; the limit applies to both sizes. Other encodings are refused at
- * the head.
+ * A gzip body is decompressed here; the limit applies to both sizes. Other encodings are rejected
+ * at the head.
  */
 #include "protocol/http/http.h"
 
@@ -395,7 +396,7 @@ static const char *execute(struct http_connection *connection, const char *bytes
 static const char *execute(struct http_connection *connection, const char *bytes, size_t size,
                            size_t *consumed)
 {
-    http_parser_set_max_header_size(2 * GAP_BYTES_MAX); /* count_gap refuses first */
+    http_parser_set_max_header_size(2 * GAP_BYTES_MAX); /* count_gap rejects first */
     *consumed = http_parser_execute(&connection->parser, &callbacks, bytes, size);
     enum http_errno number = HTTP_PARSER_ERRNO(&connection->parser);
     return number == HPE_OK ? NULL : http_errno_description(number);

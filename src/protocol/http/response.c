@@ -1,6 +1,7 @@
 /*
- * Responses as bytes. Scripts may set any header except those that say where the body ends: so no
- * script can confuse a client about where the next response begins.
+ * Formats HTTP responses. Scripts may set any header except those that say where the body ends: so
+ * no script can confuse a client about where the next response begins. Bytes without a content type
+ * are sent as text/plain or application/octet-stream, depending on what they contain.
  */
 #include "protocol/http/http.h"
 

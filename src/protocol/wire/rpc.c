@@ -1,8 +1,8 @@
 /* msgpack-RPC: finding messages in a stream, and writing them. rpc.h has the formats. */
 #include "protocol/wire/rpc.h"
 
-#define ELEMENTS_MAX (1u << 20) /* one byte of msgpack can become a table slot of 16 bytes in Lua \
-                                 */
+/* One byte of msgpack can become a table slot of 16 bytes in Lua. */
+#define ELEMENTS_MAX (1u << 20)
 
 struct mp_limits rpc_limits(size_t bytes_max)
 {
@@ -53,8 +53,8 @@ enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
 {
     *size = 0;
     if (bytes.size == 0) return ERROR_OK;
-    /* A message is an array of 3 or 4. Other bytes are refused at once, so that the parser does not
-     * wait for more. */
+    /* A message is an array of 3 or 4. Other bytes are rejected at once, so that the parser does
+     * not wait for more. */
     if (bytes.data[0] != 0x93 && bytes.data[0] != 0x94)
         return error_set(error, ERROR_BAD_REQUEST,
                          "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);

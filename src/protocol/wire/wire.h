@@ -1,7 +1,7 @@
 /*
  * Frames: the messages between nodes, as bytes. No sockets here.
  *
- * In both directions a connection begins with WIRE_MAGIC and a HELLO frame. A node that refuses the
+ * In both directions a connection begins with WIRE_MAGIC and a HELLO frame. A node that rejects the
  * other's hello answers HELLO_REFUSED and closes. After an accepted hello other frames follow, in
  * any order.
  *
@@ -21,7 +21,7 @@
  *
  * A later release may add elements at the end of an array: readers skip the elements that they do
  * not know. A HELLO keeps its first elements in every format level, so that a node of another level
- * can be refused by name.
+ * can be rejected by name.
  *
  * An APPEND's checksum covers its array only (`covered`). Its entries each carry a checksum over
  * all their bytes, which decoding verifies: so exactly one checksum covers every byte on the wire

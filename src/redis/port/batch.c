@@ -1,10 +1,11 @@
 /*
  * Joins the calls of all Redis clients of this node into few requests. Connections wait in one of
- * three lanes, and each lane becomes a batch (redis/machine/batch.h) at the end of the turn.
+ * three lanes, and each lane becomes a batch (redis/machine/batch.h) at the end of the event loop
+ * iteration.
  *
  * Batches with commands are numbered in one session of this node. So the host sends them to the
- * next leader if the leader is lost, and each is done once: a client sees an election as a pause.
- * No client can use or close that session.
+ * next leader if the leader is lost, and each is applied once: a client sees an election as a
+ * pause. No client can use or close that session.
  */
 #include "redis/port/redis.h"
 
@@ -12,9 +13,9 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
-#define CALLS_MAX     4096   /* of a batch */
+#define CALLS_MAX     4096   /* in one batch */
 #define BATCH_BYTES   262144 /* with so many bytes, no further call is added */
-#define IN_FLIGHT_MAX 4      /* batches of a lane */
+#define IN_FLIGHT_MAX 4      /* unanswered batches of one lane */
 /* bytes of replies that the session keeps, also after this node has died */
 #define UNACKNOWLEDGED_MAX 262144
 /* those replies also take at most session_bytes_max divided by this */
@@ -31,7 +32,8 @@ struct batch {
     enum redis_lane lane;
     struct queue clients;
     uint64_t session, sequence;
-    /* it is answered, and its replies wait for these; null: they do not */
+    /* If not null, the batch is answered, and its replies wait until these receivers are
+     * counted. */
     struct receivers *receivers;
 };
 

@@ -10,7 +10,8 @@
 
 #include <assert.h>
 
-/* of the node's own commands in a transaction, which all run in one turn */
+/* The limit on the node's own commands in a transaction, because they all run in one event loop
+ * iteration. */
 #define QUEUED_COSTLY_MAX 32
 
 static void ok(struct redis_call *call)
@@ -48,8 +49,8 @@ static void unknown(struct redis_call *call)
                SHOWN(call->words[0]), shown);
 }
 
-/* May the client use the app, and this command or query of it if `name` is not empty? If not, it
- * has got an error, or the command is served again later. */
+/* Returns true if the client may use the app, and the command or query `name` unless that is empty.
+ * Otherwise the client has got an error, or the command is served again later. */
 static bool admits(struct redis_call *call, enum role needed, struct slice name)
 {
     struct redis_client *client = call->client;
@@ -331,7 +332,7 @@ static void discard(struct redis_call *call)
 }
 
 /* A client may send WATCH, MULTI and EXEC at once, and miss that WATCH has failed. So EXEC is
- * refused unless every WATCH has given its tokens. */
+ * rejected unless every WATCH has given its tokens. */
 static void watch(struct redis_call *call)
 {
     struct redis_client *client = call->client;

@@ -1,10 +1,11 @@
 /*
  * Connections of Redis clients: see redis.h.
  *
- * A command that blocks has found nothing, and names a query. The connection waits until that query
- * is true, as a live query on this node, and then sends the command again. An app that keeps its
- * waiting clients in the state also has the command sent when the time is over, and when the client
- * has left.
+ * A blocking command such as BLPOP cannot wait inside the state machine. If it finds nothing, it
+ * returns the name of a query instead. The connection follows that query as a live query on this
+ * node until it is true, and then sends the command again. An app that keeps its waiting clients in
+ * the state can also ask for the command to be sent when the timeout ends, and when the client
+ * disconnects.
  */
 #include "redis/port/redis.h"
 
@@ -15,9 +16,10 @@
 #include <assert.h>
 
 #define STEPS_BYTES 65536   /* with so many bytes of steps, no further command is read */
-#define AHEAD_BYTES 1048576 /* of input, while the connection waits */
-#define KEPT_BYTES  4096    /* of the steps' memory, between commands */
-#define SERVING_US  250     /* spent on the node's own replies to one connection in a row */
+#define AHEAD_BYTES 1048576 /* unread input that is accepted while the connection waits */
+#define KEPT_BYTES  4096    /* a larger buffer of steps is freed when it is empty */
+/* After so much time for one connection's replies, the other connections are served. */
+#define SERVING_US 250
 
 /* ---- steps ---- */
 
@@ -177,9 +179,9 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
         ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 &&
                 *reply.body.data != 0xc2;
     }
-    /* The wait outlasts an election, but not a prompt refusal, which would be repeated without a
-     * pause. The request of a wait that is nearly over can time out within the turn in which it was
-     * made. */
+    /* The wait outlasts an election, but not an immediate rejection, which would be repeated
+     * without a pause. The request of a wait that is nearly over can time out within the event loop
+     * iteration in which it was made. */
     bool prompt = now_ms == wait->asked_ms && net_now_us() / 1000 <= wait->until_ms;
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && !prompt;
     auth_recheck(client->redis->server, &client->base.principal);
@@ -251,8 +253,8 @@ static void answer_closed(struct redis_client *client, const struct reply *reply
         abandon(client->redis, call, arguments);
 }
 
-/* A node that stops does not answer what it has not done: clients send that again on their next
- * connection. */
+/* A node that stops closes the connection instead of answering the calls that it has not executed,
+ * because clients then send those calls again on their next connection. */
 void redis_answer(struct redis_client *client, const struct reply *reply)
 {
     struct slice call;
@@ -383,7 +385,7 @@ static size_t kept_bytes(const struct redis_client *client)
            client->listing.names.size + (client->wait != NULL ? client->wait->block.size : 0);
 }
 
-/* Takes the connection as far as it can go now. */
+/* Reads commands, submits their calls or the wait, and then pauses or resumes the stream. */
 static void pump(void *context)
 {
     struct redis_client *client = context;

@@ -6,8 +6,8 @@
  * subscriber gets each message once and in order, also through elections. One that would miss a
  * message is disconnected.
  *
- * A message is usually delivered at once. When the steps of the turn are used up, messages wait in
- * a backlog.
+ * A message is usually delivered at once. When the match steps of the event loop iteration are used
+ * up, messages wait in a backlog.
  */
 #include "redis/port/redis.h"
 
@@ -17,7 +17,7 @@
 
 #include <stdlib.h>
 
-#define DELIVERY_STEPS 64 /* writing a short message to a connection */
+#define DELIVERY_STEPS 64 /* match steps that a short message to one connection counts as */
 #define BACKLOG_SHARES 8  /* the backlog takes at most client_memory_max divided by this */
 
 int64_t *redis_steps_left(struct redis *redis, enum redis_walk walk)

@@ -168,7 +168,7 @@ void pubsub_unsubscribe(struct redis_call *call)
 }
 
 /* Counts the different patterns, or else collects the different channels that match `filter`, if
- * there is one. Returns false if the steps of the turn have run out. */
+ * there is one. Returns false if the steps of the event loop iteration have run out. */
 static bool list_names(struct redis_client *client, bool patterns, const struct slice *filter)
 {
     struct redis_listing *listing = &client->listing;
@@ -196,8 +196,8 @@ static bool list_names(struct redis_client *client, bool patterns, const struct 
     return true;
 }
 
-/* Serves PUBSUB CHANNELS and PUBSUB NUMPAT. Within a transaction they cannot wait for another
- * turn. */
+/* Serves PUBSUB CHANNELS and PUBSUB NUMPAT. Within a transaction they cannot wait for another event
+ * loop iteration. */
 static void describe_names(struct redis_call *call, bool patterns)
 {
     struct redis_client *client = call->client;

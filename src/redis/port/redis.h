@@ -2,9 +2,14 @@
  * The Redis port (--redis-port): stock Redis clients call the app's commands and queries.
  * guide/redis.md is its manual, and ../README.md lists the files.
  *
- * A connection reads the commands that have arrived into `steps`, and reads no more until all are
- * answered. It has calls in at most one batch at a time, because batches that are sent again may
- * overtake each other.
+ * Each command that a connection reads becomes a step: either a call of the app, or a reply that
+ * the node has computed itself. The connection queues its steps, so that the replies of a pipeline
+ * stay in order, and reads no more until all are answered. The calls of all connections go to the
+ * host together, in batches (batch.c). A connection has calls in at most one batch at a time,
+ * because batches that are sent again may overtake each other.
+ *
+ * Work on subscriptions is limited for each event loop iteration. It is measured in match steps
+ * (subscriptions.h), which have nothing to do with the steps of a connection.
  */
 #ifndef MOONCLAVE_REDIS_PORT_REDIS_H
 #define MOONCLAVE_REDIS_PORT_REDIS_H
@@ -19,12 +24,14 @@
 /* the Redis whose replies are imitated: clients choose their commands by it */
 #define REDIS_VERSION "7.0.15"
 
-/* of a command, of input and of unsent replies, until a client has a token */
+/* Until a client has a token, this limits a command, the unread input and the unsent replies. */
 #define REDIS_ANONYMOUS_BYTES_MAX 16384
 /* in api.access, stands for all commands about channels */
 #define REDIS_CHANNELS_NAME "SUBSCRIBE"
 
-#define SHOWN_MAX 128 /* bytes of a word in an error; SHOWN gives the arguments for "%.*s" */
+/* An error shows at most SHOWN_MAX bytes of a client's word. SHOWN gives the arguments for
+ * "%.*s" */
+#define SHOWN_MAX 128
 #define SHOWN(word) \
     (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
 
@@ -46,7 +53,7 @@ enum redis_stage {
     REDIS_READS,   /* the client has no steps */
     REDIS_QUEUED,  /* it is in a lane, or in a batch */
     REDIS_WAITS,   /* it waits for a live query */
-    REDIS_RESUMES, /* it goes on with its steps at the end of the turn */
+    REDIS_RESUMES, /* it goes on with its steps at the end of the event loop iteration */
 };
 
 /* A wait for a live query on this node: either that of a command that blocks, or that of
@@ -81,7 +88,7 @@ struct redis_queue {
     size_t costly; /* how many of the node's commands were sent, besides those with REDIS_CHEAP */
 };
 
-/* A PUBSUB command that takes more than one turn. */
+/* A PUBSUB command that takes more than one event loop iteration. */
 struct redis_listing {
     struct bookmark bookmark;
     struct buffer names; /* as RESP */
@@ -98,13 +105,13 @@ struct redis_client {
     size_t steps_done;         /* bytes of the steps that are answered */
     bool writes;               /* one of the steps may change the state */
     bool sealed;               /* no step may follow the last one */
-    struct redis_client *next; /* in its lane or batch */
-    uint32_t taken;            /* its calls in that batch */
+    struct redis_client *next; /* the next client in its lane or batch */
+    uint32_t taken;            /* how many of its calls are in that batch */
     struct redis_wait *wait;   /* null: it does not wait for a live query */
     enum redis_awaited awaited;
     bool quits;    /* the connection ends after the last step */
     bool detached; /* it never had a connection, and only sends the call for an abandoned wait */
-    bool dropped;  /* it has missed a message: it is closed at the end of the turn */
+    bool dropped; /* it has missed a message: it is closed at the end of the event loop iteration */
 
     uint64_t id, began_ms;
     char *name;        /* null: it has none */
@@ -130,16 +137,17 @@ enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
 /* Messages are numbered from 0. */
 struct redis_messages {
     struct fsm_subscriber subscriber;
-    uint64_t published, delivered; /* counts */
+    uint64_t published, delivered; /* how many messages so far */
     /* from backlog_at on, the channel and the text of each one that is not delivered */
     struct buffer backlog;
     size_t backlog_at;
     bool shed; /* the backlog is full, and the subscribers of patterns were disconnected */
-    struct bookmark bookmark; /* of the first of them */
+    struct bookmark bookmark; /* where the delivery of the first waiting message continues */
     struct deferred deferred;
 };
 
-/* Each kind of walk over the subscriptions has its own steps, so that none holds up another. */
+/* Each kind of walk over the subscriptions has its own allowance of match steps, so that none holds
+ * up another. */
 enum redis_walk { WALK_DELIVERS, WALK_COUNTS, WALK_LISTS, WALKS };
 
 struct redis {
@@ -156,7 +164,7 @@ struct redis {
     /* clients whose output waits for the other nodes; pubsub_remote.c wakes them */
     LIST_HEAD(, redis_client) held;
     struct subscriptions subscriptions;
-    uint64_t remote_subscriptions; /* how many other nodes have added so far */
+    uint64_t remote_subscriptions; /* how many subscriptions other nodes have added so far */
     struct redis_messages messages;
     /* for the batch whose replies are being written; null: no pattern matches */
     const struct receivers *matched;
@@ -179,12 +187,12 @@ struct redis_command {
     enum {
         REDIS_ANYBODY = 1,    /* needs no token */
         REDIS_ALONE = 2,      /* waits until the connection has no steps */
-        REDIS_IN_MULTI = 4,   /* is not queued */
+        REDIS_IN_MULTI = 4,   /* runs at once within MULTI, instead of being queued */
         REDIS_SUBSCRIBED = 8, /* is allowed while a RESP2 connection has subscriptions */
-        /* later commands of a pipeline rely on it, so no transient problem refuses it */
+        /* later commands of a pipeline rely on it, so no transient problem rejects it */
         REDIS_RELIED_ON = 16,
         REDIS_CHANNELS = 32, /* needs the role for REDIS_CHANNELS_NAME */
-        REDIS_NO_MULTI = 64, /* is refused in a transaction */
+        REDIS_NO_MULTI = 64, /* is rejected in a transaction */
         REDIS_CHEAP = 128,   /* may be in a transaction any number of times */
     } flags;
     void (*run)(struct redis_call *call);
@@ -196,7 +204,8 @@ struct resp_writer redis_writer(struct redis_client *client);
 /* Writes a bulk string to the connection, ahead of the steps. Clients share one copy of a large
  * one. */
 void redis_send_string(struct redis_client *client, struct slice string);
-size_t redis_bytes_max(const struct redis_client *client); /* of one call */
+/* returns the maximum size of one call */
+size_t redis_bytes_max(const struct redis_client *client);
 /* Returns `name`, which is the word in one case, filled up with zeros. It is empty if the word is
  * too long. */
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
@@ -233,9 +242,9 @@ void redis_begin_wait(struct redis_client *client, uint64_t until_ms);
 void redis_await(struct redis_call *call);
 
 /* ---- connection.c ---- */
-/* takes the reply to its first call */
+/* Takes the reply to the client's first unanswered call. */
 void redis_answer(struct redis_client *client, const struct reply *reply);
-/* its batch has ended; frees a client that is closed */
+/* Lets the client continue after its batch has ended, or frees it if it is closed. */
 void redis_resume(struct redis_client *client);
 
 /* ---- batch.c ---- */
@@ -264,7 +273,7 @@ void info_wait(struct redis_call *call);
 void pubsub_subscribe(struct redis_call *call);
 void pubsub_unsubscribe(struct redis_call *call);
 void pubsub_describe(struct redis_call *call); /* the command PUBSUB */
-/* drops what a command that was refused halfway has collected */
+/* drops what a command that was rejected halfway has collected */
 void pubsub_end_command(struct redis_client *client);
 void pubsub_forget_client(struct redis_client *client);
 void pubsub_forget_peer(struct redis *redis, uint64_t peer);
@@ -278,15 +287,17 @@ void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool p
 /* ---- messages.c ---- */
 void messages_open(struct redis *redis);
 void messages_close(struct redis *redis);
-int64_t *redis_steps_left(struct redis *redis, enum redis_walk walk); /* in this turn */
+/* returns the match steps that are left in this event loop iteration */
+int64_t *redis_steps_left(struct redis *redis, enum redis_walk walk);
 /* Copies a batch's result, to match the patterns against the channels whose receivers it asks for.
  * Returns null if there is nothing to match. Free it with receivers_free, which takes null, too. */
 struct receivers *receivers_begin(struct redis *redis, struct slice result);
 /* Goes on matching. Returns true, with the copy in *result, when it is done. Otherwise call it in
- * the next turn. */
+ * the next event loop iteration. */
 bool receivers_match(struct redis *redis, struct receivers *receivers, struct slice *result);
 void receivers_free(struct receivers *receivers);
-/* on all nodes; the patterns are from redis->matched */
+/* Returns the number of subscribers of the channel on all nodes. The matches of patterns come from
+ * redis->matched. */
 uint64_t receivers_count(void *redis, struct slice channel);
 
 /* ---- pubsub_remote.c ---- */

@@ -2,9 +2,9 @@
  * The subscriptions of all nodes, sorted by kind (channels first), name, node and client; and
  * Redis' patterns.
  *
- * Clients decide how many subscriptions there are, and one match can take a million steps. So a
- * walk that matches gets TURN_STEPS in a turn of the event loop, and continues from a bookmark in
- * the next.
+ * Clients decide how many subscriptions there are, and one match can take a million steps, each of
+ * which compares one byte. So a walk that matches gets TURN_STEPS in an event loop iteration, and
+ * continues from a bookmark in the next.
  */
 #ifndef MOONCLAVE_REDIS_PORT_SUBSCRIPTIONS_H
 #define MOONCLAVE_REDIS_PORT_SUBSCRIPTIONS_H
@@ -14,7 +14,8 @@
 
 #include <sys/queue.h>
 
-#define PATTERN_BYTES_MAX 1024    /* of a pattern, and of a channel that it can match */
+/* the maximum size of a pattern, and of a channel that it can match */
+#define PATTERN_BYTES_MAX 1024
 #define TURN_STEPS        1000000 /* a step compares one byte, so these take a few milliseconds */
 #define VISIT_STEPS       16      /* for each subscription that a walk looks at */
 
@@ -41,7 +42,7 @@ struct subscriptions {
 };
 
 void subscriptions_init(struct subscriptions *set, uint64_t seed);
-/* These two compare by the first two fields, and by the first four. */
+/* subscription_compare_names compares kind and name. The other also compares node and client. */
 int subscription_compare_names(const struct subscription *a, const struct subscription *b);
 int subscription_compare(const struct subscription *a, const struct subscription *b);
 /* Returns the first one that is not before `wanted`, or null. Without a peer and a client, that is
@@ -83,7 +84,7 @@ struct turn_steps {
     uint64_t turn;
     int64_t left;
 };
-/* Begins anew if the turn is another one. */
+/* Begins anew if the event loop iteration is another one. */
 int64_t *turn_steps_left(struct turn_steps *steps, uint64_t turn);
 
 #endif

@@ -13,7 +13,7 @@
 struct resp_parser {
     size_t scanned;    /* bytes of an incomplete command that need not be scanned again */
     uint64_t missing;  /* arguments of that command that have not begun */
-    uint64_t skipping; /* bytes that are left of a refused argument */
+    uint64_t skipping; /* bytes that are left of a rejected argument */
     bool refused;      /* the rest of the command is skipped */
 };
 
@@ -26,8 +26,8 @@ struct resp_command {
 };
 void resp_command_deinit(struct resp_command *command);
 
-/* Reads the next command, as an array of bulk strings or as a line of words. *used bytes of the
- * input are done with, whatever the result; pass the others again.
+/* Reads the next command, as an array of bulk strings or as a line of words. The first *used bytes
+ * of the input are consumed, whatever the result; pass the others again.
  *   OK           command->count words. 0: no command yet; more input is needed if *used is 0, too
  *   TOO_LARGE    the command has more than bytes_max bytes. It is skipped as it arrives, and the
  *                next one is read

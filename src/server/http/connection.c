@@ -22,7 +22,7 @@
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
 #define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
-/* when a turn has served so many bytes of large bodies, the others wait */
+/* when an event loop iteration has served so many bytes of large bodies, the others wait */
 #define TURN_BYTES (1024 * 1024)
 /* a connection beyond clients_max that sends nothing for this long is closed */
 #define RESERVED_MS  1000
@@ -160,7 +160,8 @@ static bool take_request(struct web_connection *connection)
         if (connection->base.ended) connection_finish(&connection->base);
         return false;
     }
-    /* Decoding takes time, and many large bodies in one turn would delay the heartbeats of Raft. */
+    /* Decoding takes time, and many large bodies in one event loop iteration would delay the
+     * heartbeats of Raft. */
     struct client_memory *memory = &connection->base.server->client_memory;
     if (memory->turn_bytes >= TURN_BYTES &&
         http_body_bytes(connection->parser) + input.size > SMALL_REQUEST_BYTES) {

@@ -38,7 +38,7 @@ struct web_connection {
 /* takes the stream */
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler);
 void web_close(void *connection); /* closes at once: the rest of the answer is not sent */
-/* Sets the client's identity from the request, and records a refusal. See auth_identify_http. */
+/* Sets the client's identity from the request, and records a rejection. See auth_identify_http. */
 enum error_code web_identify(struct web_connection *connection, const struct http_request *http,
                              bool for_app, struct error *error);
 void web_send(struct web_connection *connection, const struct http_response *response);
@@ -63,7 +63,7 @@ struct buffer *web_body(struct web_connection *connection);
 
 /* ---- ../live.c ---- */
 
-/* Does live_begin, or refuses the request if its user has too many live queries. */
+/* Does live_begin, or rejects the request if its user has too many live queries. */
 void web_begin_live(struct web_connection *connection, const struct request *query,
                     const struct live_options *how);
 

@@ -26,7 +26,7 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
                 enum error_code code, const char *message);
 /* Answers with the response of a route of api.lua. Below the role operate, the text and traceback
  * of a `command_failed` go to the log instead. If the client's token is no longer valid, the
- * connection is closed, because a refusal would claim that nothing was done. */
+ * connection is closed, because a rejection would claim that nothing was done. */
 void web_send_routed(struct web_connection *connection, const struct http_response *response);
 /* Submits the command of cluster.relay, and answers with its reply. */
 void web_relay(struct web_connection *connection, const struct request *request);
@@ -48,7 +48,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
 /* Checks the client's role and routes its request, from the beginning. */
 void web_dispatch(struct web_connection *connection, const struct http_request *http);
 
-/* Checks that the client may have this action of cluster.admin done: a route must not lend a client
+/* Checks that the client may request this action of cluster.admin: a route must not lend a client
  * more than its token allows. UNAUTHORIZED, FORBIDDEN, UNAVAILABLE. */
 enum error_code web_may_administer(struct web_connection *connection, struct slice action,
                                    struct error *error);

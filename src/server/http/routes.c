@@ -1,5 +1,8 @@
-/* Routes an HTTP request: to a static file, to a route of the app's api.lua, or to one of the
- * node's operations. */
+/*
+ * Routes an HTTP request: to a static file, to a route of the app's api.lua, or to one of the
+ * node's operations. A route of the app takes precedence over an operation only if it names the
+ * operation's segments literally, so a route for every path does not hide /metrics.
+ */
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
 #include "protocol/http/json.h"
@@ -116,7 +119,7 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
         "with live. If the query has an argument named wait, declare it in fsm.arguments");
 }
 
-/* Refuses a command without a key or a session if api.require_key covers it. api/load.lua does the
+/* Rejects a command without a key or a session if api.require_key covers it. api/load.lua does the
  * same for routes. */
 static enum error_code check_key(const struct outline *outline, const struct request *request,
                                  struct error *error)

@@ -1,5 +1,5 @@
 /*
- * What a browser reads: the app's public/, the node's page (lua/moonclave/web/node) and the guide
+ * What a browser reads: the app's public/, the dashboard (lua/moonclave/web/node) and the guide
  * (lua/moonclave/guide). None of them needs a token. A path is only looked up among the names of
  * the bundle or of the library, so it cannot lead to another file.
  *
@@ -261,7 +261,7 @@ static bool send_client(struct web_connection *connection, struct slice path)
     struct buffer text = {0};
     library_read(is_module ? "moonclave/web/client/client.js" : "moonclave/web/client/client.d.ts",
                  &text);
-    size_t count = connection->cors == NULL ? 3 : 2; /* browsers refuse two origins */
+    size_t count = connection->cors == NULL ? 3 : 2; /* browsers reject two origins */
     web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,
                                                  buffer_slice(&text), NULL, false});
     buffer_deinit(&text);
