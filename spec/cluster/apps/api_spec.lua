@@ -1,5 +1,6 @@
--- What an app's clients meet, over every protocol: its own errors, numbers and packed bodies,
--- limits, routes beside the node's own, and mistakes that nobody may pass over in silence.
+-- How an app behaves towards its clients over every protocol: the app's own errors, large numbers,
+-- compressed bodies, size limits, routes beside the built-in paths, and mistakes in requests that
+-- must be reported.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
@@ -55,7 +56,7 @@ describe("an app's clients", function()
     end)
   end)
 
-  -- f(http) with http(method, path, body, headers) -> answer
+  -- Calls f(http), where http(method, path, body, headers) returns the response.
   local function ask(f)
     cluster.run(function()
       f(
@@ -74,7 +75,7 @@ describe("an app's clients", function()
     return code, text
   end
 
-  it("get its own errors with their status, code and message, raised or returned", function()
+  it("get the status, code and message of an error that the app raises or returns", function()
     ask(function(http)
       for _, path in ipairs { "/v1/command/buy", "/buy" } do
         for _, body in ipairs { "{}", '{"raise":true}' } do
@@ -107,7 +108,7 @@ describe("an app's clients", function()
     assert.truthy(text:find("moonclave: repl: sold_out: none left", 1, true), text)
   end)
 
-  it("may write numbers as JavaScript does, and pack what they send", function()
+  it("may send large JavaScript numbers and gzip-compressed bodies", function()
     ask(function(http)
       local numbers = '{"value":[10000000000000000000,1e21,9007199254740993]}'
       assert.equal(200, http("POST", "/v1/command/keep", numbers).status)
@@ -133,35 +134,32 @@ describe("an app's clients", function()
     end)
   end)
 
-  it(
-    "send text where an address has nothing else, and it comes as the number that the app declares",
-    function()
-      ask(function(http)
-        for _, path in ipairs { "/v1/query/range", "/range" } do
-          assert.equal('[10,"integer",true]', http("GET", path .. "?from=10&on=true").body)
-          local answer = http("GET", path .. "?form=10")
-          assert.equal(400, answer.status)
-          assert.matches(
-            [["code":"bad_request","message":"range has no argument 'form': it takes from and on"]],
-            answer.body,
-            1,
-            true
-          )
-          assert.matches(
-            "'from' must be an integer, not the text \\\"ten\\\"",
-            http("GET", path .. "?from=ten").body
-          )
-        end
-      end)
-      assert.same({ 3, "integer", false }, client:query("range", { from = "3", on = false }))
-      assert.equal(
-        "range: the argument 'on' must be true or false, not the number 1",
-        select(2, client:query("range", { on = 1 })).message
-      )
-    end
-  )
+  it("have query string arguments converted to the types that the app declares", function()
+    ask(function(http)
+      for _, path in ipairs { "/v1/query/range", "/range" } do
+        assert.equal('[10,"integer",true]', http("GET", path .. "?from=10&on=true").body)
+        local answer = http("GET", path .. "?form=10")
+        assert.equal(400, answer.status)
+        assert.matches(
+          [["code":"bad_request","message":"range has no argument 'form': it takes from and on"]],
+          answer.body,
+          1,
+          true
+        )
+        assert.matches(
+          "'from' must be an integer, not the text \\\"ten\\\"",
+          http("GET", path .. "?from=ten").body
+        )
+      end
+    end)
+    assert.same({ 3, "integer", false }, client:query("range", { from = "3", on = false }))
+    assert.equal(
+      "range: the argument 'on' must be true or false, not the number 1",
+      select(2, client:query("range", { on = 1 })).message
+    )
+  end)
 
-  it("keep null, in lists and in tables", function()
+  it("get null back unchanged, in lists and in tables", function()
     local json = '{"a":null,"list":[1,null,3]}'
     ask(function(http)
       assert.equal(200, http("POST", "/v1/command/keep", '{"value":' .. json .. "}").status)
@@ -174,7 +172,7 @@ describe("an app's clients", function()
     assert.is_nil(client:status().no_such_field)
   end)
 
-  it("are told which limit was too small, and its setting", function()
+  it("are told which setting to raise when a request is too large", function()
     ask(function(http)
       local answer =
         http("POST", "/v1/command/keep", '{"value":"' .. ("x"):rep(1 << 20) .. '"}')
@@ -194,26 +192,22 @@ describe("an app's clients", function()
     assert.truthy(err.message:find("frame_bytes_max", 1, true), err.message)
   end)
 
-  it(
-    "find the node's own paths beside a route that takes all, pages as pages, "
-      .. "and are known by address",
-    function()
-      ask(function(http)
-        assert.truthy(http("GET", "/metrics").body:find("moonclave_info", 1, true))
-        assert.equal("application/json", http("GET", "/v1/status").headers["content-type"])
-        assert.equal("all: v1/nothing", http("GET", "/v1/nothing").body)
-        assert.equal("127.0.0.1", http("GET", "/who").body)
-        assert.equal("text/plain; charset=utf-8", http("GET", "/who").headers["content-type"])
-        assert.equal("text/plain; charset=utf-8", http("GET", "/page").headers["content-type"])
-        local split = http("GET", "/split")
-        assert.same({ 500 }, { split.status, split.headers["x-b"] })
-        assert.equal("no", http("GET", "/v1/events?after=0").headers["x-accel-buffering"])
-      end)
-      assert.truthy(c:log("n1"):find("the header x-a cannot be sent", 1, true))
-    end
-  )
+  it("reach built-in paths beside a catch-all route, and get safe response headers", function()
+    ask(function(http)
+      assert.truthy(http("GET", "/metrics").body:find("moonclave_info", 1, true))
+      assert.equal("application/json", http("GET", "/v1/status").headers["content-type"])
+      assert.equal("all: v1/nothing", http("GET", "/v1/nothing").body)
+      assert.equal("127.0.0.1", http("GET", "/who").body)
+      assert.equal("text/plain; charset=utf-8", http("GET", "/who").headers["content-type"])
+      assert.equal("text/plain; charset=utf-8", http("GET", "/page").headers["content-type"])
+      local split = http("GET", "/split")
+      assert.same({ 500 }, { split.status, split.headers["x-b"] })
+      assert.equal("no", http("GET", "/v1/events?after=0").headers["x-accel-buffering"])
+    end)
+    assert.truthy(c:log("n1"):find("the header x-a cannot be sent", 1, true))
+  end)
 
-  it("are told of what nobody reads", function()
+  it("get an error for an unknown parameter or option", function()
     ask(function(http)
       for path, method in pairs {
         ["/v1/status?x=1"] = "GET",
@@ -242,7 +236,7 @@ describe("an app's clients", function()
     )
   end)
 
-  it("of several addresses ask the first that answers", function()
+  it("can give the CLI several addresses, and it uses the first that answers", function()
     local several = "127.0.0.1:1, " .. address
     for _, command in ipairs { { "status" }, { "member", "list" }, { "snapshot" } } do
       table.insert(command, "--addr=" .. several)

@@ -20,19 +20,22 @@ local function start(nodes)
 end
 
 describe("/v1/client.js", function()
-  cluster.it("is served with its types, to any page and without a token", function()
-    local c <close> = start(1)
-    c:start()
-    local options = { headers = { origin = "https://shop.test" } }
-    local module = c:http("n1", "GET", "/v1/client.js", nil, options)
-    assert.equal(cluster.read_file "lua/moonclave/web/client/client.js", module.body)
-    assert.matches("^text/javascript", module.headers["content-type"])
-    assert.equal("*", module.headers["access-control-allow-origin"])
-    assert.matches(
-      "export function connect",
-      c:http("n1", "GET", "/v1/client.d.ts", nil, options).body
-    )
-  end)
+  cluster.it(
+    "is served with its type declarations, to any origin and without a token",
+    function()
+      local c <close> = start(1)
+      c:start()
+      local options = { headers = { origin = "https://shop.test" } }
+      local module = c:http("n1", "GET", "/v1/client.js", nil, options)
+      assert.equal(cluster.read_file "lua/moonclave/web/client/client.js", module.body)
+      assert.matches("^text/javascript", module.headers["content-type"])
+      assert.equal("*", module.headers["access-control-allow-origin"])
+      assert.matches(
+        "export function connect",
+        c:http("n1", "GET", "/v1/client.d.ts", nil, options).body
+      )
+    end
+  )
 
   cluster.it("passes its cases in Node.js #extra", function()
     local c <close> = start(3)

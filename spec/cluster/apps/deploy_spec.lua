@@ -1,6 +1,6 @@
--- Another version of the app in a cluster of real processes, under a load that never stops: what
--- was acknowledged is there, each thing once, on every node, including nodes that were away or
--- down, or that join later.
+-- Deploys a new version of an app to real processes under continuous load. Every acknowledged
+-- command must be applied exactly once on every node, including nodes that were down or that join
+-- later.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -29,7 +29,7 @@ return api
 ]],
 }
 
--- The counts become records of their own; so does what `add` writes.
+-- Version 2 stores each count in a record of its own.
 local V2 = {
   ["fsm.lua"] = [[
 local fsm = { version = 2, commands = {}, queries = {} }
@@ -64,8 +64,8 @@ local function app(folder, name, files)
   return path
 end
 
--- A client that adds to keys of its own until it is told to stop: done[key] is what it was told was
--- done, unknown[key] what may have been.
+-- A client that adds to its own keys until it is told to stop. done[key] is the result of an
+-- acknowledged command, and unknown[key] marks a command whose outcome is unknown.
 local function load_on(c, number, names, work)
   local client, at, sequence = nil, number, 0
   while not work.over do
@@ -91,7 +91,7 @@ end
 
 local function field(text, name) return text and text:match('"' .. name .. '":"?([^",}]*)') end
 
--- Waits until these nodes have the same index, the same chain of results and the same state.
+-- Waits until these nodes have the same applied index, result chain, state hash and app.
 local function agree(c, names)
   cluster.eventually("all nodes agree", function()
     local first, told
@@ -114,10 +114,9 @@ local function agree(c, names)
   end)
 end
 
-describe("another version of the app, in a cluster of three", function()
+describe("a deploy to a cluster of three", function()
   cluster.it(
-    "takes the place of the one that runs: nothing is lost, nothing is done twice, "
-      .. "no matter who is there",
+    "applies every command exactly once, even on nodes that are down or join later",
     function()
       local apps = cluster.folder()
       local c <close> =
@@ -234,7 +233,7 @@ describe("another version of the app, in a cluster of three", function()
       c:start(table.unpack(c.names))
       agree(c, c.names)
       for _, name in ipairs(c.names) do
-        -- from its snapshot, before anything else
+        -- The node loads the new version from its snapshot before it serves a request.
         assert.equal("new", c:http(name, "GET", "/new").body)
         assert.equal(migration, c:http(name, "GET", "/v1/query/migration").body)
       end
@@ -242,7 +241,7 @@ describe("another version of the app, in a cluster of three", function()
     end
   )
 
-  cluster.it("may be asked for again where nobody knows what has become of it", function()
+  cluster.it("can be repeated safely when its outcome is unknown", function()
     local apps = cluster.folder()
     local c <close> = cluster.new { app = app(apps, "v1", V1) }
     local v2 = app(apps, "v2", V2)
@@ -278,62 +277,65 @@ describe("another version of the app, in a cluster of three", function()
     cluster.remove(apps)
   end)
 
-  cluster.it("is told of where the leader dies meanwhile, whichever node was asked", function()
-    local apps = cluster.folder()
-    local c <close> = cluster.new { app = app(apps, "v1", V1) }
-    local slow = app(apps, "slow", {
-      ["api.lua"] = V2["api.lua"],
-      ["fsm.lua"] = V2["fsm.lua"]:gsub(
-        "state.items = nil",
-        "for _ = 1, 3e8 do end state.items = nil"
-      ),
-    })
-    c:start()
-    local leader = c:leader()
-    local alive = {}
-    for _, name in ipairs(c.names) do
-      alive[#alive + 1] = name ~= leader and name or nil
+  cluster.it(
+    "reports success through a follower although the leader dies during the migration",
+    function()
+      local apps = cluster.folder()
+      local c <close> = cluster.new { app = app(apps, "v1", V1) }
+      local slow = app(apps, "slow", {
+        ["api.lua"] = V2["api.lua"],
+        ["fsm.lua"] = V2["fsm.lua"]:gsub(
+          "state.items = nil",
+          "for _ = 1, 3e8 do end state.items = nil"
+        ),
+      })
+      c:start()
+      local leader = c:leader()
+      local alive = {}
+      for _, name in ipairs(c.names) do
+        alive[#alive + 1] = name ~= leader and name or nil
+      end
+      local code, text
+      cluster.all {
+        function()
+          code, text = cluster.execute(cluster.program, {
+            "deploy",
+            slow,
+            "-y",
+            "--no-dry-run",
+            "--timeout",
+            "60",
+            "--addr",
+            "127.0.0.1:" .. c.nodes[alive[1]].port,
+          })
+        end,
+        function()
+          -- The follower that is asked reports the deploy in progress.
+          local at = { "--addr", "127.0.0.1:" .. c.nodes[alive[1]].port }
+          for command, words in pairs {
+            status = "%w+ is upgrading the app %(entry %d+%): requests wait until it is done\n",
+            health = "is upgrading the app: requests wait until it is done",
+          } do
+            cluster.eventually(command .. " tells of it", function()
+              local _, told = cluster.execute(cluster.program, { command, table.unpack(at) })
+              return told:find(words), told
+            end)
+          end
+          assert.is_true(tonumber(field(c:status(alive[1]), "deploying_at")) > 0)
+          c:kill(leader)
+        end,
+      }
+      assert.equal(0, code, text)
+      assert.matches("deployed at index %d+: .+ %(app %x+%)\n", text)
+      agree(c, alive)
+      assert.matches('"from":1', c:http(alive[1], "GET", "/v1/query/migration").body)
+      cluster.remove(apps)
     end
-    local code, text
-    cluster.all {
-      function()
-        code, text = cluster.execute(cluster.program, {
-          "deploy",
-          slow,
-          "-y",
-          "--no-dry-run",
-          "--timeout",
-          "60",
-          "--addr",
-          "127.0.0.1:" .. c.nodes[alive[1]].port,
-        })
-      end,
-      function()
-        -- What is under way is said by the node that is asked.
-        local at = { "--addr", "127.0.0.1:" .. c.nodes[alive[1]].port }
-        for command, words in pairs {
-          status = "%w+ is upgrading the app %(entry %d+%): requests wait until it is done\n",
-          health = "is upgrading the app: requests wait until it is done",
-        } do
-          cluster.eventually(command .. " tells of it", function()
-            local _, told = cluster.execute(cluster.program, { command, table.unpack(at) })
-            return told:find(words), told
-          end)
-        end
-        assert.is_true(tonumber(field(c:status(alive[1]), "deploying_at")) > 0)
-        c:kill(leader)
-      end,
-    }
-    assert.equal(0, code, text)
-    assert.matches("deployed at index %d+: .+ %(app %x+%)\n", text)
-    agree(c, alive)
-    assert.matches('"from":1', c:http(alive[1], "GET", "/v1/query/migration").body)
-    cluster.remove(apps)
-  end)
+  )
 
-  cluster.it("lets requests that wait in the old api.lua end in it", function()
+  cluster.it("lets running handlers finish in the old api.lua", function()
     local apps = cluster.folder()
-    -- A handler that goes on with the command that the version has.
+    -- The handler proposes many commands, so it is still running during the deploy.
     local function version(number)
       return {
         ["fsm.lua"] = ([[
@@ -386,9 +388,9 @@ return api]]):format(number),
   end)
 end)
 
-describe("the command `deploy`", function()
+describe("moonclave deploy", function()
   cluster.it(
-    "ends when a slow follower has the new routes, and names a node that is down",
+    "waits until a slow follower has the new routes, and names a node that is down",
     function()
       local library, why = shim.library()
       if not library then return pending(why) end

@@ -1,4 +1,4 @@
--- moonclave.http in the handlers of a real node, against servers that the spec plays.
+-- Tests moonclave.http in the handlers of a real node, against HTTP servers that the spec runs.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -67,26 +67,23 @@ describe("moonclave.http", function()
     peers, answer = {}, nil
   end)
 
-  cluster.it(
-    "sends JSON and headers, and gives the status, the headers and the body",
-    function()
-      answer = "HTTP/1.1 103 Hints\r\nX-A: 0\r\n\r\n"
-        .. response(418, '{"n":7}', "X-A: 1 \r\nx-a: 2\r\n")
-      assert.equal(
-        "418|1, 2|7",
-        run [[
+  cluster.it("sends JSON and headers, and returns the status, headers and body", function()
+    answer = "HTTP/1.1 103 Hints\r\nX-A: 0\r\n\r\n"
+      .. response(418, '{"n":7}', "X-A: 1 \r\nx-a: 2\r\n")
+    assert.equal(
+      "418|1, 2|7",
+      run [[
       local got = assert(http.request { url = url .. "/a?b", json = { x = { true } }, headers = { ["X-Term"] = 3 } })
       return table.concat({ got.status, got.headers["x-a"], got:json().n }, "|")]]
-      )
-      assert.matches(
-        '^POST /a%?b .*\nX%-Term: 3\r.*content%-type: application/json\r.*\n{"x":%[true%]}$',
-        peers[1].got
-      )
-    end
-  )
+    )
+    assert.matches(
+      '^POST /a%?b .*\nX%-Term: 3\r.*content%-type: application/json\r.*\n{"x":%[true%]}$',
+      peers[1].got
+    )
+  end)
 
   cluster.it(
-    "carries any bytes, knows that HEAD has no body, and does not follow a redirect",
+    "carries binary bodies, expects no body after HEAD, and does not follow redirects",
     function()
       answer = response(302, "\0\255", "Location: /other\r\n")
       assert.equal(
@@ -101,7 +98,7 @@ describe("moonclave.http", function()
   )
 
   cluster.it(
-    "lets other handlers run, and ends a request whose handler is cancelled",
+    "lets other handlers run, and aborts a request whose handler is cancelled",
     function()
       local client, code = uv.new_tcp(), "http.request { url = url, timeout_ms = 1e9 }"
       client:connect(
@@ -128,7 +125,7 @@ describe("moonclave.http", function()
     end
   )
 
-  cluster.it("has limits of time and size", function()
+  cluster.it("enforces timeout_ms and bytes_max", function()
     assert.matches("^http_timeout: ", run "return http.request { url = url, timeout_ms = 30 }")
     answer = response(200, "12345")
     assert.equal("12345", run "return http.request { url = url, bytes_max = 5 }.body")
@@ -138,7 +135,7 @@ describe("moonclave.http", function()
     )
   end)
 
-  cluster.it("says what is wrong with a request", function()
+  cluster.it("explains what is wrong with an invalid request", function()
     for options, expected in pairs {
       ["url = 'file:///etc/passwd'"] = "^http_failed: the url must begin with http",
       ["url = 'http://127.0.0.1:1'"] = "^http_failed: .*onnect",

@@ -1,12 +1,12 @@
--- moonclave.jwt and moonclave.crypto in the one worker of a real node. The spec plays the provider
--- and the clock.
+-- Tests moonclave.jwt and moonclave.crypto in the single worker of a real node. The spec acts as
+-- the identity provider and controls the clock.
 local cluster = require "support.cluster"
 local oidc = require "support.oidc"
 local shell = require "support.shell"
 local uv = require "luv"
 
--- POST /run runs its body. who(token, options) is what a verifier says of a bearer token: "ada", or
--- its error.
+-- POST /run executes its body as Lua. who(token, options) verifies a bearer token, and returns the
+-- user's id or the error.
 local API = [[
 local jwt, time = require "moonclave.jwt", os.time
 local shared = setmetatable({ jwt = jwt, crypto = require "moonclave.crypto", json = require "moonclave.json",
@@ -151,7 +151,7 @@ describe("in api.lua", function()
   end)
 
   describe("moonclave.crypto", function()
-    cluster.it("has the SHA-256 of FIPS 180 and the HMAC of RFC 4231", function()
+    cluster.it("matches the test vectors of SHA-256 (FIPS 180) and HMAC (RFC 4231)", function()
       assert.equal(
         "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad",
         run 'return crypto.hex(crypto.sha256 "abc")'
@@ -166,7 +166,7 @@ describe("in api.lua", function()
       )
     end)
 
-    cluster.it("makes random bytes, compares, and refuses other types", function()
+    cluster.it("makes random bytes, compares strings, and rejects invalid arguments", function()
       assert.equal(
         "100 43 false",
         run [[
@@ -185,18 +185,21 @@ describe("in api.lua", function()
       assert.matches("^code:1: crypto.random: give a number of bytes", run "crypto.random(-1)")
     end)
 
-    cluster.it("checks the scrypt of RFC 7914, and refuses what is not a hash", function()
-      local check = 'return crypto.verify_password("%s", "$scrypt$ln=%d,r=8,p=16$TmFDbA$'
-        .. '/bq+HJ00cgB4VucZDQHp/nxq18vII3gw53N2Y0s3MWI")'
-      assert.equal("true", run(check, "password", 10))
-      assert.equal("false", run(check, "Password", 10))
-      assert.matches("is not a hash from crypto.hash_password", run(check, "password", 64))
-      assert.matches("scrypt has failed", run(check, "password", 0))
-      assert.matches(
-        "is not a hash from crypto.hash_password",
-        run 'return crypto.verify_password("a", "a")'
-      )
-    end)
+    cluster.it(
+      "verifies the scrypt test vector of RFC 7914, and rejects a malformed hash",
+      function()
+        local check = 'return crypto.verify_password("%s", "$scrypt$ln=%d,r=8,p=16$TmFDbA$'
+          .. '/bq+HJ00cgB4VucZDQHp/nxq18vII3gw53N2Y0s3MWI")'
+        assert.equal("true", run(check, "password", 10))
+        assert.equal("false", run(check, "Password", 10))
+        assert.matches("is not a hash from crypto.hash_password", run(check, "password", 64))
+        assert.matches("scrypt has failed", run(check, "password", 0))
+        assert.matches(
+          "is not a hash from crypto.hash_password",
+          run 'return crypto.verify_password("a", "a")'
+        )
+      end
+    )
 
     cluster.it("hashes a password while other handlers run", function()
       cluster.all {
@@ -216,33 +219,36 @@ describe("in api.lua", function()
       assert.equal("false", run 'return crypto.verify_password("", nil)')
     end)
 
-    cluster.it("refuses a hash while 64 wait, and a password that is too long", function()
-      assert.equal("bad_request", run 'return crypto.hash_password(("x"):rep(4097))')
-      -- A pipe holds the worker while the requests arrive. So it begins them all before any hash
-      -- has ended.
-      local check =
-        'return crypto.verify_password("a", "$scrypt$ln=1,r=1,p=1$$" .. ("A"):rep(43))'
-      local gate, answers = folder .. "/gate", { ["false"] = 0, overloaded = 0 }
-      shell.must("mkfifo '%s'", gate)
-      local function waiting()
-        return c:http("n1", "GET", "/metrics").body:match "\nmoonclave_api_requests (%d+)"
-      end
-      local clients = { function() run 'read "gate"' end }
-      for i = 2, 71 do
-        clients[i] = function()
-          cluster.eventually("the worker is held", function() return waiting() ~= "0" end)
-          local answer = run(check)
-          answers[answer] = answers[answer] + 1
+    cluster.it(
+      "rejects a password that is too long, and a hash while 64 others wait",
+      function()
+        assert.equal("bad_request", run 'return crypto.hash_password(("x"):rep(4097))')
+        -- Reading a named pipe blocks the worker while the requests arrive, so it starts them all
+        -- before any hash has finished.
+        local check =
+          'return crypto.verify_password("a", "$scrypt$ln=1,r=1,p=1$$" .. ("A"):rep(43))'
+        local gate, answers = folder .. "/gate", { ["false"] = 0, overloaded = 0 }
+        shell.must("mkfifo '%s'", gate)
+        local function waiting()
+          return c:http("n1", "GET", "/metrics").body:match "\nmoonclave_api_requests (%d+)"
         end
+        local clients = { function() run 'read "gate"' end }
+        for i = 2, 71 do
+          clients[i] = function()
+            cluster.eventually("the worker is held", function() return waiting() ~= "0" end)
+            local answer = run(check)
+            answers[answer] = answers[answer] + 1
+          end
+        end
+        clients[72] = function()
+          cluster.eventually("all have arrived", function() return waiting() == "71" end)
+          cluster.write_file(gate, "open")
+        end
+        cluster.all(clients)
+        assert.same({ ["false"] = 64, overloaded = 6 }, answers)
+        assert.equal("false", run(check))
       end
-      clients[72] = function()
-        cluster.eventually("all have arrived", function() return waiting() == "71" end)
-        cluster.write_file(gate, "open")
-      end
-      cluster.all(clients)
-      assert.same({ ["false"] = 64, overloaded = 6 }, answers)
-      assert.equal("false", run(check))
-    end)
+    )
   end)
 
   describe("an app's own token", function()
@@ -272,7 +278,7 @@ describe("in api.lua", function()
       )
     end
 
-    cluster.it("is accepted with each algorithm, and refused after any change", function()
+    cluster.it("is accepted with each algorithm, and rejected after any change", function()
       for algorithm, key in pairs(KEYS) do
         local token, check = own(algorithm), 'return who("%s", { key = read "%s.pub" })'
         assert.equal(algorithm, run(check, token, key))
@@ -301,7 +307,7 @@ describe("in api.lua", function()
     end)
 
     cluster.it(
-      "survives the short numbers that one ECDSA signature in 128 has",
+      "is accepted when a number in its ECDSA signature begins with a zero byte",
       function()
         assert.equal(
           "ada",
@@ -316,7 +322,7 @@ describe("in api.lua", function()
       end
     )
 
-    cluster.it("is refused with another algorithm than its key's, or with none", function()
+    cluster.it("is rejected if its algorithm is missing or does not match the key", function()
       assert.equal(
         OTHER_ALGORITHM,
         run(
@@ -345,41 +351,44 @@ describe("in api.lua", function()
       )
     end)
 
-    cluster.it("is refused for its claims, with a small skew of the clocks", function()
-      for claims, wanted in pairs {
-        ['{ sub = "ada", exp = now - 9.5 }'] = "^ada$",
-        ['{ sub = "ada", exp = now - 10 }'] = "has expired",
-        ['{ sub = "ada", nbf = now + 10 }'] = "^ada$",
-        ['{ sub = "ada", nbf = now + 11 }'] = "is not valid yet",
-        ['{ sub = "ada", exp = null }'] = "does not say when",
-        ['{ sub = "ada", exp = "9e9" }'] = "does not say when",
-        ['{ sub = "ada", iss = "x" }'] = "another issuer",
-        ['{ sub = "ada", aud = "x" }'] = "another audience",
-        ["{}"] = "does not name its user",
-        ['{ sub = "ada", exp = 1e300 }'] = "^ada$",
-      } do
-        assert.matches(wanted, with_claims(claims))
-      end
-      assert.equal(
-        "ada",
-        with_claims('{ sub = "ada", aud = { "x", "app" } }', 'audience = "app"')
-      )
-      assert.matches(
-        "another audience",
-        with_claims('{ sub = "ada", aud = { "x" } }', 'audience = "app"')
-      )
-      assert.matches("another audience", with_claims('{ sub = "ada" }', 'audience = "app"'))
-      assert.matches("another issuer", with_claims('{ sub = "ada" }', 'issuer = "me"'))
-      for _, text in ipairs { "x", "..", "a.b.c", "e30.e30.e30.e30", "W10.W10.", "e30.bnVsbA." } do
-        assert.matches(
-          "^unauthorized: the token is not a JSON Web Token",
-          run('return who("%s", { secret = SECRET })', text)
+    cluster.it(
+      "is rejected if its claims are invalid, allowing for a small clock skew",
+      function()
+        for claims, wanted in pairs {
+          ['{ sub = "ada", exp = now - 9.5 }'] = "^ada$",
+          ['{ sub = "ada", exp = now - 10 }'] = "has expired",
+          ['{ sub = "ada", nbf = now + 10 }'] = "^ada$",
+          ['{ sub = "ada", nbf = now + 11 }'] = "is not valid yet",
+          ['{ sub = "ada", exp = null }'] = "does not say when",
+          ['{ sub = "ada", exp = "9e9" }'] = "does not say when",
+          ['{ sub = "ada", iss = "x" }'] = "another issuer",
+          ['{ sub = "ada", aud = "x" }'] = "another audience",
+          ["{}"] = "does not name its user",
+          ['{ sub = "ada", exp = 1e300 }'] = "^ada$",
+        } do
+          assert.matches(wanted, with_claims(claims))
+        end
+        assert.equal(
+          "ada",
+          with_claims('{ sub = "ada", aud = { "x", "app" } }', 'audience = "app"')
         )
+        assert.matches(
+          "another audience",
+          with_claims('{ sub = "ada", aud = { "x" } }', 'audience = "app"')
+        )
+        assert.matches("another audience", with_claims('{ sub = "ada" }', 'audience = "app"'))
+        assert.matches("another issuer", with_claims('{ sub = "ada" }', 'issuer = "me"'))
+        for _, text in ipairs { "x", "..", "a.b.c", "e30.e30.e30.e30", "W10.W10.", "e30.bnVsbA." } do
+          assert.matches(
+            "^unauthorized: the token is not a JSON Web Token",
+            run('return who("%s", { secret = SECRET })', text)
+          )
+        end
       end
-    end)
+    )
 
     cluster.it(
-      "gives the user, from a header or a cookie; a bad cookie is anonymous",
+      "identifies the user from a header or a cookie, and an invalid cookie is ignored",
       function()
         local ask = [[
         local options = { secret = SECRET, cookie = "s", claims = { "email", "absent" }, lifetime_s = 0.5, skew_s = 1 }
@@ -399,7 +408,7 @@ describe("in api.lua", function()
       end
     )
 
-    cluster.it("needs options that are safe", function()
+    cluster.it("cannot be signed or verified with unsafe options", function()
       for code, wanted in pairs {
         ['jwt.verifier { issuer = "https://a" }'] = "^code:1: jwt.verifier: give an issuer "
           .. "and an audience",
@@ -418,7 +427,7 @@ describe("in api.lua", function()
       end
     end)
 
-    cluster.it("is accepted by jose #extra", function()
+    cluster.it("is accepted by the jose library #extra", function()
       local arguments, names =
         { "check", "HS256", folder .. "/secret.pub", own "HS256" }, { "HS256" }
       for algorithm, key in pairs(KEYS) do
@@ -437,7 +446,7 @@ describe("in api.lua", function()
 
   describe("a provider's token", function()
     cluster.it(
-      "is checked with keys that are fetched once, of which unusable ones are skipped",
+      "is verified with keys that are fetched once, skipping the unusable keys",
       function()
         publish(
           "7",
@@ -480,38 +489,43 @@ describe("in api.lua", function()
       end
     )
 
-    cluster.it("is accepted although the client for which the fetch began has left", function()
-      publish(jwk "a")
-      local token, socket = signed "a", uv.new_tcp()
-      local code = (
-        "local _ <close> = setmetatable({}, { __close = function() left = true end }) "
-        .. 'who("%s", { issuer = ISSUER, audience = "app" })'
-      ):format(token)
-      provider.held = {}
-      cluster.await(function(done) socket:connect("127.0.0.1", c.nodes.n1.http_port, done) end)
-      socket:write(
-        ("POST /run?issuer=%s HTTP/1.1\r\ncontent-length: %d\r\n\r\n%s"):format(
-          provider.issuer,
-          #code,
-          code
+    cluster.it(
+      "is accepted although the client that triggered the key fetch has left",
+      function()
+        publish(jwk "a")
+        local token, socket = signed "a", uv.new_tcp()
+        local code = (
+          "local _ <close> = setmetatable({}, { __close = function() left = true end }) "
+          .. 'who("%s", { issuer = ISSUER, audience = "app" })'
+        ):format(token)
+        provider.held = {}
+        cluster.await(
+          function(done) socket:connect("127.0.0.1", c.nodes.n1.http_port, done) end
         )
-      )
-      local answer = cluster.eventually(
-        "the provider is asked",
-        function() return provider.held[1] end
-      )
-      socket:close_reset()
-      cluster.eventually(
-        "the handler is cancelled",
-        function() return run "return left" == "true" end
-      )
-      provider.held = nil
-      answer()
-      assert.same({ "ada", 2 }, { who(token), provider.requests })
-    end)
+        socket:write(
+          ("POST /run?issuer=%s HTTP/1.1\r\ncontent-length: %d\r\n\r\n%s"):format(
+            provider.issuer,
+            #code,
+            code
+          )
+        )
+        local answer = cluster.eventually(
+          "the provider is asked",
+          function() return provider.held[1] end
+        )
+        socket:close_reset()
+        cluster.eventually(
+          "the handler is cancelled",
+          function() return run "return left" == "true" end
+        )
+        provider.held = nil
+        answer()
+        assert.same({ "ada", 2 }, { who(token), provider.requests })
+      end
+    )
 
     cluster.it(
-      "is accepted at once with a new key, and for five minutes with one that was removed",
+      "is accepted at once with a new key, and for five minutes with a removed key",
       function()
         publish(jwk "a")
         assert.equal("ada", who(signed "a"))
@@ -527,7 +541,7 @@ describe("in api.lua", function()
     )
 
     cluster.it(
-      "with an unknown key causes one fetch in ten seconds, and one of another issuer none",
+      "causes at most one fetch in ten seconds for unknown keys, and none for another issuer",
       function()
         publish(jwk "a")
         assert.matches(
@@ -545,7 +559,7 @@ describe("in api.lua", function()
     )
 
     cluster.it(
-      "is unavailable while the provider is down, unless its key is known and at most a day old",
+      "cannot be verified while the provider is down, unless its key was fetched within a day",
       function()
         publish(jwk "a")
         provider.status = 500
@@ -574,7 +588,7 @@ describe("in api.lua", function()
     )
 
     cluster.it(
-      "is unavailable if nothing listens, or the provider's answers are wrong",
+      "cannot be verified if the provider is unreachable or its answers are invalid",
       function()
         local token = signed "a"
         publish(jwk "a")
@@ -595,7 +609,7 @@ describe("in api.lua", function()
       end
     )
 
-    cluster.it("is accepted in every form that jose makes #extra", function()
+    cluster.it("is accepted in every form that the jose library produces #extra", function()
       local printed, count = oidc.jose("make", provider.issuer, "app"), 0
       provider.keys = printed:match '{"keys"[^\n]*'
       for name, token in printed:gmatch "(%S+) (eyJ%S+)" do
@@ -616,7 +630,7 @@ end)
 
 describe("an app behind a real OpenID provider #extra", function()
   cluster.it(
-    "knows its users through changes of the provider's keys, and while the provider is down",
+    "authenticates users across key rotations, and while the provider is down",
     function()
       local provider <close> = oidc.start { audience = "app" }
       local c <close> = cluster.new { nodes = 1, wrap = without_proxy }

@@ -1,4 +1,4 @@
--- Live queries over real connections. spec/sim/live_spec.lua has read sets and pacing.
+-- Live queries over real connections. spec/sim/live_spec.lua covers read sets and update intervals.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local open = require("support.streams").open
@@ -37,7 +37,7 @@ local function must(c, ...)
 end
 
 describe("a live query", function()
-  cluster.it("is a stream, a long poll, and a word at the prompt", function()
+  cluster.it("works as an event stream, as a long poll and in the REPL", function()
     local c <close> =
       cluster.started { nodes = 1, flags = { "--http-origins=http://shop.test" } }
     do
@@ -69,26 +69,23 @@ describe("a live query", function()
     assert.matches('value.*"1"', must(c, "repl", "-e", 'live get({ key = "a" }, 1)'))
   end)
 
-  cluster.it(
-    "skips results for a client that does not read, and then gives it the newest",
-    function()
-      local c <close> = cluster.started { nodes = 1 }
-      local stream <close> = open(c, "n1", A .. "&live")
-      stream:sees "data: null"
-      stream.socket:read_stop()
-      cluster.eventually("the stream asks no more", function()
-        if metric(c, "waiting_requests") > 0 then put(c, "n1", ("~"):rep(900000)) end
-        return metric(c, "live_queries") == 0
-      end)
-      put(c, "n1", "skipped")
-      put(c, "n1", "newest")
-      stream:read()
-      stream:sees "newest"
-      assert.is_nil(stream.text:find "skipped")
-    end
-  )
+  cluster.it("skips results while a client does not read, and then sends the newest", function()
+    local c <close> = cluster.started { nodes = 1 }
+    local stream <close> = open(c, "n1", A .. "&live")
+    stream:sees "data: null"
+    stream.socket:read_stop()
+    cluster.eventually("the stream asks no more", function()
+      if metric(c, "waiting_requests") > 0 then put(c, "n1", ("~"):rep(900000)) end
+      return metric(c, "live_queries") == 0
+    end)
+    put(c, "n1", "skipped")
+    put(c, "n1", "newest")
+    stream:read()
+    stream:sees "newest"
+    assert.is_nil(stream.text:find "skipped")
+  end)
 
-  cluster.it("is never refused with 503, and is not closed as idle", function()
+  cluster.it("reports temporary errors inside its stream, and is not closed as idle", function()
     local c <close> =
       cluster.new { nodes = 2, flags = { "--request-timeout-ms=100", table.unpack(FAST) } }
     c:launch "n1"
@@ -115,7 +112,7 @@ describe("a live query", function()
     early:sees '\n: {"code":"shutting_down".*<end>'
   end)
 
-  cluster.it("goes on at another node, and through a restore", function()
+  cluster.it("resumes on another node, and continues across a restore", function()
     local c <close> = cluster.started { flags = FAST }
     local first = c:leader()
     local other = c:others(first)[1]
@@ -141,13 +138,13 @@ describe("a live query", function()
     must(c, "restore", c.folder .. "/backup", "--yes")
     assert.equal("1", next_item().value)
     after:sees '"value":"2".*"value":"1"'
-    -- The id of a cluster that had a longer log.
+    -- This event id comes from a cluster with a longer log.
     local foreign <close> =
       open(c, first, A .. "&live", "last-event-id: 999999." .. ("1"):rep(24))
     assert.equal("1", foreign:sees '"value":"(%d)"')
   end)
 
-  cluster.it("shows a change that comes in a snapshot, and the changes after it", function()
+  cluster.it("delivers a change that arrives in a snapshot, and later changes", function()
     local c <close> = cluster.started {
       flags = { "--trailing-entries=0", "--request-timeout-ms=60000", table.unpack(FAST) },
     }
@@ -156,7 +153,7 @@ describe("a live query", function()
     local stream <close> = open(c, behind, A .. "&live")
     stream:sees "data: null"
     c:signal(behind, "sigstop")
-    -- more than the leader sends ahead
+    -- Write more than the leader sends without an acknowledgement.
     for _ = 1, 100 do
       c:http(others[1], "PUT", "/kv/b", ("x"):rep(200000))
     end
@@ -171,7 +168,7 @@ describe("a live query", function()
     stream:sees '"value":"2"'
   end)
 
-  cluster.it("works in a handler, and ends when its client loses the right", function()
+  cluster.it("works in a handler, and ends when its client loses permission", function()
     local c <close> = cluster.new { nodes = 1 }
     local file = c.folder .. "/secret"
     cluster.write_file(file, secret.make())

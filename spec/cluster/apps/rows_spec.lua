@@ -1,5 +1,5 @@
--- What commands write into SQL tables, as SELECTs see it on a real node: values, deletes,
--- retention, deploys of other schemas, and export, import and replay.
+-- The rows that commands write into SQL tables, as SELECTs see them on a real node: values,
+-- deletes, retention, schema changes, export, import and replay.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -71,7 +71,7 @@ local function deploy(source, ...)
   return moonclave("deploy", folder.path .. "/app.lua", "--yes", ...)
 end
 
-describe("the rows of a node", function()
+describe("rows in SQL tables", function()
   lazy_setup(function()
     folder = shell.folder()
     shell.write(folder.path .. "/app.lua", APP)
@@ -85,7 +85,7 @@ describe("the rows of a node", function()
   end)
   before_each(function() run 'delete("items", {}, { from = "" })' end)
 
-  it("are exported as they were put, and an import brings them back", function()
+  it("are exported exactly as they were written, and can be imported again", function()
     run(ODD)
     assert.equal(ODD_LINES, export())
     local file = folder.path .. "/lines"
@@ -129,7 +129,7 @@ describe("the rows of a node", function()
     assert.equal("a1", keys())
   end)
 
-  it("are exported in the order of their writing, over many pages", function()
+  it("are exported in the order in which they were written, across many pages", function()
     run 'for n = 2500, 1, -1 do put("items", { owner = "a", order = n }) end'
     local wanted = 2500
     for order in export():gmatch '"order":(%d+)' do
@@ -139,7 +139,7 @@ describe("the rows of a node", function()
     assert.equal(0, wanted)
   end)
 
-  it("are deleted by key, by the beginning of a key, and by a range", function()
+  it("can be deleted by key, by key prefix and by range", function()
     run(
       'for owner in ("a ab b c"):gmatch "%S+" do for n = 1, 4 do put("items", '
         .. "{ owner = owner, order = n }) end end"
@@ -149,7 +149,7 @@ describe("the rows of a node", function()
     assert.equal("ab1 ab3 ab4 b1 b4 c4", keys())
   end)
 
-  it("are shown by a replay, also if they are all that differs with the next app", function()
+  it("appear in a replay, even if they are the only difference between two apps", function()
     run(
       'put("items", { owner = "r", order = 1, seen = false }) delete("items", '
         .. '{ owner = "s" }, { to = 5 })'
@@ -179,7 +179,7 @@ describe("the rows of a node", function()
     assert.equal("kept1", keys())
   end)
 
-  it("lose a column only with --drop-data, and stay when one is added", function()
+  it("lose a column only with --drop-data, and survive the addition of a column", function()
     run 'put("items", { owner = "a", order = 1, text = "x", rate = 1 })'
     local without = APP:gsub('text = "string%?"', 'note = "string?"')
     for _, flag in ipairs { "--dry-run", "--no-dry-run" } do

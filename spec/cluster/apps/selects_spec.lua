@@ -1,5 +1,5 @@
--- Reading SQL tables (guide/sql.md). spec/support/notes is the app. The specs share one cluster, in
--- their order.
+-- Reading SQL tables (guide/sql.md), with the app in spec/support/notes. The tests share one
+-- cluster and depend on their order.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fsm = require "native.machine"
@@ -80,7 +80,7 @@ teardown(function()
 end)
 
 describe("a named SELECT", function()
-  cluster.it("gives values back as they were written", function()
+  cluster.it("returns values as they were written", function()
     note { owner = "ann", n = 1, text = "", done = true, share = 0.5, raw = "\255\0" }
     note { owner = "ann", n = 2, done = false }
     note { owner = "", n = 3 }
@@ -95,7 +95,7 @@ describe("a named SELECT", function()
     assert.equal("[]", get "notes?owner=x'%20OR%20''='&after=0".body)
   end)
 
-  cluster.it("sees each write that was acknowledged before, on every node", function()
+  cluster.it("sees every previously acknowledged write, on every node", function()
     for i = 1, 60 do
       local count = emit { count = 1 }
       local wanted, name = ('[{"count":%s}]'):format(count), c.names[i % 3 + 1]
@@ -107,7 +107,7 @@ describe("a named SELECT", function()
     end
   end)
 
-  cluster.it("finds nothing of a command with a wrong row, on any node", function()
+  cluster.it("finds no row on any node from a command that wrote an invalid row", function()
     for row, text in pairs {
       ['{"owner":"eve","n":"1"}'] = "notes.n must be an integer, but it is a string",
       ['{"owner":"eve","n":1,"txet":""}'] = "no column 'txet'",
@@ -128,7 +128,7 @@ describe("a named SELECT", function()
     end
   end)
 
-  cluster.it("checks its arguments, and says why it has failed", function()
+  cluster.it("validates its arguments, and explains why it failed", function()
     note { owner = "ann", n = 3 }
     assert.equal('[{"n":1},{"n":2}]', get "page?owner=ann".body)
     assert.equal('[{"n":3}]', get "page?owner=ann&from=2".body)
@@ -150,7 +150,7 @@ describe("a named SELECT", function()
     refused(404, "no command", c:http(follower, "POST", "/v1/command/notes", "{}"))
   end)
 
-  cluster.it("has roles, and a :user that no client can set", function()
+  cluster.it("checks roles, and has a :user parameter that no client can set", function()
     assert.equal('[{"n":1},{"n":2},{"n":3}]', get("mine", bearer "ann").body)
     assert.equal("[]", get("mine", bearer "bob").body)
     assert.equal("[]", get "mine".body)
@@ -181,7 +181,7 @@ describe("a named SELECT", function()
     )
   end)
 
-  cluster.it("is described like any query", function()
+  cluster.it("is described in /v1/app and the OpenAPI document like any query", function()
     local app = json.decode(must(follower, "GET", "/v1/app"))
     assert.same(
       { { "owner", "limit" }, {} },
@@ -194,7 +194,7 @@ describe("a named SELECT", function()
   end)
 
   cluster.it(
-    "is live for each user, and runs again only after a write to a table that it reads",
+    "can be live per user, and runs again only after a write to a table that it reads",
     function()
       local ann <close>, events =
         open("/v1/query/mine?live", "ann"), open "/v1/query/events?live"
@@ -213,17 +213,14 @@ describe("a named SELECT", function()
     end
   )
 
-  cluster.it(
-    "is live also if it reads a table only to join it, which SQLite's authorizer is not told",
-    function()
-      local joined <close> = open "/v1/query/joined?live"
-      joined:sees '"count":5}'
-      note { owner = "dee", n = 10 }
-      joined:sees '"count":6}'
-    end
-  )
+  cluster.it("is updated live when a table changes that it uses only in a join", function()
+    local joined <close> = open "/v1/query/joined?live"
+    joined:sees '"count":5}'
+    note { owner = "dee", n = 10 }
+    joined:sees '"count":6}'
+  end)
 
-  cluster.it("has its time and its errors in the statistics of its query", function()
+  cluster.it("adds its time and errors to the metrics of its query", function()
     local function figure(name, query)
       local pattern = ('app_%s{kind="query",name="%s"} (%%S+)'):format(name, query)
       return tonumber(must(leader, "GET", "/metrics"):match(pattern))
@@ -239,7 +236,7 @@ describe("a named SELECT", function()
   end)
 
   cluster.it(
-    "ends on the leader when the client of a follower, or of a handler, has left",
+    "stops on the leader when the client of a follower or a handler disconnects",
     function()
       local function sum(pattern)
         local total = 0
@@ -268,7 +265,7 @@ describe("a named SELECT", function()
   )
 
   cluster.it(
-    "gives a new live request what was acknowledged before, although an older SELECT is running",
+    "shows acknowledged writes to a new live request while an older SELECT is running",
     function()
       for _ = 1, 3 do
         emit { count = 1 }
@@ -282,7 +279,7 @@ describe("a named SELECT", function()
   )
 
   cluster.it(
-    "is refused by every deploy and by start if it is not valid, and follows a changed schema",
+    "is rejected by deploy and start if it is invalid, and follows a schema change",
     function()
       local source = cluster.read_file(APP .. "/fsm.lua")
       cluster.write_file(
@@ -338,7 +335,7 @@ describe("a named SELECT", function()
   )
 end)
 
-describe("an ad hoc statement", function()
+describe("an ad hoc SQL statement", function()
   cluster.it("binds its parameters, and may use JSON and recursion", function()
     assert.equal('[{"a":1,"b":"x"}]', sql("SELECT ? AS a, ? AS b", { true, "x" }).body)
     assert.equal(
@@ -376,40 +373,43 @@ describe("an ad hoc statement", function()
     end
   end)
 
-  cluster.it("cannot write, attach, change a setting, or look into SQLite", function()
-    local before = sql "SELECT * FROM notes".body
-    for _, statement in ipairs {
-      "DELETE FROM notes",
-      "UPDATE notes SET n = 7 RETURNING n",
-      "INSERT INTO events (n) VALUES (0)",
-      "WITH x AS (SELECT 1) DELETE FROM notes",
-      "DROP TABLE notes",
-      "CREATE TEMP TABLE t (x)",
-      "BEGIN",
-      "SAVEPOINT s",
-      "ATTACH '" .. folder .. "/other' AS other",
-      "VACUUM INTO '" .. folder .. "/other'",
-      "VACUUM",
-      "REINDEX",
-      "PRAGMA query_only = 0",
-      "PRAGMA hard_heap_limit = 1",
-      "PRAGMA wal_checkpoint",
-      "SELECT load_extension('x')",
-      "SELECT * FROM pragma_database_list",
-      "ANALYZE",
-      "-- nothing",
-    } do
-      refused(400, "only SELECT is allowed", sql(statement))
+  cluster.it(
+    "cannot write, attach a database, change a setting or read SQLite's internals",
+    function()
+      local before = sql "SELECT * FROM notes".body
+      for _, statement in ipairs {
+        "DELETE FROM notes",
+        "UPDATE notes SET n = 7 RETURNING n",
+        "INSERT INTO events (n) VALUES (0)",
+        "WITH x AS (SELECT 1) DELETE FROM notes",
+        "DROP TABLE notes",
+        "CREATE TEMP TABLE t (x)",
+        "BEGIN",
+        "SAVEPOINT s",
+        "ATTACH '" .. folder .. "/other' AS other",
+        "VACUUM INTO '" .. folder .. "/other'",
+        "VACUUM",
+        "REINDEX",
+        "PRAGMA query_only = 0",
+        "PRAGMA hard_heap_limit = 1",
+        "PRAGMA wal_checkpoint",
+        "SELECT load_extension('x')",
+        "SELECT * FROM pragma_database_list",
+        "ANALYZE",
+        "-- nothing",
+      } do
+        refused(400, "only SELECT is allowed", sql(statement))
+      end
+      refused(400, "one statement", sql "SELECT 1; PRAGMA hard_heap_limit = 1")
+      for _, name in ipairs { "dbstat", "sqlite_dbpage", "sqlite_stmt" } do
+        refused(400, "no such table", sql("SELECT * FROM " .. name))
+      end
+      assert.equal(before, sql "SELECT * FROM notes".body)
+      assert.is_nil(uv.fs_stat(folder .. "/other"))
     end
-    refused(400, "one statement", sql "SELECT 1; PRAGMA hard_heap_limit = 1")
-    for _, name in ipairs { "dbstat", "sqlite_dbpage", "sqlite_stmt" } do
-      refused(400, "no such table", sql("SELECT * FROM " .. name))
-    end
-    assert.equal(before, sql "SELECT * FROM notes".body)
-    assert.is_nil(uv.fs_stat(folder .. "/other"))
-  end)
+  )
 
-  cluster.it("may read the schema and the position of the file", function()
+  cluster.it("may read the schema and the _moonclave table", function()
     assert.equal(
       '[{"name":"notes"}]',
       sql "SELECT name FROM sqlite_schema WHERE name = 'notes'".body
@@ -417,62 +417,56 @@ describe("an ad hoc statement", function()
     assert.equal('[{"n":1}]', sql "SELECT count(*) AS n FROM _moonclave".body)
   end)
 
-  cluster.it(
-    "cannot call a function that would run for hours, because SQLite does not interrupt it",
-    function()
-      local long, half = "hex(zeroblob(2000000))", "hex(zeroblob(1000000)) || 1"
-      for _, call in ipairs {
-        "instr(%s, %s)",
-        "REPLACE(%s, %s, '')",
-        "trim(%s, %s)",
-        "ltrim(%s, %s)",
-        "rtrim(%s, %s)",
-      } do
-        refused(400, "too long a text", sql("SELECT length(" .. call:format(long, half) .. ")"))
-      end
-      refused(
-        400,
-        "pattern too complex",
-        sql(("SELECT %s LIKE '%%' || hex(zeroblob(20000)) || 1"):format(long))
-      )
-      refused(400, "use json_set", sql "SELECT json_patch('{}', '{}')")
-      assert.equal(
-        '[{"a":2,"b":"1x3","c":"b","e":4000001}]',
-        sql(
-          (
-            "SELECT instr('äb', 'b') AS a, "
-            .. "replace(123, 2, 'x') AS b, trim(' aba', 'a ') AS c, instr(NULL, 1) AS d, "
-            .. "instr(%s || 1, 1) AS e"
-          ):format(long)
-        ).body
-      )
+  cluster.it("cannot call a slow string function that SQLite is unable to interrupt", function()
+    local long, half = "hex(zeroblob(2000000))", "hex(zeroblob(1000000)) || 1"
+    for _, call in ipairs {
+      "instr(%s, %s)",
+      "REPLACE(%s, %s, '')",
+      "trim(%s, %s)",
+      "ltrim(%s, %s)",
+      "rtrim(%s, %s)",
+    } do
+      refused(400, "too long a text", sql("SELECT length(" .. call:format(long, half) .. ")"))
     end
-  )
+    refused(
+      400,
+      "pattern too complex",
+      sql(("SELECT %s LIKE '%%' || hex(zeroblob(20000)) || 1"):format(long))
+    )
+    refused(400, "use json_set", sql "SELECT json_patch('{}', '{}')")
+    assert.equal(
+      '[{"a":2,"b":"1x3","c":"b","e":4000001}]',
+      sql(
+        (
+          "SELECT instr('äb', 'b') AS a, "
+          .. "replace(123, 2, 'x') AS b, trim(' aba', 'a ') AS c, instr(NULL, 1) AS d, "
+          .. "instr(%s || 1, 1) AS e"
+        ):format(long)
+      ).body
+    )
+  end)
 
-  cluster.it(
-    "cannot make printf count for long, and gets an error if its result is too long",
-    function()
-      for _, call in ipairs {
-        "printf('%.20000000c', 'x')",
-        "FORMAT('%%%*d%-.*c', 1, 2, -20000000, 'x')",
-        "printf('%.9000000g%.9000000g')",
-      } do
-        refused(400, "precisions", sql("SELECT " .. call))
-      end
-      refused(
-        413,
-        "larger than block_bytes_max",
-        sql "SELECT length(printf('%20000000d', 1)) AS n"
-      )
-      assert.equal(
-        '[{"a":"1798295405000 ###  1.50%","b":"0"}]',
-        sql(
-          "SELECT printf('%d %.*c %5.2f%%', 1798295405000, 3, '#', 1.5) AS a, "
-            .. "format('%d%s') AS b, printf() AS c"
-        ).body
-      )
+  cluster.it("cannot give printf a huge precision or width", function()
+    for _, call in ipairs {
+      "printf('%.20000000c', 'x')",
+      "FORMAT('%%%*d%-.*c', 1, 2, -20000000, 'x')",
+      "printf('%.9000000g%.9000000g')",
+    } do
+      refused(400, "precisions", sql("SELECT " .. call))
     end
-  )
+    refused(
+      413,
+      "larger than block_bytes_max",
+      sql "SELECT length(printf('%20000000d', 1)) AS n"
+    )
+    assert.equal(
+      '[{"a":"1798295405000 ###  1.50%","b":"0"}]',
+      sql(
+        "SELECT printf('%d %.*c %5.2f%%', 1798295405000, 3, '#', 1.5) AS a, "
+          .. "format('%d%s') AS b, printf() AS c"
+      ).body
+    )
+  end)
 
   cluster.it("cannot return a gigabyte", function()
     refused(413, "larger than block_bytes_max", sql "SELECT zeroblob(1000000000)")
@@ -491,7 +485,7 @@ describe("an ad hoc statement", function()
     refused(413, "too much memory", sql(("SELECT length(max(%s)) FROM notes"):format(values)))
   end)
 
-  cluster.it("is ended when its client closes the connection", function()
+  cluster.it("is cancelled when its client closes the connection", function()
     local report <close> = streams.open(
       c,
       follower,
@@ -499,13 +493,13 @@ describe("an ad hoc statement", function()
       "authorization: Bearer " .. token "operate",
       encode { sql = FOREVER .. "SELECT count(*) FROM c" }
     )
-    -- The node cannot tell this from a close, and the spec can still read the answer.
+    -- The node cannot tell a shutdown from a close, but the spec can still read the response.
     report.socket:shutdown()
     report:sees "had shut down its side"
   end)
 
   cluster.it(
-    "ends at its timeout or when its connection breaks, and keeps no short one or write waiting",
+    "stops at its timeout or on disconnect, and blocks neither short statements nor writes",
     function()
       local endless = FOREVER .. "SELECT count(*) FROM c"
       refused(
@@ -544,7 +538,7 @@ describe("an ad hoc statement", function()
     end
   )
 
-  cluster.it("runs in the shell and at the prompt", function()
+  cluster.it("can be run with `moonclave sql` and in the REPL", function()
     local statement = "SELECT owner, n, done FROM notes WHERE owner = ? AND n > 1 ORDER BY n"
     assert.same(
       { 0, "owner  n  done\nann    2  false\nann    3  -\n2 rows\n" },
@@ -585,9 +579,9 @@ describe("an ad hoc statement", function()
   end)
 end)
 
-describe("a node whose file is deleted", function()
+describe("a node whose SQL database file is deleted", function()
   cluster.it(
-    "notices that at the next SELECT, and gives no wrong answer until it has a copy",
+    "notices at the next SELECT, and gives no wrong answer while it fetches a copy",
     function()
       local statement = "SELECT count(*) AS count FROM events"
       local before = sql(statement).body
@@ -609,7 +603,7 @@ describe("a node whose file is deleted", function()
   )
 end)
 
-describe("a consumer of a table", function()
+describe("a consumer of a SQL table", function()
   cluster.it("gets every row once, and in order, while leaders are killed", function()
     local seen, written, cursor, tag =
       0, tonumber(emit { count = 1 }), { _index = 0, _number = 0 }, ""
@@ -669,9 +663,9 @@ describe("a consumer of a table", function()
   end)
 end)
 
-describe("the WAL #extra", function()
+describe("the WAL of the SQL database #extra", function()
   cluster.it(
-    "is used again although a client does not read its result, and long SELECTs always overlap",
+    "is reset although a client does not read its result and long SELECTs always overlap",
     function()
       local alone <close> = cluster.started { nodes = 1, app = APP }
       local admin = bearer "mct1.admin.dev"
@@ -702,7 +696,7 @@ describe("the WAL #extra", function()
         local began = wal()
         repeat
           post("/v1/command/emit", { count = 20, padding = 100000 })
-          -- waits for the file
+          -- This SELECT waits until the rows have reached the database file.
           assert.equal(200, post("/v1/sql?timeout=30", { sql = "SELECT 1" }).status)
           local count, size = wal()
           assert.is_true(size < 1 << 30, "the WAL grows without end")

@@ -1,7 +1,7 @@
 -- api.tasks on real nodes: where and when they run, and that a stale leader's task changes nothing.
 local cluster = require "support.cluster"
 
--- a paused leader stays paused for this much longer
+-- Extra time for which a paused leader stays paused.
 local PAUSE_MS = tonumber(os.getenv "MOONCLAVE_PAUSE_MS") or 0
 
 local FSM = [[return {
@@ -55,7 +55,7 @@ describe("a task", function()
   local function status(c, name) return c:http(name, "GET", "/v1/status").body end
   local function printed(...) return (select(2, cluster.moonclave(...))) end
 
-  cluster.it("of a paused leader has its commands refused when the leader wakes up", function()
+  cluster.it("on a paused leader has its commands rejected when the leader resumes", function()
     local c <close> = start(
       3,
       [[
@@ -103,7 +103,7 @@ describe("a task", function()
   end)
 
   cluster.it(
-    "runs in one worker, and ends before its next version starts and before the node stops",
+    "runs in one worker, and ends before its next version starts or the node stops",
     function()
       local API = [[function api.tasks.work()
       local _ <close> = closing(function() print "<<end V>>" end)
@@ -126,7 +126,7 @@ describe("a task", function()
   )
 
   cluster.it(
-    "that raises starts again after growing pauses, and shows in status and health",
+    "that raises an error restarts with backoff, and appears in status and health",
     function()
       local c <close> = start(
         1,
@@ -165,7 +165,7 @@ describe("a task", function()
     end
   )
 
-  cluster.it("that stalls or kills its worker starts again in the next one", function()
+  cluster.it("that stalls or kills its worker restarts in a new worker", function()
     give "stall"
     give "kill"
     local c <close> = start(
@@ -180,7 +180,7 @@ describe("a task", function()
     logs(c, "n1", "stalled for api_stall_ms in task work.*crashed in task work.*<<works>>")
   end)
 
-  cluster.it("follows a live query", function()
+  cluster.it("can follow a live query", function()
     local c <close> = start(
       1,
       [[function api.tasks.work(task)

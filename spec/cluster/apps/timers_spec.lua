@@ -1,4 +1,4 @@
--- Timers in real processes, and what operators see of them.
+-- Timers in real processes, and how operators can observe them.
 local cluster = require "support.cluster"
 local shim = require "support.shim"
 
@@ -19,7 +19,7 @@ local function command(c, name, body)
 end
 
 describe("timers in a cluster", function()
-  cluster.it("show in the status, the metrics, the log, the events and a replay", function()
+  cluster.it("appear in the status, the metrics, the log, the events and a replay", function()
     local c <close> = cluster.started { nodes = 1, app = APP }
     command(c, "set", '{"ms":3600000}')
     command(c, "set", '{"ms":1,"name":"raise"}')
@@ -62,7 +62,7 @@ describe("timers in a cluster", function()
     assert.same({ "false", 1 }, { get(c, "/v1/query/held"), number(c:status "n1", "pending") })
   end)
 
-  cluster.it("leave queries that do not depend on time with a follower", function()
+  cluster.it("let a follower answer the queries that do not depend on time", function()
     local c <close> = cluster.started { app = APP, flags = { "--follower-reads=1" } }
     command(c, "set", '{"ms":3600000}')
     local follower = c:others(c:leader())[1]
@@ -76,7 +76,7 @@ describe("timers in a cluster", function()
     assert.is_true(tonumber(get(c, "/v1/query/time", follower)) >= time + 30)
   end)
 
-  cluster.it("can be skipped when one of them kills the node", function()
+  cluster.it("can be skipped with `repair skip` when one of them halts the node", function()
     local c <close> =
       cluster.started { nodes = 1, app = APP, flags = { "--command-steps-max=100000000000" } }
     cluster.spawn(function() c:http("n1", "POST", "/v1/command/doom", "{}") end)

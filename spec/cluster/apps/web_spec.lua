@@ -1,6 +1,6 @@
--- What a web app needs around its handlers: public/, cookies, api.cors and api.secrets. The same
--- app runs on a cluster with a secret and on a node without one, because `dev` must refuse what
--- production refuses.
+-- The features that a web app needs besides its handlers: public/, cookies, api.cors and
+-- api.secrets. The same app runs on a cluster with a secret and on a node without one, because
+-- `dev` must reject the same requests as production.
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
@@ -143,7 +143,7 @@ describe("a web app", function()
     assert.equal(404, ask(c, "POST /app.js").status)
   end)
 
-  cluster.it("answers HEAD, and 304 for the current ETag", function()
+  cluster.it("answers HEAD, and returns 304 for the current ETag", function()
     local head = ask(closed, "HEAD /app.js").headers
     assert.same(
       { "9", "no-cache", "nosniff" },
@@ -166,7 +166,7 @@ describe("a web app", function()
     end
   end)
 
-  cluster.it("gives a handler its cookies", function()
+  cluster.it("passes the request's cookies to a handler", function()
     assert.equal("{}", ask(closed, "GET /cookies").body)
     assert.equal(
       '{"a":"1=2","b":"x; y","c":"","d":"4"}',
@@ -178,7 +178,7 @@ describe("a web app", function()
     )
   end)
 
-  on_both("refuses a cookie that comes from another site, and does nothing", function(c)
+  on_both("rejects a cross-site request with a cookie, and applies nothing", function(c)
     local function count() return ask(c, "GET /v1/query/count", { authorization = token }).body end
     local before = count()
     for _, headers in ipairs {
@@ -220,7 +220,7 @@ describe("a web app", function()
     )
   end)
 
-  on_both("answers preflights as api.cors says", function(c)
+  on_both("answers preflight requests according to api.cors", function(c)
     local function preflight(path, origin)
       return ask(
         c,
@@ -230,15 +230,12 @@ describe("a web app", function()
     end
     for _, path in ipairs { "/add", "/v1/command/add", "/v1/query/count", "/v1/client.js" } do
       local answer = preflight(path, APP)
-      assert.same(
-        { 204, APP, "true", "origin" },
-        {
-          answer.status,
-          answer.headers["access-control-allow-origin"],
-          answer.headers["access-control-allow-credentials"],
-          answer.headers.vary,
-        }
-      )
+      assert.same({ 204, APP, "true", "origin" }, {
+        answer.status,
+        answer.headers["access-control-allow-origin"],
+        answer.headers["access-control-allow-credentials"],
+        answer.headers.vary,
+      })
       assert.matches(
         "^authorization, .*, x%-own$",
         answer.headers["access-control-allow-headers"]
@@ -255,19 +252,22 @@ describe("a web app", function()
     end
   end)
 
-  on_both("lets a page of api.cors read a refusal that comes before the body", function(c)
-    local cases =
-      { [413] = "content-length: 999999999", [400] = "transfer-encoding: chunked\r\n\r\nx" }
-    for status, header in pairs(cases) do
-      local stream <close> =
-        streams.open(c, "n1", "/cookies", ("origin: %s\r\n%s"):format(APP, header))
-      stream:sees(
-        "^HTTP/1.1 " .. status .. ".*access%-control%-allow%-origin: " .. APP .. "\r\n.*<end>"
-      )
+  on_both(
+    "lets an origin in api.cors read an error that is sent before the body arrives",
+    function(c)
+      local cases =
+        { [413] = "content-length: 999999999", [400] = "transfer-encoding: chunked\r\n\r\nx" }
+      for status, header in pairs(cases) do
+        local stream <close> =
+          streams.open(c, "n1", "/cookies", ("origin: %s\r\n%s"):format(APP, header))
+        stream:sees(
+          "^HTTP/1.1 " .. status .. ".*access%-control%-allow%-origin: " .. APP .. "\r\n.*<end>"
+        )
+      end
     end
-  end)
+  )
 
-  on_both("gives a page of api.cors no role, and none of the operators' paths", function(c)
+  on_both("gives an origin in api.cors no role and no access to operator paths", function(c)
     assert.equal(401, ask(c, "POST /v1/command/add", { origin = APP }).status)
     for _, line in ipairs {
       "GET /v1/status",
@@ -281,7 +281,7 @@ describe("a web app", function()
     end
   end)
 
-  cluster.it("has its secrets, which are in no log, data folder or backup", function()
+  cluster.it("can read its secrets, which appear in no log, data folder or backup", function()
     assert.equal(
       "value-of-the-variable value of the file",
       ask(closed, "GET /secret/FROM_FILE").body
@@ -308,7 +308,7 @@ describe("a web app", function()
   end)
 
   cluster.it(
-    "is not deployed while a node lacks a secret; deploy and check name what is left out",
+    "is not deployed while a node lacks a secret, and deploy and check list omitted files",
     function()
       local etag = ask(closed, "GET /app.js").headers.etag
       write { ["api.lua"] = API:format '"NEW"', ["public/app.js"] = "new" }
@@ -330,7 +330,7 @@ describe("a web app", function()
   )
 
   cluster.it(
-    "runs no handler on a node that has started without a secret, and health names the secret",
+    "runs no handler on a node that started without one of its secrets, and health names it",
     function()
       open:stop "n1"
       open.options.wrap = nil
@@ -345,7 +345,7 @@ describe("a web app", function()
     end
   )
 
-  cluster.it("is checked with more than 64 modules", function()
+  cluster.it("passes `moonclave check` with more than 64 modules", function()
     local modules = {}
     for i = 1, 70 do
       modules[("many/m%d.lua"):format(i)] = "return {}"
@@ -356,7 +356,7 @@ describe("a web app", function()
     assert.equal(0, code, text)
   end)
 
-  cluster.it("is refused with a secrets.lua", function()
+  cluster.it("cannot be deployed with a file named secrets.lua", function()
     write { ["secrets.lua"] = "return { key = 'x' }" }
     local code, text = operate("deploy", app, "-y")
     os.remove(app .. "/secrets.lua")
@@ -368,7 +368,7 @@ describe("a web app", function()
   end)
 
   cluster.it(
-    'with the origin "*" refuses cookies, and calls an OPTIONS route without a token',
+    'that allows the origin "*" rejects cookies, and runs an OPTIONS route without a token',
     function()
       write {
         ["api.lua"] = [[return { cors = { origins = { "*" } },
@@ -377,14 +377,11 @@ describe("a web app", function()
       assert.equal(0, (operate("deploy", app, "-y")))
       local answer =
         ask(closed, "GET /v1/query/count", { origin = EVIL, authorization = token })
-      assert.same(
-        { 200, EVIL, nil },
-        {
-          answer.status,
-          answer.headers["access-control-allow-origin"],
-          answer.headers["access-control-allow-credentials"],
-        }
-      )
+      assert.same({ 200, EVIL, nil }, {
+        answer.status,
+        answer.headers["access-control-allow-origin"],
+        answer.headers["access-control-allow-credentials"],
+      })
       assert.equal(
         403,
         ask(

@@ -1,5 +1,5 @@
--- States that differ, on real processes: a debugger changes a byte, or a C library computes another
--- remainder.
+-- Divergent states in real processes, caused by overwriting a byte of a node's memory, or by a C
+-- library that computes a different remainder.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local shim = require "support.shim"
@@ -41,7 +41,7 @@ local function answers(c, name, query, body)
   )
 end
 
--- `prices`: what the command `price` computes on some nodes.
+-- `prices` maps a node's name to the wrong value that the command `price` computes on that node.
 local function start(nodes, prices)
   local c = cluster.new {
     nodes = nodes,
@@ -59,7 +59,7 @@ local function start(nodes, prices)
   return c
 end
 
--- Changes the owner's name in the memory of a node. false: this system forbids that.
+-- Changes the owner's name in the memory of a node. Returns false if this system forbids that.
 local function overwrite(c, name)
   local folder = "/proc/" .. c.nodes[name].process.pid
   local memory <close> = io.open(folder .. "/mem", "r+b")
@@ -80,7 +80,7 @@ local function overwrite(c, name)
   return true
 end
 
-describe("a byte that changes in memory", function()
+describe("a corrupted byte in memory", function()
   cluster.it("is found and repaired in an idle leader, which keeps the evidence", function()
     local c <close> = start(3)
     c:start()
@@ -105,7 +105,7 @@ describe("a byte that changes in memory", function()
   end)
 
   cluster.it(
-    "gets into no snapshot; the only node stops, and starts with the right state",
+    "never reaches a snapshot: a single node stops, and restarts with the correct state",
     function()
       local c <close> = start(1)
       table.insert(c.flags, "--compare-states=0")
@@ -123,81 +123,87 @@ describe("a byte that changes in memory", function()
   )
 end)
 
-describe("a node that computes differently", function()
-  cluster.it("is outvoted, and tells the entry, the key and both values", function()
-    local c <close> = start(3, { n2 = "8.5" })
-    c:start()
-    local live = c:http("n2", "GET", "/v1/query/cost?wait=0s").body
-    post(c, "n1", "price", '{"x":4}')
-    post(c, "n1", "count")
-    cluster.eventually("a live query has the repaired result", function()
-      live = c:http(
-        "n2",
-        "GET",
-        "/v1/query/cost?wait=1s&after=" .. (live:match '"tag":"(.-)"' or "")
-      ).body
-      return live:find '"result":8%.0', live
-    end)
-    logs(c, "n2", "divergence-first.backup")
-    answers(c, "n2", "cost", "8.0")
-    local index =
-      cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
-    has(
-      c:http("n2", "GET", "/v1/health").body,
-      "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0"
-    )
-    reader.quotes("operating", "the state diverged", c:log "n2")
-    assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
-    for _, name in ipairs(c:others "n2") do
-      assert.is_nil(c:log(name):find "the state diverged")
-    end
-    has(
-      select(2, run("repair", "choose", "n2", "--yes", "--addr", c:address "n1")),
-      "there is nothing to choose"
-    )
-
-    c:kill "n2" -- as if in the middle of the repair
-    cluster.write_file(c.nodes.n2.data .. "/diverged", "")
-    has(
-      select(2, run("repair", "doctor", c.nodes.n2.data, "--alone")),
-      "the state of n2 has diverged"
-    )
-    has(
-      select(2, run("repair", "recover", c.nodes.n2.data, "--yes")),
-      "/diverged to accept this state"
-    )
-    c:start "n2"
-    logs(c, "n2", "divergence-last.backup")
-    answers(c, "n2", "cost", "8.0")
-  end)
-
-  cluster.it("says which answered command the repair undoes, if it was the leader", function()
-    local c <close> = start(3, { n2 = "8.5" })
-    c:start()
-    cluster.eventually(
-      "n2 leads",
-      function()
-        return c:leader() == "n2"
-          or run("member", "transfer", "n2", "--addr", c:address "n2") == 0
+describe("a node that computes a different result", function()
+  cluster.it(
+    "is outvoted and repaired, and reports the entry, the key and both values",
+    function()
+      local c <close> = start(3, { n2 = "8.5" })
+      c:start()
+      local live = c:http("n2", "GET", "/v1/query/cost?wait=0s").body
+      post(c, "n1", "price", '{"x":4}')
+      post(c, "n1", "count")
+      cluster.eventually("a live query has the repaired result", function()
+        live = c:http(
+          "n2",
+          "GET",
+          "/v1/query/cost?wait=1s&after=" .. (live:match '"tag":"(.-)"' or "")
+        ).body
+        return live:find '"result":8%.0', live
+      end)
+      logs(c, "n2", "divergence-first.backup")
+      answers(c, "n2", "cost", "8.0")
+      local index =
+        cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
+      has(
+        c:http("n2", "GET", "/v1/health").body,
+        "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0"
+      )
+      reader.quotes("operating", "the state diverged", c:log "n2")
+      assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
+      for _, name in ipairs(c:others "n2") do
+        assert.is_nil(c:log(name):find "the state diverged")
       end
-    )
-    assert.are.equal(200, post(c, "n2", "price", '{"x":4}').status)
-    logs(c, "n2", "divergence-first.backup")
-    answers(c, "n2", "cost", "8.0")
-    local index =
-      cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
-    local told = "answered 'price' at entry "
-      .. index
-      .. " with ok, and the repair undoes that outcome"
-    has(c:log "n2", told)
-    reader.quotes("operating", "this node answered", c:log "n2")
-    cluster.eventually("health tells it, whichever node is asked", function()
-      local _, text = run("health", "--addr", c:address "n1")
-      return text:find(told, 1, true) and text:find "degraded", text
-    end)
-  end)
+      has(
+        select(2, run("repair", "choose", "n2", "--yes", "--addr", c:address "n1")),
+        "there is nothing to choose"
+      )
 
-  cluster.it("stops if it cannot record that on its disk", function()
+      c:kill "n2" -- as if in the middle of the repair
+      cluster.write_file(c.nodes.n2.data .. "/diverged", "")
+      has(
+        select(2, run("repair", "doctor", c.nodes.n2.data, "--alone")),
+        "the state of n2 has diverged"
+      )
+      has(
+        select(2, run("repair", "recover", c.nodes.n2.data, "--yes")),
+        "/diverged to accept this state"
+      )
+      c:start "n2"
+      logs(c, "n2", "divergence-last.backup")
+      answers(c, "n2", "cost", "8.0")
+    end
+  )
+
+  cluster.it(
+    "reports which acknowledged command the repair reverses, if it was the leader",
+    function()
+      local c <close> = start(3, { n2 = "8.5" })
+      c:start()
+      cluster.eventually(
+        "n2 leads",
+        function()
+          return c:leader() == "n2"
+            or run("member", "transfer", "n2", "--addr", c:address "n2") == 0
+        end
+      )
+      assert.are.equal(200, post(c, "n2", "price", '{"x":4}').status)
+      logs(c, "n2", "divergence-first.backup")
+      answers(c, "n2", "cost", "8.0")
+      local index =
+        cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
+      local told = "answered 'price' at entry "
+        .. index
+        .. " with ok, and the repair undoes that outcome"
+      has(c:log "n2", told)
+      reader.quotes("operating", "this node answered", c:log "n2")
+      cluster.eventually("health tells it, whichever node is asked", function()
+        local _, text = run("health", "--addr", c:address "n1")
+        return text:find(told, 1, true) and text:find "degraded", text
+      end)
+    end
+  )
+
+  cluster.it("stops if it cannot record the divergence on its disk", function()
     local c <close> = start(3, { n2 = "8.5" })
     c:start()
     assert(os.execute(("ln -s missing/file %s/diverged"):format(c.nodes.n2.data)))
@@ -224,7 +230,7 @@ describe("a node that computes differently", function()
   end)
 
   cluster.it(
-    "stops all requests where no majority agrees, until an operator chooses",
+    "stops all requests if no majority agrees, until an operator chooses a state",
     function()
       local c <close> = start(3, { n2 = "8.5", n3 = "9.5" })
       c:start()

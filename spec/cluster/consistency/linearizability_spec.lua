@@ -1,5 +1,5 @@
--- Clients at work on every node while nodes are killed and stopped: what they saw is checked for
--- linearizability.
+-- Clients send requests to every node while nodes are killed and paused. Their history is then
+-- checked for linearizability.
 local cluster = require "support.cluster"
 local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
@@ -8,8 +8,8 @@ local uv = require "luv"
 
 local KEYS = { "a", "b", "c" }
 
--- Asks until `going()` is false, one request after another, of a node drawn for each; notes each
--- operation.
+-- Sends requests one at a time to random nodes until `going()` returns false, and records each
+-- operation in `history`.
 local function client(c, name, seed, history, going)
   local random, count = generator(seed), 0
   while going() do
@@ -48,7 +48,7 @@ local function client(c, name, seed, history, going)
   end
 end
 
--- One fault after another, each undone before the next.
+-- Injects one fault at a time, and ends each fault before the next begins.
 local function faults(c, random, rounds, enough)
   for _ = 1, rounds do
     enough()
@@ -69,7 +69,7 @@ local function faults(c, random, rounds, enough)
   end
 end
 
-describe("what clients saw while nodes were killed and stopped", function()
+describe("the client history while nodes are killed and paused", function()
   for _, seed in ipairs { 1, 2 } do
     cluster.it("is linearizable (seed " .. seed .. ")", function()
       local c <close> = cluster.started {
@@ -109,7 +109,7 @@ describe("what clients saw while nodes were killed and stopped", function()
       assert.is_true(counts.ok >= 400, "only " .. counts.ok .. " operations succeeded")
       local result, explanation = linearizable.check(history)
       assert.is_true(result, tostring(explanation))
-      -- Every node holds the same in the end.
+      -- In the end, every node returns the same values.
       for _, key in ipairs(KEYS) do
         local seen = {}
         for i, name in ipairs(c.names) do

@@ -16,7 +16,7 @@ local function without_fma(_, name, program, arguments)
     { "GLIBC_TUNABLES=glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2", program, table.unpack(arguments) }
 end
 
-cluster.it("powers are the same with and without fused multiply-add", function()
+cluster.it("nodes with and without fused multiply-add compute the same powers", function()
   cluster.in_folder(function(folder)
     cluster.write_file(folder .. "/fsm.lua", APP)
     local c <close> = cluster.started { nodes = 3, app = folder, wrap = without_fma }

@@ -1,6 +1,6 @@
--- What a retry gets from real nodes: refusals that mean "try again", handlers that run twice, and
--- callers that must not meet in each other's keys and sessions. Requests go to every node in turn,
--- so most of them are forwarded.
+-- Retries against real nodes: rejections that mean "try again", handlers that run twice, and the
+-- isolation of one caller's idempotency keys and sessions from another's. Requests go to the nodes
+-- in rotation, so most of them are forwarded.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
@@ -68,8 +68,8 @@ describe("with tokens and three nodes", function()
     return assert(secret.token(file, "write", name, until_s or FOREVER))
   end
 
-  -- Asks the next node as `who`, a token's name or nil. Returns the body of a result, or "STATUS
-  -- CODE" of an error.
+  -- Sends a request to the next node as `who`, a token's name or nil. Returns the body on success,
+  -- or "STATUS CODE" on error.
   local function ask(who, line, body, headers)
     local method, path = line:match "(%S+) (%S+)"
     local all = { authorization = who and "Bearer " .. token(who) }
@@ -133,8 +133,8 @@ describe("with tokens and three nodes", function()
     end)
   end)
 
-  describe("a refusal by the app", function()
-    cluster.it("that means 'try again' is not kept under a key or in a session", function()
+  describe("a rejection by the app", function()
+    cluster.it("that means 'try again' is not stored under a key or in a session", function()
       local session = open "ann"
       for i, case in ipairs {
         { LIMITED, "429 rate_limited" },
@@ -152,14 +152,14 @@ describe("with tokens and three nodes", function()
       end
     end)
 
-    cluster.it("of any other kind is the answer to every retry", function()
+    cluster.it("of any other kind is returned to every retry", function()
       refuse("sold", '{"code":"sold_out","status":410}')
       assert.equal("410 sold_out", add("ann", "sold", key "sold"))
       allow "sold"
       assert.equal("410 sold_out", add("ann", "sold", key "sold"))
     end)
 
-    cluster.it("that means 'try again' is not kept over msgpack-RPC either", function()
+    cluster.it("that means 'try again' is not stored over msgpack-RPC either", function()
       local client <close> = connect("ann", "n2")
       refuse("rpc", LIMITED)
       assert.equal(
@@ -172,7 +172,7 @@ describe("with tokens and three nodes", function()
   end)
 
   describe("a retried handler", function()
-    cluster.it("that makes a token answers with the token that is stored", function()
+    cluster.it("that generates a random token returns the token that was stored", function()
       local first = ask("ann", "POST /login", "ann", key "login")
       assert.matches('^{"token":"%x+"}$', first)
       for i = 1, 3 do
@@ -185,7 +185,7 @@ describe("with tokens and three nodes", function()
     end)
 
     cluster.it(
-      "refuses another request under the same key, even if it makes the same command",
+      "rejects a different request with the same key, even if the command is the same",
       function()
         assert.matches("token", ask("ann", "POST /login", "cid", key "other"))
         assert.equal("409 idempotency_conflict", ask("ann", "POST /login", "dan", key "other"))
@@ -218,7 +218,7 @@ describe("with tokens and three nodes", function()
       end
     )
 
-    cluster.it("goes on at the command that was refused with 429", function()
+    cluster.it("resumes at the command that was rejected with 429", function()
       local before = tonumber(count "first")
       refuse("second", LIMITED)
       assert.equal("429 rate_limited", ask("ann", "POST /both", "", key "both"))
@@ -229,7 +229,7 @@ describe("with tokens and three nodes", function()
       end
     end)
 
-    cluster.it("keeps to the command that it sent in place of a refused one", function()
+    cluster.it("repeats the command that it sent in place of a rejected one", function()
       refuse("cheap", LIMITED)
       assert.equal('["dear"]', ask("ann", "POST /either", "", key "either"))
       allow "cheap"
@@ -237,23 +237,23 @@ describe("with tokens and three nodes", function()
       assert.same({ "0", "1" }, { count "cheap", count "dear" })
     end)
 
-    cluster.it("does a command once that it has sent again by itself", function()
+    cluster.it("applies a command only once although the handler itself resent it", function()
       refuse("handler", LIMITED)
       for _ = 1, 2 do
         assert.equal("1", ask("ann", "POST /insist", "", key "handler"))
       end
     end)
 
-    cluster.it("is refused if a query has led it to another command", function()
+    cluster.it("is rejected if a query has led it to send a different command", function()
       assert.equal("1", ask("ann", "POST /next", "", key "next"))
       assert.equal("409 idempotency_conflict", ask("ann", "POST /next", "", key "next"))
       assert.same({ "1", "0" }, { count "a", count "b" })
     end)
   end)
 
-  describe("a key", function()
+  describe("an idempotency key", function()
     cluster.it(
-      "belongs to its token's name, over HTTP, over msgpack-RPC and in handlers",
+      "is scoped to the token's name over HTTP, over msgpack-RPC and in handlers",
       function()
         assert.equal("1", add("ann", "orders", key "order-1"))
         assert.equal("2", add("bob", "orders", key "order-1"))
@@ -274,19 +274,20 @@ describe("with tokens and three nodes", function()
       end
     )
 
-    cluster.it("of a token named operator is not the key of the secret's holders", function()
-      local client <close> = assert(
-        moonclave.connect {
+    cluster.it(
+      "of a token named operator is separate from keys used with the secret",
+      function()
+        local client <close> = assert(moonclave.connect {
           addresses = { "127.0.0.1:" .. c.nodes.n1.port },
           secret_file = file,
-        }
-      )
-      assert.equal(1, client:propose("add", { name = "operators" }, { key = "op" }))
-      assert.equal("2", add("operator", "operators", key "op"))
-    end)
+        })
+        assert.equal(1, client:propose("add", { name = "operators" }, { key = "op" }))
+        assert.equal("2", add("operator", "operators", key "op"))
+      end
+    )
 
     cluster.it(
-      "that the app has chosen is the same in handlers and tasks, and no client's",
+      "chosen by the app is shared by handlers and tasks, but not with clients",
       function()
         cluster.eventually("the task has run", function() return count "daily" == "1" end)
         assert.same({ "1", "1" }, { ask("ann", "POST /daily"), ask("bob", "POST /daily") })
@@ -294,20 +295,23 @@ describe("with tokens and three nodes", function()
       end
     )
 
-    cluster.it("of a client without a token is long, and is no token's key", function()
-      local long = "9b2e4c1e-7f3a-4d58"
-      assert.equal("400 bad_request", ask(nil, "POST /login", "hal", key "order-1"))
-      local first = ask(nil, "POST /login", "hal", key(long))
-      assert.matches("token", first)
-      assert.equal(first, ask(nil, "POST /login", "hal", key(long)))
-      local anns = ask("ann", "POST /login", "hal", key(long))
-      assert.matches("token", anns)
-      assert.are_not.equal(first, anns)
-    end)
+    cluster.it(
+      "of an anonymous client must be long, and is separate from every token's keys",
+      function()
+        local long = "9b2e4c1e-7f3a-4d58"
+        assert.equal("400 bad_request", ask(nil, "POST /login", "hal", key "order-1"))
+        local first = ask(nil, "POST /login", "hal", key(long))
+        assert.matches("token", first)
+        assert.equal(first, ask(nil, "POST /login", "hal", key(long)))
+        local anns = ask("ann", "POST /login", "hal", key(long))
+        assert.matches("token", anns)
+        assert.are_not.equal(first, anns)
+      end
+    )
   end)
 
   describe("a session", function()
-    cluster.it("does not exist for a token of another name", function()
+    cluster.it("is invisible to a token with another name", function()
       local id = open "ann"
       assert.equal("1", add("ann", "mine", numbered(id, 1)))
       local client <close> = connect("bob", "n2")
@@ -327,7 +331,7 @@ describe("with tokens and three nodes", function()
     end)
 
     cluster.it(
-      "of api.lua serves all clients of its handlers, and none of them directly",
+      "opened by api.lua serves all clients of its handlers, but none directly",
       function()
         local id = ask("ann", "POST /shared"):match '"session":(%d+)'
         for sum = 2, 4 do
@@ -338,7 +342,7 @@ describe("with tokens and three nodes", function()
       end
     )
 
-    cluster.it("that a handler passes on is its client's", function()
+    cluster.it("that a handler passes on still belongs to the client", function()
       local id = open "ann"
       assert.same(
         { "1", "1" },

@@ -1,5 +1,5 @@
--- Exactly once, with real processes: clients that send again through kill -9 of leaders, and keys
--- at every node.
+-- Exactly-once commands with real processes: clients retry while leaders are killed with SIGKILL,
+-- and use their sessions and idempotency keys on every node.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local uv = require "luv"
@@ -16,13 +16,13 @@ local function counter(flags)
   return cluster.new { app = COUNTER, flags = all }
 end
 
--- Whether an answer is an outcome: everything that says "not now" or "unknown" is sent again.
+-- Returns true if the response is final. Responses that mean "try later" or "unknown" are retried.
 local function is_outcome(answer)
   return answer and answer.status ~= 503 and answer.status ~= 504 and answer.status ~= 429
 end
 
--- Sends a request to one node after the other until there is an outcome. The answer, and how often
--- it was sent.
+-- Sends a request to random nodes until the response is final. Returns the response and the number
+-- of attempts.
 local function until_done(c, connections, method, path, body, headers)
   local sent = 0
   local answer = cluster.eventually("an outcome of " .. path, function()
@@ -49,8 +49,8 @@ local function open(c, connections)
   return answer.body:match '"session":(%d+)'
 end
 
--- Runs the clients while leaders are killed and started again; each client(done) works until done()
--- is true.
+-- Runs the clients while leaders are killed and restarted. Each client(done) works until done()
+-- returns true.
 local function through_kills(c, clients)
   local kills, finished = 0, false
   local bodies = {
@@ -75,7 +75,8 @@ local function through_kills(c, clients)
   return kills
 end
 
--- The replies of `add` to one counter, each command done once: 1 to n, each of them once.
+-- Checks the replies of `add` on one counter. If each command was applied once, they are the
+-- numbers 1 to n.
 local function each_once(replies)
   table.sort(replies)
   for i, reply in ipairs(replies) do
@@ -88,7 +89,7 @@ local function total(c)
   return tonumber(answer.body)
 end
 
-describe("clients that send again through kill -9 of leaders", function()
+describe("clients that retry while leaders are killed", function()
   for name, headers_of in pairs {
     ["in sessions"] = function(session, sequence)
       return { ["moonclave-session"] = session, ["moonclave-sequence"] = sequence }
@@ -97,7 +98,7 @@ describe("clients that send again through kill -9 of leaders", function()
       return { ["idempotency-key"] = ('"%s/%d"'):format(session, sequence) }
     end,
   } do
-    cluster.it("have each command done once, " .. name, function()
+    cluster.it("have each command applied exactly once, " .. name, function()
       local c <close> = counter()
       c:start()
       local replies, resent, clients = {}, 0, {}
@@ -146,7 +147,7 @@ end)
 
 describe("an Idempotency-Key", function()
   cluster.it(
-    "is the same at every node, at once and one after the other, across restarts of all",
+    "deduplicates concurrent and later requests on every node, even after a full restart",
     function()
       local c <close> = counter()
       c:start()
@@ -192,7 +193,7 @@ describe("an Idempotency-Key", function()
   )
 
   cluster.it(
-    "covers the commands of a handler of api.lua, and cluster.session counts its own",
+    "covers all commands of a handler, and cluster.session numbers its own commands",
     function()
       local folder = cluster.folder()
       cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
@@ -245,7 +246,7 @@ end)
 
 describe("sessions over HTTP", function()
   cluster.it(
-    "are opened, renewed and closed at any node, and refused where they are none",
+    "can be opened, renewed and closed on any node, and invalid ones are rejected",
     function()
       local c <close> = counter { "--session-timeout-ms=60000", "--session-window=4" }
       c:start()
@@ -321,7 +322,7 @@ end)
 local function rpc(port)
   local self = { socket = uv.new_tcp(), buffer = "", id = 0 }
   cluster.await(function(resume) self.socket:connect("127.0.0.1", port, resume) end)
-  -- error, result
+  -- Returns the error and the result.
   function self.call(method, ...)
     self.id = self.id + 1
     local params = { ... }
@@ -343,7 +344,7 @@ local function rpc(port)
 end
 
 describe("sessions over msgpack-RPC", function()
-  cluster.it("are opened, used, renewed and closed by a stock client", function()
+  cluster.it("can be opened, used, renewed and closed by a generic client", function()
     local c <close> = counter()
     c:start()
     local one, two = rpc(c.nodes.n1.port), rpc(c.nodes.n2.port)

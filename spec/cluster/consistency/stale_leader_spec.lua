@@ -1,14 +1,14 @@
--- A leader that was stopped while others went on must not answer from the past.
+-- A leader that was paused while the other nodes made progress must not return stale answers.
 local cluster = require "support.cluster"
 
-describe("a read waiting in a stopped leader's socket", function()
-  cluster.it("gets the newer value or an error when the process goes on", function()
+describe("a read waiting in a paused leader's socket", function()
+  cluster.it("gets the newer value or an error when the leader resumes", function()
     local c <close> =
       cluster.started { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50" } }
     local old = c:leader()
     assert.are.equal(200, assert(c:http(old, "PUT", "/kv/x", "old")).status)
 
-    -- A connection that is established and warm, so that the read waits in the socket's buffer.
+    -- The connection is already established, so that the read waits in the socket's buffer.
     local warm = c:client(old)
     assert.are.equal("old", assert(warm:request("GET", "/kv/x")).body)
     c:signal(old, "sigstop")
@@ -47,8 +47,8 @@ describe("a read waiting in a stopped leader's socket", function()
   end)
 end)
 
-describe("a write waiting in a stopped leader's socket", function()
-  cluster.it("is done, or said not to be done, or unknown: and what it says is true", function()
+describe("a write waiting in a paused leader's socket", function()
+  cluster.it("is truthfully reported as applied, not applied or unknown", function()
     local c <close> = cluster.started {
       flags = {
         "--election-timeout-ms=300",

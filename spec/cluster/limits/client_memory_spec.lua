@@ -154,7 +154,7 @@ describe("readers that stall", function()
     assert.equal(0, self:metric "clients_closed_total")
   end, { budget = "64MiB" })
 
-  scenario("share one copy of an equal answer on every port #extra", function(self, crowd)
+  scenario("share one copy of identical responses on every port #extra", function(self, crowd)
     for _ = 1, 10 do
       crowd:open(self.http, get("text?size=" .. MIB)):read_until "vvv"
       crowd:open(self.rpc, call(1, "text", { size = MIB })):read_until "vvv"
@@ -196,7 +196,7 @@ describe("readers that stall", function()
   end
 
   scenario(
-    "are closed if results of commands pile up, and the commands stay done",
+    "are closed if command results pile up, and the commands remain applied",
     function(self, crowd)
       for _ = 1, 60 do
         crowd:open(self.http, "POST /v1/command/fetch HTTP/1.1\r\n\r\n")
@@ -211,7 +211,7 @@ describe("readers that stall", function()
   )
 end)
 
-describe("the memory limit", function()
+describe("the client memory limit", function()
   scenario(
     "of a connection rejects its large results until it has read the others",
     function(self, crowd)
@@ -347,24 +347,28 @@ describe("uploads that stall", function()
   end)
 end)
 
-describe("clients that together need more than the budget", function()
-  scenario("are all served if they try again, also through other nodes #extra", function(self)
-    local clients = {}
-    for i = 1, 18 do
-      clients[#clients + 1] = function()
-        local body = ('{"text":"%s"}'):format(("w"):rep(400000))
-        assert.equal("400000", self:insist("POST", "/v1/command/write", body))
+describe("clients that together need more than client_memory_max", function()
+  scenario(
+    "are all served if they retry, even when requests are forwarded #extra",
+    function(self)
+      local clients = {}
+      for i = 1, 18 do
+        clients[#clients + 1] = function()
+          local body = ('{"text":"%s"}'):format(("w"):rep(400000))
+          assert.equal("400000", self:insist("POST", "/v1/command/write", body))
+        end
+        clients[#clients + 1] = function()
+          local body = self:insist("GET", "/v1/query/text?size=800000&last=" .. i)
+          assert(body == '"' .. ("v"):rep(800000) .. i .. '"', body:sub(1, 300))
+        end
       end
-      clients[#clients + 1] = function()
-        local body = self:insist("GET", "/v1/query/text?size=800000&last=" .. i)
-        assert(body == '"' .. ("v"):rep(800000) .. i .. '"', body:sub(1, 300))
+      if self.c:leader() == "n1" then
+        self.c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
       end
-    end
-    if self.c:leader() == "n1" then
-      self.c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
-    end
-    cluster.all(clients)
-  end, { nodes = 3 })
+      cluster.all(clients)
+    end,
+    { nodes = 3 }
+  )
 
   scenario("cannot make the node decode JSON that would not fit", function(self)
     local answer =
@@ -375,8 +379,8 @@ describe("clients that together need more than the budget", function()
   end)
 end)
 
-describe("a body of JSON", function()
-  cluster.it("is refused for its number of values before it is parsed", function()
+describe("a JSON body", function()
+  cluster.it("with too many values is rejected before it is parsed", function()
     local c <close> = cluster.new { nodes = 1 }
     c:start()
     local function post(body) return assert(c:http("n1", "POST", "/v1/query/get", body)) end
@@ -394,7 +398,7 @@ describe("a body of JSON", function()
 end)
 
 describe("a large answer", function()
-  cluster.it("with too many floats for JSON is an error, also in a stream", function()
+  cluster.it("with too many floats for JSON is an error, even in a stream", function()
     local c <close> = cluster.new { nodes = 1 }
     c.app = c.folder .. "/app.lua"
     cluster.write_file(
@@ -430,7 +434,7 @@ describe("a large answer", function()
     os.remove(curl.log)
   end)
 
-  cluster.it("arrives whole over TLS, also as the last one of its connection", function()
+  cluster.it("arrives complete over TLS, even if the connection then closes", function()
     local c <close> = cluster.new { nodes = 1 }
     shell.must(
       "cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 "
@@ -456,35 +460,42 @@ describe("a large answer", function()
   end)
 end)
 
-describe("the defaults of a node", function()
-  cluster.it("follow the memory of its control group, unless they are given #extra", function()
-    if not os.execute "unshare -rm mount -t tmpfs none /sys/fs/cgroup 2>/dev/null" then
-      return require "busted".pending "this machine has no mount namespaces for users"
-    end
-    local limited = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && "
-      .. 'echo 536870912 | tee memory.max >memory/memory.limit_in_bytes && exec "$0" "$@"'
-    local c <close> = cluster.started {
-      nodes = 1,
-      flags = { "--log-cache-bytes-max=50MiB" },
-      wrap = function(_, _, program, arguments)
-        return "unshare", { "-rm", "sh", "-c", limited, program, table.unpack(arguments) }
-      end,
-    }
-    local function value(name)
-      return tonumber(
-        c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)')
+describe("the default memory limits", function()
+  cluster.it(
+    "follow the node's control group, unless they are set explicitly #extra",
+    function()
+      if not os.execute "unshare -rm mount -t tmpfs none /sys/fs/cgroup 2>/dev/null" then
+        return require "busted".pending "this machine has no mount namespaces for users"
+      end
+      local limited = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && "
+        .. 'echo 536870912 | tee memory.max >memory/memory.limit_in_bytes && exec "$0" "$@"'
+      local c <close> = cluster.started {
+        nodes = 1,
+        flags = { "--log-cache-bytes-max=50MiB" },
+        wrap = function(_, _, program, arguments)
+          return "unshare", { "-rm", "sh", "-c", limited, program, table.unpack(arguments) }
+        end,
+      }
+      local function value(name)
+        return tonumber(
+          c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)')
+        )
+      end
+      assert.same(
+        { 64 * MIB, 32 * MIB, 50 * MIB },
+        {
+          value "client_memory_max",
+          value "uncommitted_bytes_max",
+          value "log_cache_bytes_max",
+        }
       )
+      for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
+        assert.equal(
+          200,
+          c:http("n1", "PATCH", "/v1/config", '{"client_memory_max":"' .. change[1] .. '"}').status
+        )
+        assert.equal(change[2], value "client_memory_max")
+      end
     end
-    assert.same(
-      { 64 * MIB, 32 * MIB, 50 * MIB },
-      { value "client_memory_max", value "uncommitted_bytes_max", value "log_cache_bytes_max" }
-    )
-    for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
-      assert.equal(
-        200,
-        c:http("n1", "PATCH", "/v1/config", '{"client_memory_max":"' .. change[1] .. '"}').status
-      )
-      assert.equal(change[2], value "client_memory_max")
-    end
-  end)
+  )
 end)

@@ -1,5 +1,5 @@
--- A node that has all the connections it may have still lets in operators, and every client with a
--- higher role.
+-- A node at its connection limit still admits operators, and any client with a higher role than the
+-- connected ones.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local secret = require "moonclave.secret"
@@ -8,8 +8,8 @@ local sockets = require "support.sockets"
 
 local FOREVER = 4102444800
 
--- Fills a node with event streams of a `read` token and with silent connections, and checks who
--- still gets in.
+-- Fills a node with idle connections and with event streams of a `read` token, and checks who can
+-- still connect.
 local function stays_open(options, streams)
   local c <close> = cluster.new(options)
   local file, node = c.folder .. "/secret", c.nodes.n1
@@ -55,22 +55,19 @@ local function stays_open(options, streams)
   expect.exit(0, run "snapshot")
 end
 
-describe("operators and higher roles get in", function()
+describe("operators and clients with higher roles can connect", function()
   cluster.it(
-    "when streams of a read token have taken clients_max",
+    "when the streams of a read token have reached clients_max",
     function() stays_open({ nodes = 1, flags = { "--clients-max=8" } }, 24) end
   )
 
-  cluster.it("when those streams have taken the file descriptors", function()
-    stays_open(
-      {
-        nodes = 1,
-        wrap = function(_, _, program, arguments)
-          return "/bin/sh",
-            { "-c", 'ulimit -n 128; exec "$0" "$@"', program, table.unpack(arguments) }
-        end,
-      },
-      150
-    )
+  cluster.it("when the streams of a read token use all file descriptors", function()
+    stays_open({
+      nodes = 1,
+      wrap = function(_, _, program, arguments)
+        return "/bin/sh",
+          { "-c", 'ulimit -n 128; exec "$0" "$@"', program, table.unpack(arguments) }
+      end,
+    }, 150)
   end)
 end)

@@ -1,6 +1,6 @@
--- One scenario for each row of the table of limits. A scenario comes near its limit and sees the
--- warning, exceeds the limit and sees the error with the way out, and then leaves the limit again
--- while the node keeps running.
+-- One scenario for each row of the table of limits. A scenario approaches its limit and sees the
+-- warning, exceeds the limit and sees an error that names the remedy, and then recovers while the
+-- node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -28,7 +28,7 @@ local RAISES = {
     .. "%s=... --addr NODE`",
 }
 
--- The way out of each limit, by the limit's name.
+-- The remedy for each limit, by the limit's name.
 local WAYS_OUT = {}
 local TABLE = cluster.read_file "src/base/limits.h"
 for name, rest in TABLE:gmatch '\n +X%([%u_]+, +"([%l_]+)",[^"]+"[^"]+", ([^\n]+)' do
@@ -36,7 +36,7 @@ for name, rest in TABLE:gmatch '\n +X%([%u_]+, +"([%l_]+)",[^"]+"[^"]+", ([^\n]+
   WAYS_OUT[name] = rest:match '^"([^"]+)"' .. (RAISES[macro] or ""):format(setting)
 end
 
--- A scenario's view of its limit, on the node `node` of the cluster `c`.
+-- Helper methods for a scenario. They test the limit `name` on the node `node` of the cluster `c`.
 local limit = {}
 limit.__index = limit
 
@@ -57,7 +57,7 @@ function limit:set(assignment)
   )
 end
 
--- Returns the use and the maximum, as the metrics have them.
+-- Returns the current use and the maximum, according to the metrics.
 function limit:use()
   local metrics = self:http("GET", "/metrics").body
   local function value(kind)
@@ -91,7 +91,7 @@ function limit:is_quiet()
   )
 end
 
--- `text` is the body of a refusal, or a log.
+-- `text` is the body of an error response, or a log.
 function limit:names_way_out(text)
   assert.matches(WAYS_OUT[self.name], text, 1, true)
   self.refused = true
@@ -110,28 +110,25 @@ local scenarios = {}
 -- otherwise.
 local function scenario(name, options, body)
   scenarios[name] = true
-  cluster.it(
-    name .. " warns first, names the way out, and is left without a restart",
-    function()
-      cluster.in_folder(function(folder)
-        cluster.write_file(folder .. "/fsm.lua", APP)
-        if options.api then cluster.write_file(folder .. "/api.lua", options.api) end
-        options.nodes, options.app = options.nodes or 1, options.app or folder
-        local c <close> = cluster.started(options)
-        local self = setmetatable({ name = name, c = c, node = c:leader() }, limit)
-        local process = c.nodes[self.node].process
-        assert.is_nil(self:warning())
-        body(self)
-        self:is_quiet()
-        assert.is_true(self.warned and self.refused and not process.exited)
-      end)
-    end
-  )
+  cluster.it(name .. " warns first, names its remedy, and clears without a restart", function()
+    cluster.in_folder(function(folder)
+      cluster.write_file(folder .. "/fsm.lua", APP)
+      if options.api then cluster.write_file(folder .. "/api.lua", options.api) end
+      options.nodes, options.app = options.nodes or 1, options.app or folder
+      local c <close> = cluster.started(options)
+      local self = setmetatable({ name = name, c = c, node = c:leader() }, limit)
+      local process = c.nodes[self.node].process
+      assert.is_nil(self:warning())
+      body(self)
+      self:is_quiet()
+      assert.is_true(self.warned and self.refused and not process.exited)
+    end)
+  end)
 end
 
 describe("the limit", function()
-  -- Stalled readers are closed when memory is short, so it is filled with what cannot be closed:
-  -- commands that wait for a follower that is stopped.
+  -- Stalled readers are closed when memory is short, so the spec fills it with requests that cannot
+  -- be closed: commands that wait for a paused follower.
   local small =
     { "--client-memory-max=64KiB", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
   scenario("client_memory", { nodes = 2, flags = small }, function(self)
@@ -329,8 +326,8 @@ describe("the limit", function()
     succeeds(self:command("put", '{"key":"b","size":20000}'))
   end)
 
-  -- The leader's only follower is stopped, so nothing is committed. The long election timeout keeps
-  -- the leader.
+  -- The leader's only follower is paused, so nothing is committed. The long election timeout keeps
+  -- the leader from stepping down.
   local flags =
     { "--uncommitted-bytes-max=20000", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
   scenario("uncommitted", { nodes = 2, flags = flags }, function(self)
@@ -371,7 +368,7 @@ describe("the limit", function()
     succeeds(self:http("POST", "/keep/390"))
   end)
 
-  it("of every row has a scenario, and the guide lists it", function()
+  it("in every row of limits.h has a scenario and is listed in the guide", function()
     local guide = cluster.read_file "lua/moonclave/guide/operating.md"
     local missing = {}
     for name in pairs(WAYS_OUT) do

@@ -1,6 +1,6 @@
--- Nodes that move to other addresses, and two that run under one name: real processes. What the
--- rules are is told in spec/host/members/addresses_spec.lua, and spec/sim moves nodes about by the
--- thousand.
+-- Real processes that move to other addresses, or that run under the same id.
+-- spec/host/members/addresses_spec.lua covers the rules in detail, and the simulator moves nodes at
+-- random.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 
@@ -16,8 +16,7 @@ end
 
 describe("a cluster of real processes", function()
   cluster.it(
-    "comes up by itself where all have other addresses, two of them each other's, "
-      .. "and lets a new server in",
+    "recovers when all addresses change, two by swapping, and admits a new node",
     function()
       local c <close> = cluster.started { nodes = 3, flags = FLAGS }
       assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
@@ -42,8 +41,7 @@ describe("a cluster of real processes", function()
   )
 
   cluster.it(
-    "keeps to the first of two processes with the data of one node, "
-      .. "and says once who else is at an address",
+    "rejects a second process with a node's data, and logs a foreign node only once",
     function()
       local c <close> = cluster.started { nodes = 3, flags = FLAGS }
       c:stop("n3")
@@ -76,7 +74,7 @@ describe("a cluster of real processes", function()
       )
       wait_for_addresses(c, "n1")
 
-      -- Where n3 was there is a node of another cluster now, which is called every second.
+      -- A node of another cluster now has n3's address, and n1 tries to connect to it every second.
       local function refusals()
         return select(
           2,

@@ -1,49 +1,46 @@
--- How a cluster begins, from the command lines that people type.
+-- Bootstrapping a cluster with the command lines that users type.
 local cluster = require "support.cluster"
 
-describe("the seed's three command lines", function()
-  cluster.it(
-    "make a cluster, with nothing but addresses in --peers and no app named",
-    function()
-      local c <close> = cluster.new { app = false }
-      local ids = { n1 = "node-aws-0", n2 = "node-aws-1", n3 = "node-aws-2" }
-      function c:arguments(name)
-        local node, peers = self.nodes[name], {}
-        for _, peer in ipairs(self.names) do
-          peers[#peers + 1] = "127.0.0.1:" .. self.nodes[peer].port
-        end
-        return {
-          "start",
-          "--addr=127.0.0.1:" .. node.port,
-          "--peers=" .. table.concat(peers, ","),
-          "--id=" .. ids[name],
-          "--http-port=" .. node.http_port,
-        }
+describe("three minimal `start` command lines", function()
+  cluster.it("form a cluster with only addresses in --peers and the default app", function()
+    local c <close> = cluster.new { app = false }
+    local ids = { n1 = "node-aws-0", n2 = "node-aws-1", n3 = "node-aws-2" }
+    function c:arguments(name)
+      local node, peers = self.nodes[name], {}
+      for _, peer in ipairs(self.names) do
+        peers[#peers + 1] = "127.0.0.1:" .. self.nodes[peer].port
       end
-      local start = c.launch
-      function c:launch(...) -- in a folder of its own: the default data folder is ./data/ID
-        local here = require "luv".cwd()
-        require "luv".chdir(self.folder)
-        start(self, ...)
-        require "luv".chdir(here)
-      end
-      c:start()
-      assert.are.equal(200, assert(c:http("n2", "PUT", "/kv/a", "1")).status)
-      assert.are.equal("1", assert(c:http("n3", "GET", "/kv/a")).body)
-      assert.are.equal(
-        200,
-        assert(c:http("n1", "POST", "/store", '{"key":"b","value":"<2>"}')).status
-      )
-      local page = assert(c:http("n2", "GET", "/inspect"))
-      assert.are.equal(200, page.status)
-      assert.is_truthy(page.body:find("&lt;2&gt;", 1, true), page.body)
-      assert.is_truthy(page.headers["content-type"]:find("text/html", 1, true))
-      local members = assert(c:http("n1", "GET", "/v1/members")).body
-      for _, id in pairs(ids) do
-        assert.is_truthy(members:find('"' .. id .. '"', 1, true), members)
-      end
+      return {
+        "start",
+        "--addr=127.0.0.1:" .. node.port,
+        "--peers=" .. table.concat(peers, ","),
+        "--id=" .. ids[name],
+        "--http-port=" .. node.http_port,
+      }
     end
-  )
+    local start = c.launch
+    function c:launch(...) -- in a folder of its own: the default data folder is ./data/ID
+      local here = require "luv".cwd()
+      require "luv".chdir(self.folder)
+      start(self, ...)
+      require "luv".chdir(here)
+    end
+    c:start()
+    assert.are.equal(200, assert(c:http("n2", "PUT", "/kv/a", "1")).status)
+    assert.are.equal("1", assert(c:http("n3", "GET", "/kv/a")).body)
+    assert.are.equal(
+      200,
+      assert(c:http("n1", "POST", "/store", '{"key":"b","value":"<2>"}')).status
+    )
+    local page = assert(c:http("n2", "GET", "/inspect"))
+    assert.are.equal(200, page.status)
+    assert.is_truthy(page.body:find("&lt;2&gt;", 1, true), page.body)
+    assert.is_truthy(page.headers["content-type"]:find("text/html", 1, true))
+    local members = assert(c:http("n1", "GET", "/v1/members")).body
+    for _, id in pairs(ids) do
+      assert.is_truthy(members:find('"' .. id .. '"', 1, true), members)
+    end
+  end)
 end)
 
 describe("an uninitialized cluster", function()
@@ -67,7 +64,7 @@ describe("an uninitialized cluster", function()
     assert.are.equal(200, assert(c:http("n3", "PUT", "/kv/a", "1")).status)
   end)
 
-  cluster.it("does not begin with differing lists of peers, and says which", function()
+  cluster.it("does not start if the lists of peers differ, and logs the reason", function()
     local c <close> = cluster.new { nodes = 2 }
     local arguments = c.arguments
     function c:arguments(name)
@@ -92,7 +89,7 @@ describe("an uninitialized cluster", function()
     assert.are.equal(503, assert(c:http("n1", "GET", "/readyz")).status)
   end)
 
-  cluster.it("of one node needs nobody", function()
+  cluster.it("of one node starts by itself", function()
     local c <close> = cluster.started { nodes = 1 }
     assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
   end)
@@ -100,8 +97,7 @@ end)
 
 describe("the app", function()
   cluster.it(
-    "is the one in the log: a node started later with another is warned and runs "
-      .. "the replicated one",
+    "in the log wins over a different app on the command line, with a warning",
     function()
       local c <close> = cluster.started { nodes = 1 }
       assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
@@ -118,7 +114,7 @@ describe("the app", function()
     end
   )
 
-  cluster.it("serves its commands and queries without an API of its own", function()
+  cluster.it("serves its commands and queries without an api.lua", function()
     local c <close> = cluster.started { app = require "luv".cwd() .. "/examples/counter.lua" }
     for i = 1, 6 do
       local answer = assert(

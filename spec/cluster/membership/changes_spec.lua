@@ -1,5 +1,5 @@
--- Members come and go under load: real processes; what clients saw meanwhile is linearizable and
--- nothing is lost.
+-- Real processes join and leave a cluster under load. The client history must be linearizable, and
+-- no write may be lost.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local linearizable = require "moonclave.linearizable"
@@ -27,8 +27,8 @@ local function stopped_by_itself(c, name)
   assert.is_truthy(c:log(name):find("was removed from the cluster", 1, true), c:log(name))
 end
 
--- A client that writes and reads keys of its own and shared ones, on whatever node is up; notes
--- what it saw.
+-- A client that appends to and reads shared keys on any running node, and records each operation in
+-- `history`.
 local function client(c, number, history, going)
   local count = 0
   while going() do
@@ -64,7 +64,8 @@ local function client(c, number, history, going)
   end
 end
 
--- Runs `change` while four clients are at work, then judges what they saw.
+-- Runs `change` while four clients send requests, and then checks that their history is
+-- linearizable.
 local function under_load(c, change)
   local history = {}
   cluster.with_clients(4, function(i, going) client(c, i, history, going) end, change)
@@ -79,7 +80,7 @@ end
 
 describe("a cluster of real processes", function()
   cluster.it(
-    "grows from one to three to five and shrinks to one, under load, with nothing lost",
+    "grows from one node to five and shrinks to one under load, losing nothing",
     function()
       local c <close> = cluster.started { nodes = 1, flags = FLAGS }
       under_load(c, function()
@@ -124,7 +125,7 @@ describe("a cluster of real processes", function()
     end)
   end)
 
-  cluster.it("lets a wiped server come back once it was removed", function()
+  cluster.it("lets a wiped server rejoin after it has been removed", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     assert.are.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
     c:kill "n3"
@@ -147,8 +148,7 @@ describe("a cluster of real processes", function()
   end)
 
   cluster.it(
-    "hands leadership over on request and when its leader is told to stop, "
-      .. "without an election's wait",
+    "transfers leadership on request and on SIGTERM, without an election timeout",
     function()
       local c <close> = cluster.started {
         nodes = 3,
@@ -173,7 +173,7 @@ describe("a cluster of real processes", function()
     end
   )
 
-  cluster.it("finds a server again under its new address", function()
+  cluster.it("reaches a server at the new address that `member address` sets", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local leader = c:leader()
     local mover = leader == "n3" and "n2" or "n3"
@@ -196,7 +196,7 @@ describe("a cluster of real processes", function()
     assert.are.equal(200, answer.status)
   end)
 
-  cluster.it("lets the one lead that has the highest priority", function()
+  cluster.it("makes the voter with the highest priority its leader", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local preferred = c:leader() == "n1" and "n2" or "n1"
     local at = "127.0.0.1:" .. c.nodes.n3.port
@@ -205,7 +205,7 @@ describe("a cluster of real processes", function()
     assert.are.same({ 0, preferred .. " has priority 10\n" }, { code, text })
     cluster.eventually(preferred .. " to lead", function() return c:leader() == preferred end)
     cluster.eventually("its priority is told", function()
-      -- a new leader's first entry may not be durable yet
+      -- A new leader's first entry may not be durable yet.
       local members = c:http(preferred, "GET", "/v1/members").body
       return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'),
         members
@@ -223,7 +223,7 @@ describe("a cluster of real processes", function()
     )
   end)
 
-  cluster.it("takes the key-value example's POST /config", function()
+  cluster.it("removes a member through the key-value example's POST /config", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local leader = c:leader()
     local victim = leader == "n3" and "n2" or "n3"

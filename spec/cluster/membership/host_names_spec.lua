@@ -1,6 +1,6 @@
--- Names that stand for several addresses, of which the first is dead: a stale line in the hosts
--- file, an address family that leads nowhere. Nodes find each other, and commands find nodes, by
--- the one that lives.
+-- Host names that resolve to several addresses, of which the first is dead, for example because of
+-- a stale line in the hosts file or an unreachable address family. Nodes and commands must use the
+-- address that works.
 local cluster = require "support.cluster"
 local shim = require "support.shim"
 local uv = require "luv"
@@ -12,8 +12,8 @@ if not shim.library() then
   return
 end
 
--- Nobody listens at one port of the dead address; at another one somebody does, and takes no
--- connection: who connects there hears nothing, as behind a firewall.
+-- Listens on `port` of the dead address with a full accept queue, so that a connection attempt gets
+-- no answer, as if a firewall dropped it. The other ports of that address refuse connections.
 local function silent(port)
   local server, guests = uv.new_tcp(), {}
   assert(server:bind(DEAD, port))
@@ -35,7 +35,7 @@ local function silent(port)
   })
 end
 
--- Each node listens on 127.0.0.1, and is known by a name that has a dead address before that.
+-- Each node listens on 127.0.0.1, and advertises a name that resolves to a dead address first.
 local function by_name(c, name, program, arguments)
   local known = { "start", "--advertise=" .. NAME .. ":" .. c.nodes[name].port }
   for i = 2, #arguments do
@@ -45,8 +45,8 @@ local function by_name(c, name, program, arguments)
   return shim.wrap(c, name, program, known)
 end
 
-describe("a name whose first address is dead", function()
-  cluster.it("leads to the node at the second, for nodes and for commands", function()
+describe("a host name whose first address is dead", function()
+  cluster.it("lets nodes and commands connect through its second address", function()
     local c <close> = cluster.new {
       nodes = 3,
       wrap = by_name,
@@ -70,25 +70,22 @@ describe("a name whose first address is dead", function()
     end
   end)
 
-  cluster.it(
-    "is given up while that is silent and the others cannot be reached at all",
-    function()
-      local c <close> = cluster.new {
-        nodes = 2,
-        wrap = by_name,
-        hosts = NAME .. "=" .. DEAD .. ",255.255.255.255",
-      }
-      local _ <close> = silent(c.nodes.n2.port)
-      c:launch "n1"
-      cluster.eventually(
-        "n1 gives it up",
-        function() return c:log "n1":find("no answer in time; still trying", 1, true) end,
-        10000
-      )
-    end
-  )
+  cluster.it("times out if that address is silent and the others are unreachable", function()
+    local c <close> = cluster.new {
+      nodes = 2,
+      wrap = by_name,
+      hosts = NAME .. "=" .. DEAD .. ",255.255.255.255",
+    }
+    local _ <close> = silent(c.nodes.n2.port)
+    c:launch "n1"
+    cluster.eventually(
+      "n1 gives it up",
+      function() return c:log "n1":find("no answer in time; still trying", 1, true) end,
+      10000
+    )
+  end)
 
-  cluster.it("is listened on with all its addresses", function()
+  cluster.it("makes a node listen on all of its local addresses", function()
     local c <close> = cluster.started {
       nodes = 1,
       hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
@@ -99,7 +96,7 @@ describe("a name whose first address is dead", function()
           end
         end
         arguments[#arguments + 1] = "--advertise=127.0.0.1:" .. c.nodes[name].port
-        -- for all that is known, others can reach the first
+        -- The node must assume that other machines can reach the first address.
         arguments[#arguments + 1] = "--insecure"
         return shim.wrap(c, name, program, arguments)
       end,

@@ -1,5 +1,5 @@
--- The membership policy among real processes: a cluster that heals by its app's policy.lua alone,
--- under load.
+-- Membership policies on real processes: a cluster under load heals using only its app's
+-- policy.lua.
 local cluster = require "support.cluster"
 
 local FLAGS = {
@@ -43,8 +43,8 @@ local function logs(c)
   return table.concat(list, "\n")
 end
 
--- Writes keys of its own to any node that is up until it is over; notes those that are
--- acknowledged.
+-- Writes its own keys to any running node until `going()` returns false, and records the
+-- acknowledged writes.
 local function writer(c, number, acknowledged, going)
   local count = 0
   while going() do
@@ -68,10 +68,9 @@ local function under_load(c, change)
   return acknowledged
 end
 
-describe("a cluster with a policy of its own", function()
+describe("a cluster with its own policy.lua", function()
   cluster.it(
-    "takes a server in, replaces one that died, and says no and why, "
-      .. "with no acknowledged write lost",
+    "admits, evicts and rejects servers by the policy, and loses no acknowledged write",
     function()
       local own <close> = app(POLICY)
       local c <close> =
@@ -125,7 +124,7 @@ describe("a cluster with a policy of its own", function()
     end
   )
 
-  cluster.it("is told when the policy fails, and changes nothing", function()
+  cluster.it("reports a failing policy, which then changes no membership", function()
     local own <close> = app [[return { admit = function() while true do end end,
       evict = function() return "all of them" end }]]
     local c <close> = cluster.started { nodes = 1, app = own.path, flags = FLAGS }
@@ -179,23 +178,26 @@ describe("a cluster with a policy of its own", function()
 end)
 
 describe("moonclave start", function()
-  cluster.it("refuses an app whose policy.lua is none, with file and line", function()
-    for source, text in pairs {
-      ["local p = {}\nfunction p.admit(\nreturn p"] = "policy.lua:3: ",
-      ["local p = {}\n\nfunction p.promot() end\nreturn p"] = "policy.lua:3: a policy has no `promot`",
-      ["return { voters = 3 }"] = "policy.lua:1: a policy has no `voters`: it has admit, "
-        .. "promote, demote, evict",
-    } do
-      local own <close> = app(source)
-      local code, output = cluster.execute(cluster.program, {
-        "start",
-        own.path,
-        "--id=n1",
-        "--addr=127.0.0.1:" .. cluster.free_port(),
-        "--data=" .. own.path .. "/data",
-      })
-      assert.are.equal(1, code)
-      assert.is_truthy(output:find(own.path .. ": " .. text, 1, true), output)
+  cluster.it(
+    "rejects an app with an invalid policy.lua, and names the file and line",
+    function()
+      for source, text in pairs {
+        ["local p = {}\nfunction p.admit(\nreturn p"] = "policy.lua:3: ",
+        ["local p = {}\n\nfunction p.promot() end\nreturn p"] = "policy.lua:3: a policy has no `promot`",
+        ["return { voters = 3 }"] = "policy.lua:1: a policy has no `voters`: it has admit, "
+          .. "promote, demote, evict",
+      } do
+        local own <close> = app(source)
+        local code, output = cluster.execute(cluster.program, {
+          "start",
+          own.path,
+          "--id=n1",
+          "--addr=127.0.0.1:" .. cluster.free_port(),
+          "--data=" .. own.path .. "/data",
+        })
+        assert.are.equal(1, code)
+        assert.is_truthy(output:find(own.path .. ": " .. text, 1, true), output)
+      end
     end
-  end)
+  )
 end)

@@ -1,5 +1,5 @@
--- Processes with the flags of the Kubernetes manifest: what spec/host/members/statefulset_spec.lua
--- cannot show.
+-- Real processes with the flags of the Kubernetes manifest, for the cases that
+-- spec/host/members/statefulset_spec.lua cannot cover.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 local shim = require "support.shim"
@@ -39,7 +39,7 @@ local function with_names(c, name, program, arguments)
   return shim.wrap(c, name, program, arguments)
 end
 
-describe("nodes with one command line", function()
+describe("nodes with the command line of a StatefulSet", function()
   local c
   setup(function()
     cluster.run(function()
@@ -67,7 +67,7 @@ describe("nodes with one command line", function()
     cluster.run(function() c:close() end)
   end)
 
-  cluster.it("are healthy for a user who reaches only one of them", function()
+  cluster.it("are reported as healthy to a user who can reach only one of them", function()
     local outside = { folder = c.folder, options = { hosts = c.folder .. "/no names" } }
     for _, name in ipairs(c.names) do
       cluster.eventually("healthy through " .. name, function()
@@ -90,7 +90,7 @@ describe("nodes with one command line", function()
   end)
 
   cluster.it(
-    "set the data of a removed node aside, in place of earlier data, and only join from then on",
+    "move a removed node's data aside, replacing any older copy, and then rejoin",
     function()
       c:kill "n3"
       cluster.eventually("n3 is removed", function()
@@ -111,7 +111,7 @@ describe("nodes with one command line", function()
     end
   )
 
-  cluster.it("pass /readyz/voter only while they vote", function()
+  cluster.it("pass /readyz/voter only while they are voters", function()
     cluster.eventually("n3 is a ready learner", function()
       c:http("n1", "POST", "/v1/admin/demote", '{"id":"n3"}')
       return status(c, "n3", "/readyz/voter") == 503 and status(c, "n3", "/readyz") == 200
@@ -122,7 +122,7 @@ describe("nodes with one command line", function()
     end)
   end)
 
-  cluster.it("reach a node whose name leads to its old address, or nowhere", function()
+  cluster.it("reach a node whose name resolves to its old address, or not at all", function()
     for key, address in pairs { old = "127.0.44.1", none = false } do
       local file = c.options.hosts .. "/n3.pods"
       c:kill "n3"
@@ -150,12 +150,12 @@ describe("nodes with one command line", function()
   end)
 
   cluster.it(
-    "serve after SIGTERM for as long as the majority needs them, and send clients away",
+    "keep serving after SIGTERM while the majority needs them, but close connections",
     function()
       c:kill "n3"
       local signalled
       cluster.eventually("n2 waits, and serves", function()
-        -- after a long election it had no majority to protect
+        -- After a long election the node had no majority to protect, and has already exited.
         if c.nodes.n2.process.exited then c:start "n2" end
         if signalled ~= c.nodes.n2.process then c:signal("n2", "sigterm") end
         signalled = c.nodes.n2.process

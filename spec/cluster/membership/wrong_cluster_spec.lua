@@ -6,7 +6,7 @@ local expect = require "support.expect"
 local follower = require "moonclave.cli.repl.follower"
 local moonclave = require "moonclave"
 
-describe("a client whose cluster advertises the address of another one", function()
+describe("a client whose cluster advertises the address of another cluster", function()
   local a, b, ids
 
   local function id_of(c) return c:status "n1":match '"cluster":"(%x+)"' end
@@ -28,7 +28,7 @@ describe("a client whose cluster advertises the address of another one", functio
     end)
   end)
 
-  cluster.it("writes only to its own cluster, from the prompt", function()
+  cluster.it("writes only to its own cluster from the REPL", function()
     local text = expect.exit(
       0,
       cluster.moonclave(
@@ -57,7 +57,7 @@ describe("a client whose cluster advertises the address of another one", functio
     assert.matches(("belongs to cluster %s, not to %s"):format(ids.a, ids.b), err.message)
   end)
 
-  cluster.it("shows nothing of the other cluster as its own", function()
+  cluster.it("does not take health reports or backups from the other cluster", function()
     local _, text = cluster.moonclave("repl", b:address "n1", "--json", "-e", "health()")
     assert.matches("belongs to cluster " .. ids.a, text)
     assert.not_matches('"applied"', text)
@@ -67,14 +67,14 @@ describe("a client whose cluster advertises the address of another one", functio
     assert.equal("", cluster.read_file(path))
   end)
 
-  it("does not follow the other cluster in the prompt", function()
+  it("does not follow the other cluster in the REPL", function()
     local prompt = follower.new({ a:address "n1", b:address "n1" }, nil, ids.b)
     assert.is_true(prompt:refresh(30))
     assert.equal(ids.b, prompt.status.cluster)
     prompt:close()
   end)
 
-  it("can name its cluster from the start", function()
+  it("can name the cluster that it expects when it connects", function()
     local both = { a:address "n1", b:address "n1" }
     local client <close> = assert(moonclave.connect { addresses = both, cluster = ids.b })
     assert.equal(ids.b, client:status().cluster)
@@ -84,7 +84,7 @@ describe("a client whose cluster advertises the address of another one", functio
   end)
 
   cluster.it(
-    "leaves no request with an uninitialized node, which may yet join another cluster",
+    "sends no command through an uninitialized node, which might join another cluster",
     function()
       local uninitialized <close> = cluster.new { nodes = 2 }
       uninitialized:launch "n1"
@@ -98,7 +98,7 @@ describe("a client whose cluster advertises the address of another one", functio
 end)
 
 describe("a founder that has lost its data and started a second cluster", function()
-  cluster.it("reports a member of the first one that calls it", function()
+  cluster.it("reports a member of the first cluster that connects to it", function()
     local c <close> = cluster.started { nodes = 1 }
     c:join("n2", "n1")
     cluster.eventually("n2 has joined", function() return c:ready "n2", c:log "n2" end)

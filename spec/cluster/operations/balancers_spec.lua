@@ -20,7 +20,7 @@ function fsm.queries.node(state, args) return state.nodes[args.id] end
 function fsm.queries.counts(state) return state.counts end
 return fsm]]
 
--- The node that is the first to get /held/ID does its command, and never answers.
+-- The first node that receives /held/ID applies its command, and never responds.
 local API = [[
 local cluster = require "moonclave.cluster"
 local api = { routes = { ["POST /orders"] = function() return 201 end } }
@@ -34,17 +34,18 @@ end
 api.routes["PUT /held/:id"], api.routes["POST /held/:id"] = held, held
 ]] .. PAGE:match "```lua\n(.-)```" .. "return api"
 
--- Listens on other ports, and with the other headers that the page describes.
+-- Misconfigured servers, on other ports, that send the wrong Host headers which the guide
+-- describes.
 local MISTAKES = [[
 server { listen 127.0.0.1:%d; location / { proxy_pass http://moonclave; } }
 server { listen 127.0.0.1:%d; location / { proxy_pass http://moonclave; proxy_set_header Host $host; } }]]
 
-describe("#extra three nodes behind", function()
+describe("a load balancer in front of three nodes:", function()
   local c, folder
   local fronts = {}
 
-  -- Returns the page's blocks of one language, with the addresses of the nodes and of this load
-  -- balancer.
+  -- Returns the guide's code blocks in `language`, with the addresses of the nodes and of this load
+  -- balancer filled in.
   local function blocks(language, front)
     local list = {}
     for block in PAGE:gmatch("```" .. language .. "\n(.-)```") do
@@ -85,18 +86,15 @@ describe("#extra three nodes behind", function()
 
   -- Returns the status that curl gets, and the body. This sends the Host that a browser would.
   local function curl(port, path, ...)
-    local _, text = cluster.execute(
-      "curl",
-      {
-        "-s",
-        "--noproxy",
-        "*",
-        "-w",
-        " %{http_code}",
-        ("http://127.0.0.1:%d%s"):format(port, path),
-        ...,
-      }
-    )
+    local _, text = cluster.execute("curl", {
+      "-s",
+      "--noproxy",
+      "*",
+      "-w",
+      " %{http_code}",
+      ("http://127.0.0.1:%d%s"):format(port, path),
+      ...,
+    })
     return text:match "%d+$", text
   end
 
@@ -107,8 +105,8 @@ describe("#extra three nodes behind", function()
     end)
   end
 
-  -- The page gives all nodes one HTTP port. Each node opens it at its own host, and support.cluster
-  -- finds n1 there.
+  -- The guide gives all nodes the same HTTP port. Each node opens it on its own address, and
+  -- support.cluster finds n1 there.
   local function start(...)
     c:launch(...)
     for _, name in ipairs { ... } do
@@ -224,20 +222,16 @@ describe("#extra three nodes behind", function()
 
   for _, name in ipairs { "haproxy", "nginx" } do
     cluster.it(
-      name .. " pass on live queries at once, serve their own pages, and refuse others",
+      name .. " streams live queries without delay, and only same-origin requests succeed",
       function()
         local port, id = fronts[name].http, name .. "-live"
-        local listener = cluster.process(
-          "curl",
-          {
-            "-sN",
-            "--noproxy",
-            "*",
-            "--compressed",
-            ("http://127.0.0.1:%d/v1/query/count?live&id=%s"):format(port, id),
-          },
-          { log = folder .. "/" .. id }
-        )
+        local listener = cluster.process("curl", {
+          "-sN",
+          "--noproxy",
+          "*",
+          "--compressed",
+          ("http://127.0.0.1:%d/v1/query/count?live&id=%s"):format(port, id),
+        }, { log = folder .. "/" .. id })
         local _ <close> = setmetatable(
           {},
           { __close = function() cluster.signal(listener, "sigkill") end }
@@ -267,7 +261,7 @@ describe("#extra three nodes behind", function()
     )
 
     cluster.it(
-      name .. " do each command once, and keep those that were answered, while nodes are killed",
+      name .. " loses no acknowledged command, and repeats none, while nodes are killed",
       function()
         local front, sent, answered = fronts[name], {}, {}
         local function wait_for_writes()
@@ -308,8 +302,8 @@ describe("#extra three nodes behind", function()
     )
   end
 
-  -- Kills the node that holds the request of `send`. Returns how often its command was done, once
-  -- `send` has returned.
+  -- Kills the node that holds the request of `send`. After `send` has returned, returns how often
+  -- its command was applied.
   local function count_after_kill(front, id, send)
     local seen, node = {}, nil
     cluster.eventually("all nodes are in use again", function()
@@ -330,73 +324,73 @@ describe("#extra three nodes behind", function()
     return query("count?id=" .. id)
   end
 
-  cluster.it("nginx do a PUT once that nginx repeats on another node", function()
+  cluster.it("a PUT that nginx repeats on another node is applied once", function()
     assert.equal(
       "1",
       count_after_kill(fronts.nginx, "put", function()
         local status, text = curl(fronts.nginx.http, "/held/put", "-XPUT")
-        -- a node answers, and not nginx
+        -- The response must come from a node, not from nginx.
         assert.is_true(status == "200" or status == "503" or status == "504", text)
       end)
     )
   end)
 
-  cluster.it("haproxy do a POST with a key once that curl repeats", function()
+  cluster.it("a POST with a key that curl repeats through haproxy is applied once", function()
     local url = ("http://127.0.0.1:%d"):format(fronts.haproxy.http)
     assert.equal(
       "1",
       count_after_kill(fronts.haproxy, "post", function()
         cluster.eventually("the POST is answered", function()
-          -- curl repeats it only on a connection that it has used
-          local _, text = cluster.execute(
-            "curl",
-            {
-              "-s",
-              "--noproxy",
-              "*",
-              url .. "/healthz",
-              "--next",
-              "-s",
-              "--noproxy",
-              "*",
-              "-d",
-              "",
-              "-HIdempotency-Key: post",
-              url .. "/held/post",
-            }
-          )
+          -- curl repeats a request only on a connection that it has used before.
+          local _, text = cluster.execute("curl", {
+            "-s",
+            "--noproxy",
+            "*",
+            url .. "/healthz",
+            "--next",
+            "-s",
+            "--noproxy",
+            "*",
+            "-d",
+            "",
+            "-HIdempotency-Key: post",
+            url .. "/held/post",
+          })
           return text:find "%[%d+%]", text
         end)
       end)
     )
   end)
 
-  cluster.it("a mistaken nginx answer probes, and name the cure for other requests", function()
-    local cure = "proxy_set_header Host %$http_host.* 403$"
-    cluster.eventually(
-      "/readyz is answered",
-      function() return curl(fronts.plain.http, "/readyz") == "200" end
-    )
-    assert.matches(
-      'moonclave\\" is not a name of this node.*' .. cure,
-      select(2, curl(fronts.plain.http, "/v1/status"))
-    )
-    assert.matches(
-      "cross%-site request refused.*" .. cure,
-      select(
-        2,
-        curl(
-          fronts.portless.http,
-          "/orders",
-          "-d",
-          "",
-          "-HOrigin: http://127.0.0.1:" .. fronts.portless.http
+  cluster.it(
+    "a misconfigured nginx passes probes, and other requests are told the fix",
+    function()
+      local cure = "proxy_set_header Host %$http_host.* 403$"
+      cluster.eventually(
+        "/readyz is answered",
+        function() return curl(fronts.plain.http, "/readyz") == "200" end
+      )
+      assert.matches(
+        'moonclave\\" is not a name of this node.*' .. cure,
+        select(2, curl(fronts.plain.http, "/v1/status"))
+      )
+      assert.matches(
+        "cross%-site request refused.*" .. cure,
+        select(
+          2,
+          curl(
+            fronts.portless.http,
+            "/orders",
+            "-d",
+            "",
+            "-HOrigin: http://127.0.0.1:" .. fronts.portless.http
+          )
         )
       )
-    )
-    assert.equal(
-      "200",
-      (curl(fronts.nginx.http, "/v1/status", "-HHost: shop.test:" .. fronts.nginx.http))
-    )
-  end)
+      assert.equal(
+        "200",
+        (curl(fronts.nginx.http, "/v1/status", "-HHost: shop.test:" .. fronts.nginx.http))
+      )
+    end
+  )
 end)

@@ -86,7 +86,7 @@ local function survives(nodes, make_secret, typed)
       )
       :gsub("^kubectl exec moonclave%-0 %-%- (.*)", "%1 --addr " .. nodes[1].ip .. ":" .. port)
     if line:find "curl" then return script(line) end
-    -- it must resolve the nodes' names
+    -- The command needs the shim in order to resolve the nodes' names.
     local program, words = shim.wrap(c, "command", "sh", { "-c", script(line) })
     for i, word in ipairs(words) do
       words[i] = shell.quote(word)
@@ -114,7 +114,7 @@ local function survives(nodes, make_secret, typed)
   serves(3)
 end
 
-describe("the data survives new addresses of all nodes", function()
+describe("a cluster keeps its data when all nodes get new addresses", function()
   cluster.it("with kubernetes.yaml", function()
     local set, names = read "kubernetes.yaml"
     assert.same(

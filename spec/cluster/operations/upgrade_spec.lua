@@ -1,5 +1,4 @@
--- The steps of an upgrade, as the guide describes them: a restart node by node, while clients
--- write.
+-- The steps of an upgrade, as the guide describes them: a rolling restart while clients write.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -7,7 +6,7 @@ local shell = require "support.shell"
 local CLIENTS = 6
 
 describe("a cluster", function()
-  cluster.it("is restarted node by node, and loses no acknowledged write", function()
+  cluster.it("loses no acknowledged write during a rolling restart", function()
     local acknowledged, through = {}, {}
     local c <close> = cluster.new()
     local secret = "--secret-file=" .. c.folder .. "/secret"
@@ -55,7 +54,7 @@ describe("a cluster", function()
       end
     end, function()
       for _, name in ipairs(c.names) do
-        -- the restart must read a snapshot, and the log after it
+        -- The restart must read a snapshot, and the log after it.
         expect.exit(0, command(name, "snapshot"))
         lead(name)
         c:stop(name)

@@ -1,5 +1,5 @@
--- The web page of a node in Chromium, used by keyboard alone, and the two operations that were made
--- for it.
+-- A node's dashboard in Chromium, operated with the keyboard alone, and the two endpoints that
+-- exist for it.
 local browser = require "support.browser"
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
@@ -45,7 +45,7 @@ local function with_cluster(nodes, body, app)
 end
 
 describe("POST /v1/state", function()
-  cluster.it("gives a table in pages of limited size", function()
+  cluster.it("returns a table of the state in pages of limited size", function()
     with_cluster(1, function(c)
       local function ask(body) return c:http("n1", "POST", "/v1/state", body) end
       local function items(body)
@@ -98,7 +98,7 @@ end)
 
 describe("GET /v1/overview", function()
   cluster.it(
-    "has the leader's view at a follower, and does not wait for a silent leader",
+    "includes the leader's report at a follower, but does not wait for a silent leader",
     function()
       with_cluster(2, function(c)
         local leader = c:leader()
@@ -117,140 +117,143 @@ describe("GET /v1/overview", function()
   )
 end)
 
-describe("the page #extra", function()
+describe("the dashboard #extra", function()
   if not browser.exists() then return pending "there is no chromium, or only a snap" end
 
-  cluster.it("serves an operator while the leader is killed, and then its own node", function()
-    with_cluster(3, function(c, token)
-      local leader = c:leader()
-      local own = c:others(leader)[1]
-      local site = ("http://127.0.0.1:%d/"):format(c.nodes[own].http_port)
-      local page <close> = browser.open(c.folder, site)
-      local function enter(text)
-        page:type(text)
+  cluster.it(
+    "keeps serving an operator while the leader and then its own node are killed",
+    function()
+      with_cluster(3, function(c, token)
+        local leader = c:leader()
+        local own = c:others(leader)[1]
+        local site = ("http://127.0.0.1:%d/"):format(c.nodes[own].http_port)
+        local page <close> = browser.open(c.folder, site)
+        local function enter(text)
+          page:type(text)
+          page:press "Enter"
+        end
+        local function put(value)
+          local body = ('{"key":"k001","value":%s}'):format(value)
+          cluster.eventually(
+            "a put",
+            function() return c:http(own, "POST", "/v1/command/put", body).status == 200 end
+          )
+        end
+        local function fits()
+          assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth")
+        end
+        page:resize(360, 640)
+
+        page:sees("#login", "needs a token")
+        enter "wrong"
+        page:sees("#refusal", "token")
+        enter(token "read")
+        page:sees("#health", "3 of 3 voters")
+        -- Only the leader knows the lag of every member.
+        page:sees("#members", "^n1 %D* 0 Manage n2 %D* 0 Manage n3 %D* 0")
+        page:sees("#tables", "^long 120 6%d%d kB items 120 ")
+        fits()
+        page:choose "State"
+        page:sees("#range", "needs a token with the role operate")
+        page:choose "Sign out"
+        page:sees("#login", "needs a token")
+        enter(token "operate")
+
+        page:sees("#items", "items table with 120 keys 11.7 kB")
+        page:choose "odd"
+        page:sees("#items", "^1 1%.0 9223372036854775807")
+        page:choose "9223372036854775807"
+        page:sees("#items", '^1 "far"')
+        page:go(site .. '#/state/"items"')
+        page:sees("#range", "^1–50 of 120 keys")
+        page:choose "Next"
+        page:sees("#items", "^k051")
         page:press "Enter"
-      end
-      local function put(value)
-        local body = ('{"key":"k001","value":%s}'):format(value)
-        cluster.eventually(
-          "a put",
-          function() return c:http(own, "POST", "/v1/command/put", body).status == 200 end
-        )
-      end
-      local function fits()
-        assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth")
-      end
-      page:resize(360, 640)
+        page:sees("#range", "^101–120 of")
 
-      page:sees("#login", "needs a token")
-      enter "wrong"
-      page:sees("#refusal", "token")
-      enter(token "read")
-      page:sees("#health", "3 of 3 voters")
-      -- only the leader knows all lags
-      page:sees("#members", "^n1 %D* 0 Manage n2 %D* 0 Manage n3 %D* 0")
-      page:sees("#tables", "^long 120 6%d%d kB items 120 ")
-      fits()
-      page:choose "State"
-      page:sees("#range", "needs a token with the role operate")
-      page:choose "Sign out"
-      page:sees("#login", "needs a token")
-      enter(token "operate")
+        page:choose "App"
+        page:sees("#names", "get Commands put")
+        page:choose "put"
+        page:sees("#call", "Stores <img src")
+        enter(EVIL)
+        page:sees("#result", '"code": "empty", "message": "' .. EVIL)
+        page:reach "value"
+        enter(EVIL)
+        page:sees("#outcome", "Done")
+        fits()
+        page:go(site .. '#/state/"items"')
+        page:sees("#items", ('^"%s" "%s" k001'):format(EVIL, EVIL))
+        fits()
+        page:reach "Keys that begin with"
+        enter "k11"
+        page:sees("#range", "^1–10 with this prefix")
 
-      page:sees("#items", "items table with 120 keys 11.7 kB")
-      page:choose "odd"
-      page:sees("#items", "^1 1%.0 9223372036854775807")
-      page:choose "9223372036854775807"
-      page:sees("#items", '^1 "far"')
-      page:go(site .. '#/state/"items"')
-      page:sees("#range", "^1–50 of 120 keys")
-      page:choose "Next"
-      page:sees("#items", "^k051")
-      page:press "Enter"
-      page:sees("#range", "^101–120 of")
+        page:choose "SQL"
+        page:sees("#declared", "notes")
+        page:choose "notes"
+        page:sees("#found", ("^text n _index _number %s NULL %%d+ 1$"):format(EVIL))
+        fits()
+        page:reach "Statement"
+        page:type " nonsense"
+        page:choose "Run"
+        page:sees("#selected", "syntax error")
 
-      page:choose "App"
-      page:sees("#names", "get Commands put")
-      page:choose "put"
-      page:sees("#call", "Stores <img src")
-      enter(EVIL)
-      page:sees("#result", '"code": "empty", "message": "' .. EVIL)
-      page:reach "value"
-      enter(EVIL)
-      page:sees("#outcome", "Done")
-      fits()
-      page:go(site .. '#/state/"items"')
-      page:sees("#items", ('^"%s" "%s" k001'):format(EVIL, EVIL))
-      fits()
-      page:reach "Keys that begin with"
-      enter "k11"
-      page:sees("#range", "^1–10 with this prefix")
+        page:choose "Workflows"
+        page:sees("#trouble", "The app uses no workflows")
 
-      page:choose "SQL"
-      page:sees("#declared", "notes")
-      page:choose "notes"
-      page:sees("#found", ("^text n _index _number %s NULL %%d+ 1$"):format(EVIL))
-      fits()
-      page:reach "Statement"
-      page:type " nonsense"
-      page:choose "Run"
-      page:sees("#selected", "syntax error")
+        page:go(site .. "#/app/query/get")
+        page:sees("#call", "key string of at most 9 characters, required view string %(b%) a b")
+        page:reach "key"
+        page:type "k001"
+        page:choose "Watch"
+        page:sees("#result", '"n": 1')
+        c:kill(leader)
+        put(math.maxinteger)
+        page:sees("#result", "^9223372036854775807$")
+        page:choose "Overview"
+        page:sees("#health", "^Degraded 2 of 3 voters")
+        page:sees("#members", leader .. " No answer")
+        page:sees("#calls", "put command [3-9] 0 [%d.]+ %S+s")
+        page:sees("#elections", c:leader(leader) .. " leads.*" .. leader .. " leads")
+        cluster.eventually("both charts have values", function()
+          put(1)
+          return page:eval(
+            "[commits, latency].every(card => "
+              .. "parseFloat(card.querySelector('b').innerText))"
+          ) == "true"
+        end)
 
-      page:choose "Workflows"
-      page:sees("#trouble", "The app uses no workflows")
+        local follower = c:leader(leader) == own and c:others(leader)[2] or own
+        page:choose("Manage " .. follower)
+        page:press " "
+        page:choose "Confirm"
+        page:sees("#figures", "^Leader " .. follower)
+        page:sees("#dialog", "^$")
+        -- The focus survives a refresh.
+        assert.equal("Manage " .. follower, page:eval "document.activeElement.ariaLabel")
 
-      page:go(site .. "#/app/query/get")
-      page:sees("#call", "key string of at most 9 characters, required view string %(b%) a b")
-      page:reach "key"
-      page:type "k001"
-      page:choose "Watch"
-      page:sees("#result", '"n": 1')
-      c:kill(leader)
-      put(math.maxinteger)
-      page:sees("#result", "^9223372036854775807$")
-      page:choose "Overview"
-      page:sees("#health", "^Degraded 2 of 3 voters")
-      page:sees("#members", leader .. " No answer")
-      page:sees("#calls", "put command [3-9] 0 [%d.]+ %S+s")
-      page:sees("#elections", c:leader(leader) .. " leads.*" .. leader .. " leads")
-      cluster.eventually("both charts have values", function()
-        put(1)
-        return page:eval(
-          "[commits, latency].every(card => "
-            .. "parseFloat(card.querySelector('b').innerText))"
-        ) == "true"
+        local colour = page:eval "getComputedStyle(document.body).color"
+        page:choose(page:eval "theme.innerText")
+        assert.not_equal(colour, page:eval "getComputedStyle(document.body).color")
+
+        c:kill(own)
+        page:sees("#gone", own .. ", the node of this page, does not answer")
+        c:start(own)
+        page:sees("#gone", "^$")
+        page:go(site .. "#/events")
+        page:sees("#log", "the node has restarted.*identity=operate")
+
+        assert.same({}, page.errors)
+        assert.is_true(#page.requests > 20)
+        for _, url in ipairs(page.requests) do
+          assert.equal(site, url:sub(1, #site))
+        end
       end)
-
-      local follower = c:leader(leader) == own and c:others(leader)[2] or own
-      page:choose("Manage " .. follower)
-      page:press " "
-      page:choose "Confirm"
-      page:sees("#figures", "^Leader " .. follower)
-      page:sees("#dialog", "^$")
-      -- after a refresh
-      assert.equal("Manage " .. follower, page:eval "document.activeElement.ariaLabel")
-
-      local colour = page:eval "getComputedStyle(document.body).color"
-      page:choose(page:eval "theme.innerText")
-      assert.not_equal(colour, page:eval "getComputedStyle(document.body).color")
-
-      c:kill(own)
-      page:sees("#gone", own .. ", the node of this page, does not answer")
-      c:start(own)
-      page:sees("#gone", "^$")
-      page:go(site .. "#/events")
-      page:sees("#log", "the node has restarted.*identity=operate")
-
-      assert.same({}, page.errors)
-      assert.is_true(#page.requests > 20)
-      for _, url in ipairs(page.requests) do
-        assert.equal(site, url:sub(1, #site))
-      end
-    end)
-  end)
+    end
+  )
 
   cluster.it(
-    "lists workflows with the lines at which they wait, and shows why one is parked",
+    "lists workflows with the line at which each waits, and explains a `parked` one",
     function()
       with_cluster(1, function(c, token)
         local page <close> = browser.open(
@@ -264,7 +267,7 @@ describe("the page #extra", function()
           assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth")
         end
         c:leader()
-        -- the other lines are not given away
+        -- The rest of the app's source is not exposed.
         assert.not_matches("upper", c:http("n1", "GET", "/v1/app").body)
         page:resize(360, 640)
         page:sees("#login", "needs a token")

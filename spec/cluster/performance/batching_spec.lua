@@ -1,7 +1,8 @@
--- One turn of the loop takes everything that waits: shown by counting, not by timing.
+-- One event loop iteration handles all waiting requests. The spec shows this by counting, not by
+-- timing.
 local cluster = require "support.cluster"
 
--- The integer at a key of the status, found anywhere in its JSON text.
+-- Returns the integer at `key`, found anywhere in the JSON text of the status.
 local function number(status, key)
   local value = status:match('"' .. key .. '":(%d+)')
   assert(value, "the status has no " .. key .. ": " .. status)

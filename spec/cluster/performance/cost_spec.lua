@@ -1,4 +1,5 @@
--- What a put and a linearizable get of examples/kv cost three nodes together (support/cost.lua).
+-- The instructions and allocations that a put and a linearizable get of examples/kv cost on three
+-- nodes together (see support/cost.lua).
 local uv = require "luv"
 local callgrind = require "support.callgrind"
 local cluster = require "support.cluster"
@@ -10,7 +11,8 @@ local COSTS = {
   put = { instructions = 87500, allocations_max = 0.5 },
   get = { instructions = 16900, allocations_max = 0.5 },
 }
--- in both directions; leaves room for other versions of the compiler and the libraries
+-- The tolerance in both directions, which allows for other versions of the compiler and the
+-- libraries.
 local BAND = 0.15
 
 local why_not = (os.getenv "SANITIZE" or "") ~= ""
@@ -19,7 +21,7 @@ local why_not = (os.getenv "SANITIZE" or "") ~= ""
 if why_not then return pending("the cost of requests (" .. why_not .. ")") end
 
 describe("the cost of requests #extra", function()
-  cluster.it("stays within its band", function()
+  cluster.it("stays close to the recorded instructions and allocations", function()
     local c <close> = callgrind.cluster()
     callgrind.start(c)
     local fits, figures = true, {}

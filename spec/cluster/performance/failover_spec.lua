@@ -1,5 +1,5 @@
--- Elections that wait for no timeout. The timeout here is ten minutes, so waiting for it fails on
--- any machine.
+-- Elections that do not wait for the election timeout. The timeout here is ten minutes, so a node
+-- that waits for it fails the spec on any machine.
 local cluster = require "support.cluster"
 
 local function put(c, name, value)
@@ -17,7 +17,7 @@ local function restart_without_timeout(c)
   c:start "n3"
 end
 
-describe("without an election timeout", function()
+describe("without waiting for the election timeout", function()
   cluster.it(
     "restarted nodes elect a leader, and replace each leader that is killed",
     function()

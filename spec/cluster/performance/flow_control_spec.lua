@@ -1,13 +1,13 @@
--- Flow control with real processes: followers that stand still, a full window, large values,
--- thousands of proposals that wait. Memory stays bounded, what does not fit is refused at once and
--- definitely, and everything recovers.
+-- Flow control with real processes: paused followers, a full window, large values, and thousands of
+-- waiting proposals. Memory stays bounded, a request that does not fit is rejected at once with a
+-- definite error, and the cluster recovers.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local uv = require "luv"
 
 local MIB = 1048576
 
--- Resident memory of a node, in bytes; under the sanitizers it says nothing.
+-- Returns the resident memory of a node, in bytes. The figure is meaningless under the sanitizers.
 local function memory(c, name)
   local text = cluster.read_file("/proc/" .. c.nodes[name].process.pid .. "/status")
   return tonumber(text:match "VmRSS:%s*(%d+) kB") * 1024
@@ -28,8 +28,8 @@ local function number(status, key) return tonumber(status:match('"' .. key .. '"
 local function stand(c, name) c:signal(name, "sigstop") end
 local function go_on(c, name) c:signal(name, "sigcont") end
 
--- Many commands at once over msgpack-RPC, without waiting: conn.answers[code] counts what came
--- back.
+-- Opens a msgpack-RPC connection that pipelines commands. connection.answers[code] counts the
+-- responses.
 local function rpc(c, name)
   local connection = { answers = {}, told = 0, rest = "" }
   connection.socket = uv.new_tcp()
@@ -92,7 +92,7 @@ local function summary(answers)
   return table.concat(words, ", ")
 end
 
--- Every node has applied the same, and the cluster takes writes.
+-- Checks that the cluster accepts writes, and that every node reaches the same state.
 local function recovers(c)
   cluster.eventually("a write", function()
     local answer = c:http(c:leader(), "PUT", "/kv/after", "1", { limit_ms = 5000 })
@@ -113,7 +113,7 @@ end
 
 describe("a cluster", function()
   cluster.it(
-    "without a majority lets 10,000 commands wait and refuses the next at once",
+    "without a majority lets 10,000 commands wait, and rejects further ones at once",
     function()
       local c <close> = cluster.started {
         flags = { "--waiting-requests-max=10000", "--request-timeout-ms=60000" },
@@ -159,7 +159,7 @@ describe("a cluster", function()
   )
 
   cluster.it(
-    "with a follower that stands still takes large values, in bounded memory, and brings it up",
+    "with a paused follower accepts large values in bounded memory, and the follower catches up",
     function()
       local limits = {
         "--log-cache-bytes-max=16777216",
@@ -193,7 +193,7 @@ describe("a cluster", function()
   )
 
   cluster.it(
-    "stops reading a client whose large proposals wait, and refuses none for lack of memory",
+    "stops reading from a client whose large proposals wait, and rejects none of them",
     function()
       local c <close> = cluster.started {
         flags = { "--client-memory-max=32MiB", "--request-timeout-ms=60000" },
@@ -232,52 +232,55 @@ describe("a cluster", function()
     end
   )
 
-  cluster.it("with a follower that stops and goes stays in order and loses nothing", function()
-    local c <close> = cluster.started {
-      flags = {
-        "--append-window=2",
-        "--append-bytes-max=4096",
-        "--snapshot-log-bytes=65536",
-        "--trailing-entries=20",
-        "--snapshot-chunk-bytes=1024",
-        "--snapshot-window=2",
-      },
-    }
-    local leader = c:leader()
-    local slow = c:others(leader)[1]
-    local over, written = false, {}
-    local bodies = {
-      function()
-        for _ = 1, 12 do
-          stand(c, slow)
-          cluster.sleep(150)
-          go_on(c, slow)
-          cluster.sleep(100)
+  cluster.it(
+    "with a follower that pauses repeatedly keeps writes in order and loses none",
+    function()
+      local c <close> = cluster.started {
+        flags = {
+          "--append-window=2",
+          "--append-bytes-max=4096",
+          "--snapshot-log-bytes=65536",
+          "--trailing-entries=20",
+          "--snapshot-chunk-bytes=1024",
+          "--snapshot-window=2",
+        },
+      }
+      local leader = c:leader()
+      local slow = c:others(leader)[1]
+      local over, written = false, {}
+      local bodies = {
+        function()
+          for _ = 1, 12 do
+            stand(c, slow)
+            cluster.sleep(150)
+            go_on(c, slow)
+            cluster.sleep(100)
+          end
+          over = true
+        end,
+      }
+      for i = 1, 8 do
+        bodies[#bodies + 1] = function()
+          local connection, n = c:client(leader), 0
+          while not over do
+            n = n + 1
+            local answer, why =
+              connection:request("PUT", "/kv/s" .. i, tostring(n) .. ("x"):rep(200))
+            assert.equal(200, answer and answer.status or why)
+            written[i] = n
+          end
+          connection:close()
         end
-        over = true
-      end,
-    }
-    for i = 1, 8 do
-      bodies[#bodies + 1] = function()
-        local connection, n = c:client(leader), 0
-        while not over do
-          n = n + 1
-          local answer, why =
-            connection:request("PUT", "/kv/s" .. i, tostring(n) .. ("x"):rep(200))
-          assert.equal(200, answer and answer.status or why)
-          written[i] = n
-        end
-        connection:close()
+      end
+      cluster.all(bodies)
+      recovers(c)
+      for i = 1, 8 do
+        local answer = c:http(slow, "GET", "/kv/s" .. i)
+        assert.equal(
+          tostring(written[i]) .. ("x"):rep(200),
+          answer.body:match "^%d+x+" or answer.body
+        )
       end
     end
-    cluster.all(bodies)
-    recovers(c)
-    for i = 1, 8 do
-      local answer = c:http(slow, "GET", "/kv/s" .. i)
-      assert.equal(
-        tostring(written[i]) .. ("x"):rep(200),
-        answer.body:match "^%d+x+" or answer.body
-      )
-    end
-  end)
+  )
 end)

@@ -1,4 +1,4 @@
--- Scripts that run for many election timeouts cost no leader its term.
+-- A script that runs for many election timeouts does not make the leader lose its term.
 local cluster = require "support.cluster"
 
 -- Lua cannot yield within a comparator. A query with `n` = -1 never ends.
@@ -43,7 +43,7 @@ local function term(c, name)
   return tonumber(assert(c:status(name), c:log(name)):match '"term":(%d+),"terms"')
 end
 
-describe("a long script", function()
+describe("a long-running script", function()
   cluster.it("leaves the node responsive, and a query ends at its timeout", function()
     local c <close> = start()
     local leader = c:leader()
@@ -81,7 +81,7 @@ describe("a long script", function()
   end)
 
   cluster.it(
-    "as a live query follows long commands, and a node stops in the middle of one #extra",
+    "in a live query follows long commands, and a node can stop during a command #extra",
     function()
       local c <close> = start()
       local leader = c:leader()

@@ -62,7 +62,7 @@ end
 
 describe("on links of 4 Mbit/s #extra", function()
   cluster.it(
-    "a large command or reply causes no election, crosses each link once, and holds up no read",
+    "a large command or reply causes no election, crosses each link once, and delays no read",
     function()
       local c <close> = cluster.new { flags = { "--request-timeout-ms=50000" } }
       local r1 <close> = relay_to(c.nodes.n1.port, c.claims)

@@ -1,5 +1,6 @@
--- What an app asks of its clients (api.access, api.generic, api.public), whom its handlers see,
--- revoked tokens, and how little a stranger can hold of a node.
+-- The roles that an app requires of its clients (api.access, api.generic, api.public), the identity
+-- that its handlers see, revoked tokens, and limits on the resources that an unauthenticated client
+-- can hold.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
@@ -85,35 +86,38 @@ local function with_app(fields, body, nodes)
 end
 
 describe("an app", function()
-  it("asks more of single commands and queries, over every protocol", function()
-    with_app("", function(c, ask, token)
-      assert.equal(200, (ask("write", "POST", "/v1/command/put", '{"value":1}')))
-      for _, path in ipairs { "/v1/command/wipe", "/v1/command/%77ipe" } do
-        local status, text = ask("write", "POST", path, "{}")
-        assert.equal(403, status)
-        assert.matches(
-          "this needs the role admin, and the token of write has write",
-          text,
-          1,
-          true
-        )
-      end
-      assert.equal(403, (ask("read", "GET", "/v1/query/audit")))
-      assert.equal(200, (ask("operate", "GET", "/v1/query/audit")))
-      local client <close> = assert(moonclave.connect {
-        addresses = { "127.0.0.1:" .. c.nodes.n1.port },
-        token = token "write",
-      })
-      local _, err = client:propose("wipe", {})
-      assert.equal("forbidden", err.code)
-      _, err = client:call("wipe", nil, {})
-      assert.equal("forbidden", err.code)
-      assert.equal(1, assert(client:query "get").value)
-      assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
-    end)
-  end)
+  it(
+    "can require a higher role for individual commands and queries, over every protocol",
+    function()
+      with_app("", function(c, ask, token)
+        assert.equal(200, (ask("write", "POST", "/v1/command/put", '{"value":1}')))
+        for _, path in ipairs { "/v1/command/wipe", "/v1/command/%77ipe" } do
+          local status, text = ask("write", "POST", path, "{}")
+          assert.equal(403, status)
+          assert.matches(
+            "this needs the role admin, and the token of write has write",
+            text,
+            1,
+            true
+          )
+        end
+        assert.equal(403, (ask("read", "GET", "/v1/query/audit")))
+        assert.equal(200, (ask("operate", "GET", "/v1/query/audit")))
+        local client <close> = assert(moonclave.connect {
+          addresses = { "127.0.0.1:" .. c.nodes.n1.port },
+          token = token "write",
+        })
+        local _, err = client:propose("wipe", {})
+        assert.equal("forbidden", err.code)
+        _, err = client:call("wipe", nil, {})
+        assert.equal("forbidden", err.code)
+        assert.equal(1, assert(client:query "get").value)
+        assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
+      end)
+    end
+  )
 
-  it("lends nobody a role by its routes", function()
+  it("cannot raise a client's role through its routes", function()
     with_app("", function(_, ask)
       assert.equal(403, (ask("write", "POST", "/order/snapshot")))
       assert.equal(200, (ask("operate", "POST", "/order/snapshot")))
@@ -121,7 +125,7 @@ describe("an app", function()
     end)
   end)
 
-  it("stays closed where its api.lua does not load", function()
+  it("denies access if its api.lua does not load", function()
     with_app("start = function() error 'no module' end,", function(c, ask)
       assert.matches(
         "api.lua does not load",
@@ -131,7 +135,7 @@ describe("an app", function()
       )
       assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
       assert.equal(503, (ask(nil, "GET", "/readyz")))
-      -- A visitor and a user are sent to another node.
+      -- Anonymous clients and users get 503, so that they try another node.
       local user =
         c:http("n1", "POST", "/v1/command/wipe", "{}", { headers = { cookie = "session=ann" } })
       assert.same({ 503, 503 }, { user.status, (ask(nil, "GET", "/who")) })
@@ -139,14 +143,14 @@ describe("an app", function()
     end)
   end)
 
-  it("stays closed where api.access has a name that the app lacks", function()
+  it("denies access if api.access names a command that does not exist", function()
     with_app("access = { Wipe = 'admin' },", function(c, ask)
       assert.equal(500, (ask("write", "POST", "/v1/command/wipe", "{}")))
       assert.matches("api.access names `Wipe`.*did you mean `wipe`", c:log "n1")
     end)
   end)
 
-  it("stays closed on a node that has not read it yet", function()
+  it("denies access on a node that has not loaded it yet", function()
     with_app("", function(c, ask)
       c:kill("n1", "n2")
       c:launch "n1"
@@ -167,7 +171,7 @@ describe("an app", function()
     end, 2)
   end)
 
-  it("shows its handlers who asks, and may serve everybody", function()
+  it("passes the caller's identity to its handlers, and can serve anonymous clients", function()
     with_app("public = true, generic = false,", function(_, ask)
       assert.same({ 200, '{"name":"","role":"anybody"}' }, { ask(nil, "GET", "/who") })
       assert.same({ 200, '{"name":"write","role":"write"}' }, { ask("write", "GET", "/who") })
@@ -186,7 +190,7 @@ local function connect(port)
   return socket
 end
 
--- The first bytes that come back; nil: the connection has ended.
+-- Sends `bytes`, and returns the first chunk of the response, or nil if the connection has ended.
 local function exchange(socket, bytes)
   socket:write(bytes)
   local _, chunk = cluster.await(function(resume) socket:read_start(resume) end)
@@ -194,41 +198,44 @@ local function exchange(socket, bytes)
   return chunk
 end
 
-describe("a lower role", function()
-  it("gets no text or traceback of a failed command from a route; the log does", function()
-    with_app("public = true,", function(c, ask)
-      ask("write", "POST", "/v1/command/put", '{"value":"private"}')
-      for path, wanted in pairs {
-        ["/fail/relay"] = 500,
-        ["/fail/raise"] = 500,
-        ["/fail/return"] = 502,
-      } do
-        for _, role in ipairs { false, "write" } do
-          local status, text = ask(role or nil, "POST", path)
-          assert.same({ wanted, "command_failed" }, { status, text:match '"code":"(.-)"' })
-          assert.is_nil(
-            text:find "private" or text:find "fsm%.lua" or text:find "traceback",
-            text
-          )
-          local line = ("id %s: [^\n]*the value is private"):format(text:match '"id":"(%x+)"')
-          cluster.eventually(
-            "the log has the error's id",
-            function() return c:log "n1":find(line) end
+describe("a client with a low role", function()
+  it(
+    "gets no error text or traceback of a failed command from a route, but the log does",
+    function()
+      with_app("public = true,", function(c, ask)
+        ask("write", "POST", "/v1/command/put", '{"value":"private"}')
+        for path, wanted in pairs {
+          ["/fail/relay"] = 500,
+          ["/fail/raise"] = 500,
+          ["/fail/return"] = 502,
+        } do
+          for _, role in ipairs { false, "write" } do
+            local status, text = ask(role or nil, "POST", path)
+            assert.same({ wanted, "command_failed" }, { status, text:match '"code":"(.-)"' })
+            assert.is_nil(
+              text:find "private" or text:find "fsm%.lua" or text:find "traceback",
+              text
+            )
+            local line = ("id %s: [^\n]*the value is private"):format(text:match '"id":"(%x+)"')
+            cluster.eventually(
+              "the log has the error's id",
+              function() return c:log "n1":find(line) end
+            )
+          end
+          assert.matches(
+            "the value is private.*traceback",
+            select(2, ask("operate", "POST", path))
           )
         end
-        assert.matches(
-          "the value is private.*traceback",
-          select(2, ask("operate", "POST", path))
+        assert.equal(
+          6,
+          select(2, c:log "n1":gsub("failed: fsm.lua:%d+: the value is private | ", ""))
         )
-      end
-      assert.equal(
-        6,
-        select(2, c:log "n1":gsub("failed: fsm.lua:%d+: the value is private | ", ""))
-      )
-    end)
-  end)
+      end)
+    end
+  )
 
-  it("sees neither the state nor other clients in events", function()
+  it("sees neither state nor other clients in the events", function()
     with_app("", function(c, ask, token)
       local function events(role)
         return shell.must(
@@ -268,7 +275,7 @@ describe("a lower role", function()
     end)
   end)
 
-  it("sees that a task has failed, and only the log says why", function()
+  it("sees that a task has failed, but only the log says why", function()
     with_app(
       "tasks = { mail = function() error 'the password is private' end },",
       function(c, ask)
@@ -287,8 +294,8 @@ describe("a lower role", function()
   end)
 end)
 
-describe("a token in the wrong place", function()
-  it("gets into neither the events nor the log", function()
+describe("a token in a URL path", function()
+  it("is redacted in the events and in the log", function()
     with_app("", function(c, ask, token, file)
       local key = token "admin":match "%x+$"
       assert.equal(401, (ask(nil, "GET", "/" .. token "admin")))
@@ -307,8 +314,8 @@ describe("a token in the wrong place", function()
   end)
 end)
 
-describe("a stranger", function()
-  it("who reads no answers is not read either", function()
+describe("an unauthenticated client", function()
+  it("that does not read its responses is no longer read from", function()
     with_app("", function(c)
       for port, request in pairs {
         http_port = "GET /healthz HTTP/1.1\r\n\r\n",
@@ -332,7 +339,7 @@ describe("a stranger", function()
     end)
   end)
 
-  it("cannot take the descriptors that the store needs", function()
+  it("cannot use up the file descriptors that the store needs", function()
     with_app("", function(c, ask)
       local node, sockets = c.nodes.n1, {}
       assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"clients_max":200}')))
@@ -349,33 +356,36 @@ describe("a stranger", function()
     end)
   end)
 
-  it("learns no names, forges no events, and is told what is missing", function()
-    with_app("", function(c, _, _, file)
-      local socket = connect(c.nodes.n1.port)
-      assert.equal(
-        exchange(socket, "\x94\0\1\xa3\27\nx\x90"),
-        exchange(socket, "\x94\0\1\xa3put\x90")
-      )
-      assert.matches(
-        "unauthorized",
-        exchange(socket, "\x94\0\1\xa3put\x91\xda" .. (">s2"):pack(("x"):rep(5000)))
-      )
-      socket:close()
-      assert.matches(
-        "??x",
-        shell.must(
-          "'%s' events --once --secret-file '%s' --addr 127.0.0.1:%d",
-          cluster.program,
-          file,
-          c.nodes.n1.port
-        ),
-        1,
-        true
-      )
-    end)
-  end)
+  it(
+    "learns no command names, cannot forge events, and is told that it is unauthorized",
+    function()
+      with_app("", function(c, _, _, file)
+        local socket = connect(c.nodes.n1.port)
+        assert.equal(
+          exchange(socket, "\x94\0\1\xa3\27\nx\x90"),
+          exchange(socket, "\x94\0\1\xa3put\x90")
+        )
+        assert.matches(
+          "unauthorized",
+          exchange(socket, "\x94\0\1\xa3put\x91\xda" .. (">s2"):pack(("x"):rep(5000)))
+        )
+        socket:close()
+        assert.matches(
+          "??x",
+          shell.must(
+            "'%s' events --once --secret-file '%s' --addr 127.0.0.1:%d",
+            cluster.program,
+            file,
+            c.nodes.n1.port
+          ),
+          1,
+          true
+        )
+      end)
+    end
+  )
 
-  it("gains nothing by a handshake from before the secret was changed", function()
+  it("gains nothing from a handshake that began before the secret changed", function()
     with_app("", function(c, _, _, file)
       for identity, case in pairs {
         operator = { "\x94\0\1\xa6status\x90", "this needs a token" },
@@ -394,9 +404,9 @@ describe("a stranger", function()
   end)
 end)
 
-describe("OpenSSL's own client", function()
+describe("OpenSSL's s_client", function()
   it(
-    "talks by a token: long and padded records, new keys, an orderly end; not by a wrong one",
+    "needs a valid token, and can use long padded records, key updates and close_notify",
     function()
       with_app("", function(c, _, token)
         local identity, key = token "write":match "^mct1%.(.*)%.(%x+)$"
@@ -443,8 +453,8 @@ describe("OpenSSL's own client", function()
   )
 end)
 
-describe("a revoked name", function()
-  it("gets no further event, and no answer of a handler that was waiting", function()
+describe("a revoked token name", function()
+  it("gets no further events, and no response from a handler that was waiting", function()
     with_app("", function(c, ask, token)
       local heard = {}
       for _, path in ipairs { "/v1/events", "/next" } do
@@ -506,7 +516,7 @@ describe("a revoked name", function()
     end)
   end)
 
-  it("is said to be refused by all nodes only when each has confirmed it", function()
+  it("is reported as rejected by all nodes only after each has confirmed it", function()
     with_app("", function(c, _, token, file)
       local leader = c:leader()
       local stopped = c:others(leader)[1]
@@ -540,7 +550,7 @@ describe("a revoked name", function()
   end)
 
   it(
-    "is refused on a new connection too, so that a client can confirm its own revocation",
+    "is rejected on new connections too, so that a client can confirm its own revocation",
     function()
       with_app("", function(c, ask, token)
         local client <close> = assert(
@@ -548,40 +558,43 @@ describe("a revoked name", function()
         )
         assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
         for _, address in ipairs { c:address "n1", "localhost:" .. c.nodes.n1.port } do
-          -- The second is not connected.
+          -- The client has no connection to the second address yet.
           assert.equal("unauthorized", client:ask_each({ address }, "status", 30)[1].err.code)
         end
       end)
     end
   )
 
-  it("gets nothing from a follower that was stopped meanwhile, and is far behind", function()
-    with_app("", function(c, ask, token)
-      local admin = { headers = { authorization = "Bearer " .. token "admin" } }
-      local function order(path, body)
-        cluster.eventually(
-          path,
-          function() return c:http("n2", "POST", path, body, admin).status == 200 end
-        )
-      end
-      order("/v1/leader/transfer", '{"id":"n2"}')
-      assert.equal(200, (ask("write", "POST", "/v1/command/put", "{}")))
-      c:stop "n1"
-      for _ = 1, 30 do
-        order("/v1/command/put", ('{"value":"%s"}'):format(("x"):rep(900000)))
-      end
-      order("/v1/admin/revoke", '{"name":"write"}')
-      c:launch "n1"
-      cluster.eventually("n1 refuses the token", function()
-        local reached, status = pcall(ask, "write", "GET", "/who")
-        assert.not_equal(200, status)
-        return reached and status == 401
-      end)
-    end, 3)
-  end)
+  it(
+    "gets nothing from a follower that was down during the revocation and is far behind",
+    function()
+      with_app("", function(c, ask, token)
+        local admin = { headers = { authorization = "Bearer " .. token "admin" } }
+        local function order(path, body)
+          cluster.eventually(
+            path,
+            function() return c:http("n2", "POST", path, body, admin).status == 200 end
+          )
+        end
+        order("/v1/leader/transfer", '{"id":"n2"}')
+        assert.equal(200, (ask("write", "POST", "/v1/command/put", "{}")))
+        c:stop "n1"
+        for _ = 1, 30 do
+          order("/v1/command/put", ('{"value":"%s"}'):format(("x"):rep(900000)))
+        end
+        order("/v1/admin/revoke", '{"name":"write"}')
+        c:launch "n1"
+        cluster.eventually("n1 refuses the token", function()
+          local reached, status = pcall(ask, "write", "GET", "/who")
+          assert.not_equal(200, status)
+          return reached and status == 401
+        end)
+      end, 3)
+    end
+  )
 
   it(
-    "is refused on all connections, also after a restart, and where a backup is restored",
+    "is rejected on all connections, after a restart, and after a restore from a backup",
     function()
       with_app("", function(c, ask, token, file)
         local address = "127.0.0.1:" .. c.nodes.n1.port

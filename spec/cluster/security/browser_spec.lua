@@ -41,8 +41,8 @@ stream.onopen = stream.onmessage = event => {
 };
 </script>]]
 
--- Serves the page, and keeps its report in `seen`. Connections that ask for /v1/ are passed to the
--- node byte for byte: to the browser, the site's name now leads there.
+-- Serves the page, and stores its report in `seen`. Connections that request /v1/ are relayed to
+-- the node unchanged, which imitates DNS rebinding: the site's name now leads to the node.
 local function serve(port, page, node_port)
   local site = setmetatable({}, {
     __close = function(self)
@@ -87,8 +87,8 @@ local function serve(port, page, node_port)
   return site
 end
 
--- Opens the page at `host`, against a new node. Returns what the page saw, and what the node denied
--- and did.
+-- Opens the page at `host`, against a new node. Returns what the page saw, and which requests the
+-- node denied or applied.
 local function visit(host, rebound)
   local c <close> = cluster.new { nodes = 1 }
   local port, node_port = cluster.free_port(c.claims), c.nodes.n1.http_port
@@ -133,7 +133,7 @@ local function visit(host, rebound)
   }
 end
 
-describe("a page in Chromium #extra", function()
+describe("a web page in Chromium #extra", function()
   local function case(name, wanted, host, rebound)
     it(name, function()
       if not chromium.exists() then return pending "there is no chromium, or only a snap" end
@@ -172,17 +172,17 @@ describe("a page in Chromium #extra", function()
   end)
 
   case(
-    "is refused if it is from another site",
+    "is rejected if it comes from another site",
     refused "error,opaque,sent,error,error",
     "evil.test"
   )
   case(
-    "is refused if it is from another port of this machine",
+    "is rejected if it comes from another port of this machine",
     refused "error,opaque,sent,error,error",
     "127.0.0.1"
   )
   case(
-    "is refused if its own name now leads to the node",
+    "is rejected if its host name is rebound to the node",
     refused "403,403,sent,error,403",
     "evil.test",
     true

@@ -1,9 +1,9 @@
--- A node without a secret: programs on this machine may do everything, web pages of other sites
--- nothing. Its HTTP port has a certificate here, which is renewed in place.
+-- A node without a secret gives full access to programs on this machine, and none to web pages of
+-- other sites. Here its HTTP port has a certificate, which is renewed in place.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 
--- A certificate for 127.0.0.1 and its key, as files of that name.
+-- Creates a certificate for 127.0.0.1 and its private key, as NAME.pem and NAME.key.
 local function certify(folder, name)
   shell.must(
     "cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 "
@@ -19,7 +19,7 @@ end
 describe("a node without a secret", function()
   local c, base_url
 
-  -- The status that curl gets, and all it printed.
+  -- Returns the status that curl gets, and all of its output.
   local function curl(path, ...)
     local arguments =
       { "-sS", "--max-time", "10", "--cacert", c.folder .. "/all.pem", "-w", "\n%{http_code}" }
@@ -61,7 +61,7 @@ describe("a node without a secret", function()
     cluster.run(function() c:close() end)
   end)
 
-  cluster.it("serves curl, its own pages and links to it", function()
+  cluster.it("serves curl, same-origin requests and links from other sites", function()
     local own = base_url:match "//(.*)"
     for _, headers in ipairs {
       {},
@@ -79,7 +79,7 @@ describe("a node without a secret", function()
     assert.are.equal("200", (curl("/kv/a", "-XPUT", "-d1", "Origin: " .. base_url)))
   end)
 
-  cluster.it("refuses web pages of other sites", function()
+  cluster.it("rejects requests from web pages of other sites", function()
     for _, header in ipairs {
       "Host: evil.example",
       "Host: 127.0.0.1.evil.example:80",
@@ -118,7 +118,7 @@ describe("a node without a secret", function()
   end)
 
   cluster.it(
-    "answers probes under any name, and other requests under the names of --http-origins",
+    "answers probes for any Host, and other requests for the hosts in --http-origins",
     function()
       for _, path in ipairs { "/healthz", "/readyz" } do
         assert.are.equal("200", (curl(path, "Host: upstream")))
@@ -134,7 +134,7 @@ describe("a node without a secret", function()
   )
 
   cluster.it(
-    "serves web pages of the sites that it is started with, and lets them read",
+    "serves the sites in --http-origins, and lets their pages read the responses",
     function()
       for _, origin in ipairs { "https://shop.example", "http://localhost:3000" } do
         local status, text =
@@ -157,7 +157,7 @@ describe("a node without a secret", function()
     end
   )
 
-  cluster.it("says in its log, its status and its health that it is open on purpose", function()
+  cluster.it("reports --insecure in its log, its status and its health", function()
     assert.matches(
       "WARN  node   --insecure: any client that reaches this node has full control",
       c:log "n1",
@@ -188,7 +188,7 @@ describe("a node without a secret", function()
     assert.is_false(warns(curl "/v1/health"))
   end)
 
-  cluster.it("does not speak TLS at the other port", function()
+  cluster.it("does not accept TLS on its msgpack-RPC port", function()
     local code, text = cluster.execute(
       "/usr/bin/env",
       { "curl", "-sS", "--max-time", "10", "https://127.0.0.1:" .. c.nodes.n1.port }
@@ -200,7 +200,7 @@ describe("a node without a secret", function()
     )
   end)
 
-  cluster.it("cannot pass for a node that has the secret by its certificate", function()
+  cluster.it("cannot use its certificate to pose as a node that has the secret", function()
     shell.must("'%s' secret > '%s/secret'", cluster.program, c.folder)
     local _, text = cluster.execute(cluster.program, {
       "status",
@@ -210,18 +210,21 @@ describe("a node without a secret", function()
     assert.matches("shows a certificate instead of the cluster's secret", text, 1, true)
   end)
 
-  cluster.it("does not start with a key of another kind than its certificate", function()
-    shell.must("openssl genpkey -algorithm ed25519 -out '%s/other.key'", c.folder)
-    local other <close> = cluster.new {
-      nodes = 1,
-      flags = { c.flags[1], "--tls-key=" .. c.folder .. "/other.key" },
-    }
-    other:launch()
-    assert.are.equal(2, (cluster.wait(other.nodes.n1.process)))
-    assert.matches("other.key cannot be used for TLS", other:log "n1", 1, true)
-  end)
+  cluster.it(
+    "does not start if its private key and certificate have different key types",
+    function()
+      shell.must("openssl genpkey -algorithm ed25519 -out '%s/other.key'", c.folder)
+      local other <close> = cluster.new {
+        nodes = 1,
+        flags = { c.flags[1], "--tls-key=" .. c.folder .. "/other.key" },
+      }
+      other:launch()
+      assert.are.equal(2, (cluster.wait(other.nodes.n1.process)))
+      assert.matches("other.key cannot be used for TLS", other:log "n1", 1, true)
+    end
+  )
 
-  cluster.it("ends a connection of TLS 1.2 that asks to renegotiate", function()
+  cluster.it("closes a TLS 1.2 connection that tries to renegotiate", function()
     shell.run("echo R | openssl s_client -tls1_2 -connect 127.0.0.1:%d", c.nodes.n1.http_port)
     cluster.eventually(
       "n1 ends it",
@@ -229,7 +232,7 @@ describe("a node without a secret", function()
     )
   end)
 
-  cluster.it("takes a new certificate when its files change, whichever is the last", function()
+  cluster.it("reloads its certificate when the two files change, in either order", function()
     local function subject()
       return shell
         .must(

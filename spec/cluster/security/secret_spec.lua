@@ -1,5 +1,5 @@
--- A cluster with a secret: who is refused, what works with it, and how it is changed without a
--- stop.
+-- A cluster with a secret: which clients are rejected, what works with the secret, and how to
+-- change it without downtime.
 local base = require "native.base"
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
@@ -14,8 +14,9 @@ local FOREVER = 4102444800
 local ROLES = { "read", "write", "operate", "admin" }
 local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 
--- Each row of src/server/operations.c: the role, the RPC method, HTTP's verbs and path. `name`
--- follows where they end in "/": none of them does any harm where the role is enough.
+-- Each row of src/server/operations.c: the role, the RPC method, the HTTP methods and the path.
+-- `name` is appended to a method or path that ends in "/". These requests are harmless even when
+-- the role is sufficient.
 local OPERATIONS = {
   { "write", "command/", "POST", "/v1/command/", name = "none" },
   { "operate", "query/$sql", "POST", "/v1/sql" },
@@ -84,15 +85,15 @@ end
 
 local function bearer(text) return { headers = { authorization = "Bearer " .. text } } end
 
--- Runs a command against n1; its exit code and all it printed.
+-- Runs a command against n1. Returns its exit code and all of its output.
 local function run(command, ...)
   local words = { command, ... }
   words[#words + 1] = "--addr=" .. address "n1"
   return cluster.execute(cluster.program, words)
 end
 
--- Asks on one connection, all at once; the answers in their order: { code or nil, result or message
--- }, or false.
+-- Sends all requests at once on one connection. Returns the responses in order, each as { code or
+-- nil, result or message }, or false if none arrived.
 local function ask(name, proof, requests)
   local set, open = channel.set(), assert(channel.open(address(name), proof))
   local answers, numbers, left = {}, {}, #requests
@@ -113,7 +114,8 @@ local function ask(name, proof, requests)
   return answers, why
 end
 
--- What a node answers to bytes until it closes the connection, or `enough` of it.
+-- Sends `bytes`, and returns what the node answers until it closes the connection or `enough`
+-- returns true.
 local function talk(port, bytes, enough)
   local socket, heard, closed = uv.new_tcp(), "", false
   cluster.await(function(resume)
@@ -134,7 +136,7 @@ local function talk(port, bytes, enough)
   return heard, closed
 end
 
--- Refusals that a node has noted since the last call.
+-- Counts the `denied` events that a node has recorded since the last call.
 local seen = {}
 local function denied(name)
   local count = 0
@@ -147,7 +149,8 @@ local function denied(name)
   return count
 end
 
--- Of an act: the node notes that it was refused. It notes some in each second, not all.
+-- Repeats `act` until the node records a `denied` event. A node records only a few of them per
+-- second.
 local function is_denied(name, act)
   denied(name)
   cluster.eventually("a refusal is noted", function()
@@ -198,7 +201,7 @@ teardown(function()
 end)
 
 describe("a cluster with a secret", function()
-  it("asks each operation for its role", function()
+  it("requires the expected role for each operation", function()
     local rows = {}
     for role, rest in
       cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^\n]*)"
@@ -221,34 +224,41 @@ describe("a cluster with a secret", function()
     assert.are.same(listed, rows)
   end)
 
-  cluster.it("holds them over msgpack-RPC, by TLS and by auth", function()
-    local requests = {}
-    for _, row in ipairs(OPERATIONS) do
-      if row[2] then
-        requests[#requests + 1] =
-          { row[2] .. (row[2]:find "/$" and row.name or ""), {}, row[1] }
-      end
-    end
-    local function check(role, answers, first)
-      for i, request in ipairs(requests) do
-        local answer = answers[first + i]
-        local may, what = RANK[role] >= RANK[request[3]], role .. ": " .. request[1]
-        assert.is_truthy(answer, what)
-        local refused = tostring(answer[2]):find "^this needs .*the role "
-        assert.are.equal(not may, refused ~= nil, what .. ": " .. tostring(answer[2]))
-        if not may then
-          assert.are.equal(role == "anybody" and "unauthorized" or "forbidden", answer[1], what)
+  cluster.it(
+    "enforces the roles over msgpack-RPC, for tokens sent through TLS or `auth`",
+    function()
+      local requests = {}
+      for _, row in ipairs(OPERATIONS) do
+        if row[2] then
+          requests[#requests + 1] =
+            { row[2] .. (row[2]:find "/$" and row.name or ""), {}, row[1] }
         end
       end
+      local function check(role, answers, first)
+        for i, request in ipairs(requests) do
+          local answer = answers[first + i]
+          local may, what = RANK[role] >= RANK[request[3]], role .. ": " .. request[1]
+          assert.is_truthy(answer, what)
+          local refused = tostring(answer[2]):find "^this needs .*the role "
+          assert.are.equal(not may, refused ~= nil, what .. ": " .. tostring(answer[2]))
+          if not may then
+            assert.are.equal(
+              role == "anybody" and "unauthorized" or "forbidden",
+              answer[1],
+              what
+            )
+          end
+        end
+      end
+      for _, role in ipairs(ROLES) do
+        check(role, ask("n1", token(role), requests), 0)
+        check(role, ask("n1", nil, { { "auth", { token(role) } }, table.unpack(requests) }), 1)
+      end
+      check("anybody", ask("n1", nil, requests), 0)
     end
-    for _, role in ipairs(ROLES) do
-      check(role, ask("n1", token(role), requests), 0)
-      check(role, ask("n1", nil, { { "auth", { token(role) } }, table.unpack(requests) }), 1)
-    end
-    check("anybody", ask("n1", nil, requests), 0)
-  end)
+  )
 
-  cluster.it("holds them over HTTP", function()
+  cluster.it("enforces the roles over HTTP", function()
     local function check(role, row, verb)
       local target, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
       local may = RANK[role] >= RANK[row[1]]
@@ -278,7 +288,7 @@ describe("a cluster with a secret", function()
   end)
 
   cluster.it(
-    "gives users only the names that are open to them, and no client the internal ones",
+    "lets users call only the names that are open to them, and no client the internal ones",
     function()
       local app <close> = cluster.new {
         nodes = 1,
@@ -306,7 +316,8 @@ describe("a cluster with a secret", function()
           )
         end
       end
-      -- a query and a command for users, an internal command, an ordinary query
+      -- The requests are a query and a command for users, an internal command, and an ordinary
+      -- query.
       for role, wanted in pairs {
         anybody = { 401, 401, 401, 401 },
         user = { 200, 200, 403, 403 },
@@ -326,7 +337,7 @@ describe("a cluster with a secret", function()
   )
 end)
 
--- What one end of a connection sends, as a small proxy in front of a node sees it.
+-- Returns the bytes that a client sends, as recorded by a small proxy in front of a node.
 local function record(name, act, port)
   local server, sent = uv.new_tcp(), {}
   assert(server:bind("127.0.0.1", 0))
@@ -384,30 +395,33 @@ local function talk_tls(port, file, identity, plain, enough)
   return heard, why
 end
 
-describe("somebody without the secret", function()
-  cluster.it("is refused by commands with the reason, and the node notes it", function()
-    local backup = path "refused.backup"
-    assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
-    for _, words in ipairs {
-      { "status" },
-      { "deploy", "examples/kv" },
-      { "backup", path "none" },
-      { "restore", backup, "--yes" },
-    } do
-      is_denied("n1", function()
-        local code, text = run(table.unpack(words))
-        assert.are_not.equal(0, code, words[1])
-        assert.is_truthy(text:find "secret" or text:find "token", text)
-      end)
-      is_denied("n1", function()
-        words[#words + 1] = "--secret-file=" .. stranger
-        local code, text = run(table.unpack(words))
-        assert.are_not.equal(0, code, words[1])
-        assert.matches("does not accept this secret", text)
-      end)
+describe("a client without the secret", function()
+  cluster.it(
+    "is told why its CLI commands are rejected, and the node records an event",
+    function()
+      local backup = path "refused.backup"
+      assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
+      for _, words in ipairs {
+        { "status" },
+        { "deploy", "examples/kv" },
+        { "backup", path "none" },
+        { "restore", backup, "--yes" },
+      } do
+        is_denied("n1", function()
+          local code, text = run(table.unpack(words))
+          assert.are_not.equal(0, code, words[1])
+          assert.is_truthy(text:find "secret" or text:find "token", text)
+        end)
+        is_denied("n1", function()
+          words[#words + 1] = "--secret-file=" .. stranger
+          local code, text = run(table.unpack(words))
+          assert.are_not.equal(0, code, words[1])
+          assert.matches("does not accept this secret", text)
+        end)
+      end
+      assert.are.equal("", cluster.read_file(path "none"))
     end
-    assert.are.equal("", cluster.read_file(path "none"))
-  end)
+  )
 
   cluster.it("is told that the secret is the problem, and not that no node answers", function()
     local backup, at = path "told.backup", "--addr=" .. address "n1"
@@ -434,7 +448,7 @@ describe("somebody without the secret", function()
     end
   end)
 
-  cluster.it("does not join", function()
+  cluster.it("cannot join the cluster", function()
     for _, why in ipairs {
       "the cluster has a secret: start the node with --secret-file",
       "does not accept this secret",
@@ -452,7 +466,7 @@ describe("somebody without the secret", function()
     end
   end)
 
-  cluster.it("cannot speak as a node, nor say again what others have said", function()
+  cluster.it("cannot pose as a node, or replay recorded traffic", function()
     local port = c.nodes.n1.port
     local sent = record("n1", function(proxy)
       local code = cluster.execute(
@@ -482,7 +496,7 @@ describe("somebody without the secret", function()
   end)
 
   cluster.it(
-    "gets nothing by a token that has expired, was changed or has another role",
+    "gets no access with a token that is expired, modified or from another cluster",
     function()
       local good = token "read"
       local wrong = {
@@ -507,64 +521,67 @@ describe("somebody without the secret", function()
     end
   )
 
-  cluster.it("is somebody with each request alone", function()
-    local admin, line = bearer(token "admin"), c:client "n1"
-    for _ = 1, 2 do
-      assert.are.equal(200, line:request("GET", "/v1/status", nil, admin).status)
-      assert.are.equal(401, line:request("GET", "/v1/status").status)
-      assert.are.equal(
-        403,
-        line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status
+  cluster.it(
+    "cannot borrow the role of another request, or evade a role check with an odd path",
+    function()
+      local admin, line = bearer(token "admin"), c:client "n1"
+      for _ = 1, 2 do
+        assert.are.equal(200, line:request("GET", "/v1/status", nil, admin).status)
+        assert.are.equal(401, line:request("GET", "/v1/status").status)
+        assert.are.equal(
+          403,
+          line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status
+        )
+      end
+      line:close()
+      for _, target in ipairs {
+        "/v1/admin/%64eploy",
+        "/v1/admin//deploy",
+        "/v1//admin/deploy",
+        "//v1/admin/deploy",
+        "/v1/%61dmin/deploy",
+        "/v1/admin/deploy/",
+        "/v1/admin/./deploy",
+        "/v1/admin/x/../deploy",
+        "/v1/admin/DEPLOY",
+        "/v1/admin/deploy%00",
+        "/v1/admin/deploy?x=1",
+        "http://x/v1/admin/deploy",
+      } do
+        local answer = c:http("n1", "POST", target, "{}", bearer(token "operate"))
+        assert.is_true(
+          answer.status >= 400 and answer.status < 500,
+          target .. " " .. answer.status
+        )
+        assert.is_falsy(answer.body:find "bundle", target .. answer.body)
+      end
+      -- Try two tokens in one request, and a request smuggled in the body of another.
+      local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n"
+        .. "authorization: Bearer %s\r\n"
+        .. "authorization: Bearer %s\r\n\r\n"
+      assert.matches(
+        "^HTTP/1.1 40[01]",
+        (talk(c.nodes.n1.http_port, two:format(token "read", token "admin")))
       )
-    end
-    line:close()
-    for _, target in ipairs {
-      "/v1/admin/%64eploy",
-      "/v1/admin//deploy",
-      "/v1//admin/deploy",
-      "//v1/admin/deploy",
-      "/v1/%61dmin/deploy",
-      "/v1/admin/deploy/",
-      "/v1/admin/./deploy",
-      "/v1/admin/x/../deploy",
-      "/v1/admin/DEPLOY",
-      "/v1/admin/deploy%00",
-      "/v1/admin/deploy?x=1",
-      "http://x/v1/admin/deploy",
-    } do
-      local answer = c:http("n1", "POST", target, "{}", bearer(token "operate"))
-      assert.is_true(
-        answer.status >= 400 and answer.status < 500,
-        target .. " " .. answer.status
+      local inner = "POST /v1/admin/deploy HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}"
+      local both = (
+        "POST /v1/command/none HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n"
+        .. "content-length: %d\r\n"
+        .. "transfer-encoding: chunked\r\n\r\n0\r\n\r\n%s"
+      ):format(token "admin", #inner + 5, inner)
+      local heard = talk(
+        c.nodes.n1.http_port,
+        both,
+        function(text) return select(2, text:gsub("HTTP/1.1 ", "")) == 2 end
       )
-      assert.is_falsy(answer.body:find "bundle", target .. answer.body)
+      assert.matches("^HTTP/1.1 400", heard)
     end
-    -- Two of them in one request, or a request in another one's body.
-    local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n"
-      .. "authorization: Bearer %s\r\n"
-      .. "authorization: Bearer %s\r\n\r\n"
-    assert.matches(
-      "^HTTP/1.1 40[01]",
-      (talk(c.nodes.n1.http_port, two:format(token "read", token "admin")))
-    )
-    local inner = "POST /v1/admin/deploy HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}"
-    local both = (
-      "POST /v1/command/none HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n"
-      .. "content-length: %d\r\n"
-      .. "transfer-encoding: chunked\r\n\r\n0\r\n\r\n%s"
-    ):format(token "admin", #inner + 5, inner)
-    local heard = talk(
-      c.nodes.n1.http_port,
-      both,
-      function(text) return select(2, text:gsub("HTTP/1.1 ", "")) == 2 end
-    )
-    assert.matches("^HTTP/1.1 400", heard)
-  end)
+  )
 end)
 
 describe("with the secret", function()
   cluster.it(
-    "commands work, by a flag, by the environment and by a node's config file",
+    "CLI commands work, given a flag, an environment variable or a node's config file",
     function()
       assert.are.same(
         { 0, "1\n" },
@@ -611,7 +628,7 @@ describe("with the secret", function()
     end
   )
 
-  cluster.it("bench sends a token of its own over HTTP", function()
+  cluster.it("bench sends its own token over HTTP", function()
     local sent = record(
       "n1",
       function(proxy)
@@ -630,7 +647,7 @@ describe("with the secret", function()
     assert.matches("Bearer mct1.write.bench.", sent, 1, true)
   end)
 
-  cluster.it("the Lua client works, by the secret and by a token, and in coroutines", function()
+  cluster.it("the Lua client works, also with a token and in coroutines", function()
     for _, proof in ipairs { { secret_file = secrets }, { token = token "write" } } do
       for _, loop in ipairs { false, "luv" } do
         local client <close> = assert(moonclave.connect {
@@ -651,23 +668,26 @@ describe("with the secret", function()
     assert.matches("^unauthorized: .*does not accept this secret", tostring(err))
   end)
 
-  cluster.it("a request is answered whose last bytes come in a record of their own", function()
-    local request = "\x94\0\1\xa4auth\x91\xa1x"
-    local pieces = { request:sub(-1) .. request:sub(1, -2), request:sub(-1) }
-    local heard = talk_tls(
-      c.nodes.n1.port,
-      secrets,
-      "operator",
-      request .. request:sub(1, -2),
-      function(text)
-        local answers = select(2, text:gsub("is not a token", ""))
-        return answers == 3, pieces[answers]
-      end
-    )
-    assert.are.equal(3, select(2, heard:gsub("is not a token", "")))
-  end)
+  cluster.it(
+    "a request is answered when its last bytes arrive in a separate TLS record",
+    function()
+      local request = "\x94\0\1\xa4auth\x91\xa1x"
+      local pieces = { request:sub(-1) .. request:sub(1, -2), request:sub(-1) }
+      local heard = talk_tls(
+        c.nodes.n1.port,
+        secrets,
+        "operator",
+        request .. request:sub(1, -2),
+        function(text)
+          local answers = select(2, text:gsub("is not a token", ""))
+          return answers == 3, pieces[answers]
+        end
+      )
+      assert.are.equal(3, select(2, heard:gsub("is not a token", "")))
+    end
+  )
 
-  cluster.it("curl works with a token, and what watches the node", function()
+  cluster.it("curl can use a token to read the status, metrics and events", function()
     local function curl(target)
       return cluster.execute("/usr/bin/env", {
         "curl",
@@ -693,8 +713,8 @@ describe("with the secret", function()
   end)
 end)
 
-describe("strangers", function()
-  cluster.it("who try ten thousand tokens keep out nobody", function()
+describe("unauthenticated clients", function()
+  cluster.it("that try ten thousand tokens do not lock out other clients", function()
     local right, ended = token "read", false
     local wrong = right:sub(1, -2) .. (right:sub(-1) == "0" and "1" or "0")
     local request = string.format(
@@ -718,7 +738,7 @@ describe("strangers", function()
     assert.is_true(denied "n1" < 10000)
   end)
 
-  cluster.it("who use up clients_max keep out nobody", function()
+  cluster.it("that use up clients_max do not lock out other clients", function()
     local function limit(value)
       assert.are.equal(0, (cluster.execute(cluster.program, {
         "config",
@@ -752,7 +772,7 @@ describe("strangers", function()
     limit "default"
   end)
 
-  cluster.it("cannot fill the memory with what they send", function()
+  cluster.it("cannot fill the node's memory with large requests", function()
     local much = ("x"):rep(1 << 20)
     local heard, closed = talk(c.nodes.n1.port, "\x94\0\1\xa4auth\x91\xc6\0\x10\0\0" .. much)
     assert.is_true(closed)
@@ -774,7 +794,7 @@ describe("strangers", function()
     )
   end)
 
-  cluster.it("who begin to prove themselves and never do keep out nobody", function()
+  cluster.it("that never finish their handshake do not lock out other clients", function()
     local hello = secure.read(secrets):connect "operator":seal ""
     local sockets, connected = {}, 0
     for i = 1, 300 do
@@ -802,7 +822,7 @@ describe("strangers", function()
 end)
 
 describe("a token", function()
-  cluster.it("ends on connections that were open, too", function()
+  cluster.it("also expires on connections that are already open", function()
     local open, set = assert(channel.open(address "n1")), channel.set()
     set:add(open)
     local function call(method, params)
@@ -838,7 +858,7 @@ describe("changing the secret", function()
     return table.concat(list, " ")
   end
 
-  -- All nodes and the clients get these secrets; every node has noticed.
+  -- Gives these secrets to all nodes and clients, and waits until every node has noticed.
   local function change(...)
     local count, noticed = select("#", ...), {}
     for _, name in ipairs { "n1", "n2", "n3" } do
@@ -858,94 +878,97 @@ describe("changing the secret", function()
     c.headers = bearer(token "read").headers
   end
 
-  cluster.it("fails no request and elects nobody; then the old one is worth nothing", function()
-    local old, new = cluster.read_file(secrets):match "%S+", secret.make()
-    local before, leader = terms(), c:leader()
-    local proof, stale = assert(secret.operator(secrets)), token "admin"
-    -- Connections from before.
-    local open, ended, set = assert(channel.open(address "n1", proof)), {}, channel.set()
-    set:add(open)
-    local function status()
-      open:send("status", "\x90")
-      open:flush()
-      while true do
-        set:wait(10)
-        local id, err = open:next()
-        if id or open:state() == "closed" then return err and err.code end
+  cluster.it(
+    "fails no request and causes no election, and the old secret stops working",
+    function()
+      local old, new = cluster.read_file(secrets):match "%S+", secret.make()
+      local before, leader = terms(), c:leader()
+      local proof, stale = assert(secret.operator(secrets)), token "admin"
+      -- These connections are opened before the change.
+      local open, ended, set = assert(channel.open(address "n1", proof)), {}, channel.set()
+      set:add(open)
+      local function status()
+        open:send("status", "\x90")
+        open:flush()
+        while true do
+          set:wait(10)
+          local id, err = open:next()
+          if id or open:state() == "closed" then return err and err.code end
+        end
       end
-    end
-    assert.is_nil(status())
-    cluster.spawn(function()
-      local request = "GET /v1/events HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
-      talk(c.nodes.n1.http_port, request:format(stale))
-      ended.stream = true
-    end)
-    cluster.write_file(path "old", old .. "\n")
-    assert(uv.fs_chmod(path "old", tonumber("600", 8)))
-    cluster.spawn(function()
-      talk_tls(c.nodes.n1.port, path "old", "node", "MCN1")
-      ended.node = true
-    end)
-    -- Those who write all the time: through each node, by either protocol.
-    local writing, counts, problems, left = true, {}, {}, 0
-    local _ <close> = setmetatable({}, { __close = function() writing = false end })
-    local function writer(what, write)
-      left, counts[what] = left + 1, 0
+      assert.is_nil(status())
       cluster.spawn(function()
-        while writing do
-          local done, err = write(counts[what])
-          if not done then problems[#problems + 1] = what .. ": " .. tostring(err) end
-          counts[what] = counts[what] + 1
-        end
-        left = left - 1
+        local request = "GET /v1/events HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
+        talk(c.nodes.n1.http_port, request:format(stale))
+        ended.stream = true
       end)
-    end
-    for _, name in ipairs { "n1", "n2", "n3" } do
-      local client = assert(moonclave.connect {
-        addresses = { address(name) },
-        secret_file = secrets,
-        loop = "luv",
-        session = false,
-      })
-      writer(
-        "client of " .. name,
-        function(i) return client:propose("put", { key = name, value = tostring(i) }) end
-      )
-      writer("HTTP of " .. name, function(i)
-        local answer, why =
-          c:http(name, "PUT", "/kv/" .. name, tostring(i), bearer(token "write"))
-        return answer and answer.status < 300, why or answer.body
+      cluster.write_file(path "old", old .. "\n")
+      assert(uv.fs_chmod(path "old", tonumber("600", 8)))
+      cluster.spawn(function()
+        talk_tls(c.nodes.n1.port, path "old", "node", "MCN1")
+        ended.node = true
       end)
-    end
-    for _, step in ipairs { { old, new }, { new, old }, { new } } do
-      change(table.unpack(step))
-      local now = {}
-      for what, count in pairs(counts) do
-        now[what] = count
+      -- These clients write continuously, through each node and over both protocols.
+      local writing, counts, problems, left = true, {}, {}, 0
+      local _ <close> = setmetatable({}, { __close = function() writing = false end })
+      local function writer(what, write)
+        left, counts[what] = left + 1, 0
+        cluster.spawn(function()
+          while writing do
+            local done, err = write(counts[what])
+            if not done then problems[#problems + 1] = what .. ": " .. tostring(err) end
+            counts[what] = counts[what] + 1
+          end
+          left = left - 1
+        end)
       end
-      cluster.eventually("all go on", function()
-        for what, count in pairs(now) do
-          if counts[what] < count + 10 then return false, what end
+      for _, name in ipairs { "n1", "n2", "n3" } do
+        local client = assert(moonclave.connect {
+          addresses = { address(name) },
+          secret_file = secrets,
+          loop = "luv",
+          session = false,
+        })
+        writer(
+          "client of " .. name,
+          function(i) return client:propose("put", { key = name, value = tostring(i) }) end
+        )
+        writer("HTTP of " .. name, function(i)
+          local answer, why =
+            c:http(name, "PUT", "/kv/" .. name, tostring(i), bearer(token "write"))
+          return answer and answer.status < 300, why or answer.body
+        end)
+      end
+      for _, step in ipairs { { old, new }, { new, old }, { new } } do
+        change(table.unpack(step))
+        local now = {}
+        for what, count in pairs(counts) do
+          now[what] = count
         end
-        return true
-      end)
+        cluster.eventually("all go on", function()
+          for what, count in pairs(now) do
+            if counts[what] < count + 10 then return false, what end
+          end
+          return true
+        end)
+      end
+      cluster.eventually(
+        "connections from before end",
+        function() return ended.stream and ended.node end
+      )
+      writing = false
+      cluster.eventually("all writers end", function() return left == 0 end)
+      assert.are.equal("", table.concat(problems, "\n", 1, math.min(#problems, 5)))
+      assert.are.equal(before, terms())
+      assert.are.equal(leader, c:leader())
+      assert.are.equal("unauthorized", status())
+      set:close()
+      assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(stale)).status)
+      assert.matches(
+        "does not accept this secret",
+        select(2, run("status", "--secret-file=" .. path "old"))
+      )
+      assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
     end
-    cluster.eventually(
-      "connections from before end",
-      function() return ended.stream and ended.node end
-    )
-    writing = false
-    cluster.eventually("all writers end", function() return left == 0 end)
-    assert.are.equal("", table.concat(problems, "\n", 1, math.min(#problems, 5)))
-    assert.are.equal(before, terms())
-    assert.are.equal(leader, c:leader())
-    assert.are.equal("unauthorized", status())
-    set:close()
-    assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(stale)).status)
-    assert.matches(
-      "does not accept this secret",
-      select(2, run("status", "--secret-file=" .. path "old"))
-    )
-    assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
-  end)
+  )
 end)

@@ -124,7 +124,7 @@ describe("an app with users", function()
     return new
   end)
 
-  cluster.it("tells commands, queries and handlers who calls, on every node", function()
+  cluster.it("passes the user to commands, queries and handlers, on every node", function()
     local ann = '{"id":"ann"}'
     for _, name in ipairs(c.names) do
       assert.equal(ann, must("ann", "POST", "/v1/command/caller", nil, nil, name))
@@ -173,7 +173,7 @@ describe("an app with users", function()
   end)
 
   cluster.it(
-    "closes everything else to users, and an internal command to all clients",
+    "denies users all other operations, and denies internal commands to all clients",
     function()
       closes_the_rest()
       local client <close> =
@@ -199,7 +199,7 @@ describe("an app with users", function()
     end
   )
 
-  cluster.it("lets no client name its user", function()
+  cluster.it("does not let a client choose its user", function()
     local forged = '{"user":{"id":"bob"}}'
     assert.equal(
       '{"id":"ann"}',
@@ -225,25 +225,22 @@ describe("an app with users", function()
     assert.same({ "ok", "bad_request", "bad_request" }, codes)
   end)
 
-  cluster.it(
-    "keeps the idempotency keys of users apart, and through a renewed token",
-    function()
-      for _, path in ipairs { "/v1/command/say", "/say" } do
-        local to = path:gsub("/", "_")
-        local function send(token, text)
-          return token, "POST", path, message(to, text), { ["idempotency-key"] = to }
-        end
-        assert.equal("1", must(send("ann." .. in_ms(60000), "a")))
-        assert.equal("1", must(send("ann." .. in_ms(90000), "a")))
-        refused(409, "idempotency_conflict", send("ann", "b"))
-        assert.equal("2", must(send("bob", "a")))
-        assert.equal("3", must(send(admin, "a"))) -- the token's name is ann, too
+  cluster.it("scopes idempotency keys to the user, even across a renewed token", function()
+    for _, path in ipairs { "/v1/command/say", "/say" } do
+      local to = path:gsub("/", "_")
+      local function send(token, text)
+        return token, "POST", path, message(to, text), { ["idempotency-key"] = to }
       end
+      assert.equal("1", must(send("ann." .. in_ms(60000), "a")))
+      assert.equal("1", must(send("ann." .. in_ms(90000), "a")))
+      refused(409, "idempotency_conflict", send("ann", "b"))
+      assert.equal("2", must(send("bob", "a")))
+      assert.equal("3", must(send(admin, "a"))) -- the token's name is ann, too
     end
-  )
+  end)
 
   cluster.it(
-    "lets no user, and no anonymous client, fill the room for idempotency keys",
+    "lets no user or anonymous client use up the capacity for idempotency keys",
     function()
       local function send(token, number)
         return token,
@@ -268,7 +265,7 @@ describe("an app with users", function()
     end
   )
 
-  cluster.it("remembers the answers for many users at once", function()
+  cluster.it("caches the results of authenticate for many users at once", function()
     local function round()
       local before, requests = tonumber(must(admin, "GET", "/calls")), {}
       for i = 1, 700 do
@@ -282,12 +279,12 @@ describe("an app with users", function()
       stream:sees '"n":"700"'
       return tonumber(must(admin, "GET", "/calls")) - before
     end
-    -- a slow one outlasts the answers
+    -- A slow round outlasts the cached results, so the spec repeats it.
     cluster.eventually("a round needs no call", function() return round() == 0 end)
   end)
 
   cluster.it(
-    "remembers an answer only for requests that are equal in all that authenticate has read",
+    "reuses a result of authenticate only if everything that it read is the same",
     function()
       local function calls(count, token)
         local before = tonumber(must(admin, "GET", "/calls"))
@@ -325,31 +322,34 @@ describe("an app with users", function()
     logged "failed: fsm.lua:%d+: private words"
   end)
 
-  cluster.it("shares a live query until it reads ctx.user, and again afterwards", function()
-    local ann <close> = open("ann", "/v1/query/notice?live")
-    local bob <close> = open("bob", "/v1/query/notice?live")
-    local function runs_for(notice, ...)
-      local before = runs()
-      set("notice", '"' .. notice .. '"')
-      ann:sees('data: "' .. notice .. (... and " for ann" or "") .. '"')
-      bob:sees('data: "' .. notice .. (... and " for bob" or "") .. '"')
-      return runs() - before
+  cluster.it(
+    "shares a live query between users only while the query does not read ctx.user",
+    function()
+      local ann <close> = open("ann", "/v1/query/notice?live")
+      local bob <close> = open("bob", "/v1/query/notice?live")
+      local function runs_for(notice, ...)
+        local before = runs()
+        set("notice", '"' .. notice .. '"')
+        ann:sees('data: "' .. notice .. (... and " for ann" or "") .. '"')
+        bob:sees('data: "' .. notice .. (... and " for bob" or "") .. '"')
+        return runs() - before
+      end
+      runs_for "zero"
+      assert.equal(1, runs_for "one")
+      set("personal", "true")
+      runs_for("two", true)
+      assert.equal(2, runs_for("three", true))
+      set("personal", "false")
+      runs_for "four"
+      runs_for "five"
+      assert.equal(1, runs_for "six")
+      assert.not_matches("for bob", ann.text)
+      assert.not_matches("for ann", bob.text)
     end
-    runs_for "zero"
-    assert.equal(1, runs_for "one")
-    set("personal", "true")
-    runs_for("two", true)
-    assert.equal(2, runs_for("three", true))
-    set("personal", "false")
-    runs_for "four"
-    runs_for "five"
-    assert.equal(1, runs_for "six")
-    assert.not_matches("for bob", ann.text)
-    assert.not_matches("for ann", bob.text)
-  end)
+  )
 
   cluster.it(
-    "reruns only the live query that a write touches, and takes no other user's tag",
+    "reruns only the live query that a write affects, and ignores another user's tag",
     function()
       local eve <close> = open("eve", "/v1/query/inbox?live")
       local tag = eve:sees "id: (%S+)\ndata: %[%]"
@@ -432,28 +432,31 @@ describe("an app with users", function()
     )
   end)
 
-  cluster.it("lets no user keep others out with the connections of refused streams", function()
-    local held = { open("hog", "/v1/live", "[" .. ('{"query":"me"}'):rep(60, ",") .. "]") }
-    local _ <close> = setmetatable({}, {
-      __close = function()
-        for _, stream in ipairs(held) do
-          stream.socket:close()
-        end
-        must(admin, "PATCH", "/v1/config", '{"clients_max":20000}')
-      end,
-    })
-    held[1]:sees "id: 59/"
-    must(admin, "PATCH", "/v1/config", '{"clients_max":20}')
-    for i = 2, 30 do
-      held[i] = open("hog", "/v1/query/me?live")
-      held[i]:sees "overloaded"
+  cluster.it(
+    "does not let a user lock out others with the connections of rejected streams",
+    function()
+      local held = { open("hog", "/v1/live", "[" .. ('{"query":"me"}'):rep(60, ",") .. "]") }
+      local _ <close> = setmetatable({}, {
+        __close = function()
+          for _, stream in ipairs(held) do
+            stream.socket:close()
+          end
+          must(admin, "PATCH", "/v1/config", '{"clients_max":20000}')
+        end,
+      })
+      held[1]:sees "id: 59/"
+      must(admin, "PATCH", "/v1/config", '{"clients_max":20}')
+      for i = 2, 30 do
+        held[i] = open("hog", "/v1/query/me?live")
+        held[i]:sees "overloaded"
+      end
+      local other <close> = open("ida", "/v1/query/me")
+      assert.equal("200", other:sees "^HTTP/1.1 (%d+)")
+      assert.not_matches("<end>", held[1].text)
     end
-    local other <close> = open("ida", "/v1/query/me")
-    assert.equal("200", other:sees "^HTTP/1.1 (%d+)")
-    assert.not_matches("<end>", held[1].text)
-  end)
+  )
 
-  cluster.it("ends a user's streams, and forgets the user, when its time ends", function()
+  cluster.it("ends a user's streams, and rejects the user, when the sign-in expires", function()
     local ms, token = 150, nil
     local all = cluster.eventually("all streams begin within the user's time", function()
       ms = ms * 2
@@ -481,28 +484,34 @@ describe("an app with users", function()
     logged "ended jon"
   end)
 
-  cluster.it("has a stream's user authenticated again, so that signing out ends it", function()
-    must(admin, "PATCH", "/v1/config", '{"user_stream_ms":100}')
-    local lasting = "lee." .. in_ms(600000)
-    local kept <close> = open(lasting, "/events?name=lasts")
-    local service <close> = open(admin, "/v1/query/me?live")
-    local all = {
-      open("lee", "/v1/query/me?live"),
-      open("lee", "/events?name=lee"),
-      open(lasting, "/live/me"),
-      open(lasting, "/v1/live", '[{"query":"me"}]'),
-    }
-    for _, stream in ipairs(all) do
-      local _ <close> = stream
-      stream:sees "^HTTP/1.1 200.*\nretry: 100\n\n<end>$"
+  cluster.it(
+    "reauthenticates the user of a stream periodically, so that signing out ends it",
+    function()
+      must(admin, "PATCH", "/v1/config", '{"user_stream_ms":100}')
+      local lasting = "lee." .. in_ms(600000)
+      local kept <close> = open(lasting, "/events?name=lasts")
+      local service <close> = open(admin, "/v1/query/me?live")
+      local all = {
+        open("lee", "/v1/query/me?live"),
+        open("lee", "/events?name=lee"),
+        open(lasting, "/live/me"),
+        open(lasting, "/v1/live", '[{"query":"me"}]'),
+      }
+      for _, stream in ipairs(all) do
+        local _ <close> = stream
+        stream:sees "^HTTP/1.1 200.*\nretry: 100\n\n<end>$"
+      end
+      local tag = must("lee", "GET", "/v1/query/me?wait=1s"):match '"tag":"(.-)"'
+      assert.matches(
+        '"changed":false',
+        must("lee", "GET", "/v1/query/me?wait=10m&after=" .. tag)
+      )
+      must(admin, "PATCH", "/v1/config", '{"user_stream_ms":60000}')
+      assert.not_matches("<end>", kept.text .. service.text)
     end
-    local tag = must("lee", "GET", "/v1/query/me?wait=1s"):match '"tag":"(.-)"'
-    assert.matches('"changed":false', must("lee", "GET", "/v1/query/me?wait=10m&after=" .. tag))
-    must(admin, "PATCH", "/v1/config", '{"user_stream_ms":60000}')
-    assert.not_matches("<end>", kept.text .. service.text)
-  end)
+  )
 
-  cluster.it("ends a stream whose client has left while it was authenticated", function()
+  cluster.it("ends a stream whose client disconnected during authentication", function()
     local stream <close> = open("slow", "/events?name=gone")
     stream.socket:shutdown()
     logged "ended gone"
@@ -537,7 +546,7 @@ describe("an app with users", function()
   end)
 
   cluster.it(
-    "says what is wrong with an authenticate that refuses, raises, stalls or returns nonsense",
+    "reports an authenticate that rejects, raises, stalls or returns an invalid user",
     function()
       local function try(status, text, token)
         refused(status, text, token, "POST", "/v1/command/say", message("x", ""))
@@ -572,7 +581,7 @@ describe("an app with users", function()
     end
   )
 
-  cluster.it("shows the user in the log, and replays it", function()
+  cluster.it("records the user in the log, so that a replay sees the same user", function()
     say("zoe", "replayed", "hello")
     must("zoe", "POST", "/v1/command/caller")
     c:stop(leader)
@@ -631,7 +640,7 @@ describe("an app with users, on a node without a secret", function()
     return cluster.new { nodes = 1, app = APP }
   end)
 
-  cluster.it("has the same rules", function()
+  cluster.it("enforces the same access rules", function()
     assert.equal('{"id":"ann"}', must("ann", "POST", "/v1/command/caller"))
     assert.equal('["nobody","anybody","nobody","nobody"]', must(nil, "GET", "/who"))
     closes_the_rest()
@@ -639,7 +648,7 @@ describe("an app with users, on a node without a secret", function()
   end)
 
   cluster.it(
-    "forgets its answers, and ends the streams of users and handlers, at a deploy",
+    "clears the authentication cache, and ends the streams of users and handlers, at a deploy",
     function()
       local stream <close> = open("ann", "/events?name=deployed")
       local relayed <close> = open(nil, "/live/get?key=notice")

@@ -1,5 +1,6 @@
--- Data folders under the hands of people: cut, put back from a copy, deleted while the node runs.
--- Nothing is lost without a word: the node refuses and says what to do, or all is there.
+-- Data folders that people have tampered with: truncated, replaced with an old copy, or deleted
+-- while the node runs. Nothing is lost silently: either all data is there, or the node stops and
+-- says what to do.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
@@ -22,7 +23,7 @@ local function copy(from, to)
 end
 
 describe("a data folder", function()
-  cluster.it("whose WAL is cut after a graceful stop has everything", function()
+  cluster.it("loses nothing if its WAL is truncated after a graceful stop", function()
     local c <close> = cluster.started { nodes = 1 }
     put(c, "n1", 1, 60)
     c:stop("n1")
@@ -33,7 +34,7 @@ describe("a data folder", function()
     has(c, "n1", 1, 60)
   end)
 
-  cluster.it("whose journal holds entries is read by log, doctor and recover", function()
+  cluster.it("with entries in its journal can be read by log, doctor and recover", function()
     local c <close> = cluster.started { nodes = 2 }
     put(c, "n1", 1, 60)
     c:kill("n1", "n2")
@@ -43,7 +44,7 @@ describe("a data folder", function()
     assert.matches('"v1".*"v59".*"v60"', expect.exit(0, run("inspect", "log", data)))
     expect.exit(0, run("repair", "doctor", data, "--alone"))
 
-    -- in the last batch
+    -- Damage a byte in the last batch.
     cluster.write_file(data .. "/journal-0", bytes:sub(1, at) .. "7" .. bytes:sub(at + 2))
     assert.matches(
       "journal%-0: .*offset %d+",
@@ -75,7 +76,7 @@ describe("a data folder", function()
   end
 
   cluster.it(
-    "whose last batch rots after a power loss elects no leader without that write",
+    "whose last batch is damaged after a power loss lets no leader be elected without it",
     function()
       local c <close> = cluster.started { flags = { "--election-timeout-ms=500" } }
       put(c, "n1", 1, 46)
@@ -115,20 +116,17 @@ describe("a data folder", function()
     end
   )
 
-  cluster.it(
-    "of a single node goes on without a last batch that may be torn, and says so",
-    function()
-      local c <close> = cluster.started { nodes = 1 }
-      put(c, "n1", 1, 45)
-      lose_power_and_rot(c, "n1", 46, "n1")
-      c:start()
-      has(c, "n1", 1, 45)
-      assert.matches("dropped the journal's last batch", c:log "n1")
-    end
-  )
+  cluster.it("of a single node drops a last batch that may be torn, and logs that", function()
+    local c <close> = cluster.started { nodes = 1 }
+    put(c, "n1", 1, 45)
+    lose_power_and_rot(c, "n1", 46, "n1")
+    c:start()
+    has(c, "n1", 1, 45)
+    assert.matches("dropped the journal's last batch", c:log "n1")
+  end)
 
   cluster.it(
-    "whose watermark is deleted says so, and the node follows a leader again",
+    "whose watermark is deleted is reported, and the node follows a leader again",
     function()
       local c <close> = cluster.started()
       put(c, "n1", 1, 5)
@@ -144,7 +142,7 @@ describe("a data folder", function()
     end
   )
 
-  cluster.it("whose journal is deleted under a running node stops it", function()
+  cluster.it("whose journal is deleted while the node runs stops the node", function()
     local c <close> = cluster.started { nodes = 1 }
     put(c, "n1", 1, 60)
     assert(os.remove(c.nodes.n1.data .. "/journal-0"))
@@ -153,8 +151,7 @@ describe("a data folder", function()
   end)
 
   cluster.it(
-    "that has what a majority lost with older copies is not cut: the node stops, "
-      .. "and it is brought back",
+    "with entries that a majority has lost is not truncated: the node stops, and can be recovered",
     function()
       local c <close> = cluster.started()
       put(c, "n1", 1, 5)
@@ -176,8 +173,7 @@ describe("a data folder", function()
       local leader = c:leader()
       assert.are.equal(404, assert(c:http(leader, "GET", "/kv/k30")).status)
 
-      -- The one that has them will not give them up, however often it is started, and says where to
-      -- go on.
+      -- The node that has the entries keeps them, and its log names the next step.
       c:launch "n1"
       assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
       local data = c.nodes.n1.data
@@ -186,7 +182,7 @@ describe("a data folder", function()
         c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true),
         c:log "n1"
       )
-      -- Who leads without them says so, too.
+      -- The leader that lacks the entries reports the loss too.
       local log = c:log(leader)
       assert.is_truthy(
         log:find("acknowledged entries are lost on this leader: n1 holds", 1, true),
@@ -219,31 +215,34 @@ describe("a data folder", function()
     end
   )
 
-  cluster.it("that is deleted, renamed or replaced under a running node stops it", function()
-    local c <close> = cluster.started()
-    put(c, "n1", 1, 3)
-    local data = { c.nodes.n1.data, c.nodes.n2.data, c.nodes.n3.data }
-    copy(data[3], data[3] .. ".copy")
-    assert(os.execute("rm -rf '" .. data[1] .. "'"))
-    assert(os.rename(data[2], data[2] .. ".moved"))
-    assert(os.rename(data[3], data[3] .. ".moved") and os.rename(data[3] .. ".copy", data[3]))
-    for i, why in ipairs {
-      "the file was deleted",
-      "the file was deleted, or its folder was moved",
-      "another file has taken its place",
-    } do
-      local name = "n" .. i
-      assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
-      assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
+  cluster.it(
+    "that is deleted, renamed or replaced while the node runs stops the node",
+    function()
+      local c <close> = cluster.started()
+      put(c, "n1", 1, 3)
+      local data = { c.nodes.n1.data, c.nodes.n2.data, c.nodes.n3.data }
+      copy(data[3], data[3] .. ".copy")
+      assert(os.execute("rm -rf '" .. data[1] .. "'"))
+      assert(os.rename(data[2], data[2] .. ".moved"))
+      assert(os.rename(data[3], data[3] .. ".moved") and os.rename(data[3] .. ".copy", data[3]))
+      for i, why in ipairs {
+        "the file was deleted",
+        "the file was deleted, or its folder was moved",
+        "another file has taken its place",
+      } do
+        local name = "n" .. i
+        assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
+        assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
+      end
+      reader.quotes("operating", "the file was deleted", c:log "n2")
+      -- The folder that was moved is intact.
+      assert(os.rename(data[2] .. ".moved", data[2]))
+      assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))
     end
-    reader.quotes("operating", "the file was deleted", c:log "n2")
-    -- What was moved is whole.
-    assert(os.rename(data[2] .. ".moved", data[2]))
-    assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))
-  end)
+  )
 
   cluster.it(
-    "on tmpfs draws a warning in the log, in health and from doctor, unless it is meant to be lost",
+    "on tmpfs causes a warning in the log, health and doctor, unless --temporary-data is set",
     function()
       if not cluster.read_file "/proc/mounts":find " /dev/shm tmpfs " then
         return pending "/dev/shm is not a tmpfs"

@@ -1,6 +1,6 @@
--- Worst days, rehearsed with real processes under load: the leader's disk is full, or does not
--- answer; clocks jump. The cluster goes on, comes back by itself, and what clients saw is
--- linearizable: nothing acknowledged is lost.
+-- Disk and clock faults on real processes under load: the leader's disk is full or hangs, or clocks
+-- jump. The cluster keeps serving and recovers by itself, and the client history is linearizable,
+-- so no acknowledged write is lost.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -14,7 +14,7 @@ local function number(status, key)
   return status and tonumber(status:match('"' .. key .. '":(%d+)'))
 end
 
--- What a node tells of itself, by type.
+-- Returns a node's events of the given types.
 local function events(c, name, types)
   local code, text = cluster.execute(
     cluster.program,
@@ -58,7 +58,8 @@ local function started()
   return c
 end
 
--- It has applied what `leader` has committed by now, and takes part.
+-- Waits until the node has applied everything that `leader` has committed by now, and its disk is
+-- no longer full.
 local function catches_up(c, name, leader)
   local goal = number(c:status(leader), "commit_index")
   cluster.eventually(name .. " has caught up", function()
@@ -69,13 +70,13 @@ local function catches_up(c, name, leader)
 end
 
 if not shim.library() then
-  pending "worst days (no C compiler to make the preloaded library with)"
+  pending "disk and clock faults (no C compiler to build the preloaded library with)"
   return
 end
 
-describe("on a worst day", function()
+describe("under disk and clock faults", function()
   cluster.it(
-    "a full disk makes the leader step down, and it comes back by itself when there is space",
+    "a leader with a full disk steps down, and recovers when there is free space",
     function()
       local c <close> = started()
       local load <close> = history.start(c, { clients = 4, seed = 1 })
@@ -108,7 +109,7 @@ describe("on a worst day", function()
   )
 
   cluster.it(
-    "a disk that does not answer makes the leader hand over within two election timeouts",
+    "a leader whose disk hangs transfers leadership within two election timeouts",
     function()
       local c <close> = started()
       local load <close> = history.start(c, { clients = 4, seed = 2 })
@@ -145,21 +146,24 @@ describe("on a worst day", function()
     end
   )
 
-  cluster.it("a slow disk makes the leader hand over to one whose disk is quick", function()
-    local c <close> = started()
-    local slow = c:leader()
-    shim.set(c, slow, { sync_ms = 300 })
-    local load <close> = history.start(c, { clients = 2, seed = 4 })
-    c:leader(slow)
-    assert.matches("transferring leadership", c:log(slow))
-    local writes = number(c:status(slow), "slow_writes")
-    -- four in a row, but the others may be slow for a moment, too
-    assert.is_true(writes <= 40, writes)
-    load:enough(40)
-    load:finish()
-  end)
+  cluster.it(
+    "a leader with a slow disk transfers leadership to a node with a fast one",
+    function()
+      local c <close> = started()
+      local slow = c:leader()
+      shim.set(c, slow, { sync_ms = 300 })
+      local load <close> = history.start(c, { clients = 2, seed = 4 })
+      c:leader(slow)
+      assert.matches("transferring leadership", c:log(slow))
+      local writes = number(c:status(slow), "slow_writes")
+      -- Four slow writes in a row suffice, but the other nodes may be slow for a moment too.
+      assert.is_true(writes <= 40, writes)
+      load:enough(40)
+      load:finish()
+    end
+  )
 
-  cluster.it("full disks everywhere are told at once, with 507", function()
+  cluster.it("writes fail at once with 507 when every disk is full", function()
     local c <close> =
       cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
     warm(c)
@@ -172,7 +176,7 @@ describe("on a worst day", function()
       shim.set(c, name, { full = true })
     end
     local follower = c.names[1] == leader and c.names[2] or c.names[1]
-    -- the others had it, and may store it once there is space
+    -- The other nodes received the entry, and may store it once there is space.
     assert.same({ 507, "commit_unknown" }, { put(follower) })
     for _, name in ipairs(c.names) do
       assert.same({ 507, "disk_full" }, { put(name) })
@@ -183,7 +187,7 @@ describe("on a worst day", function()
     cluster.eventually("there is space again", function() return put(leader) == 200 end)
   end)
 
-  -- The shim holds a write back only if its file has O_DSYNC.
+  -- The shim delays a write only if its file has O_DSYNC.
   cluster.it("a write to the journal is not acknowledged before it is synced", function()
     local c <close> =
       cluster.started { nodes = 1, wrap = shim.wrap, flags = { "--election-timeout-ms=60000" } }
@@ -206,8 +210,8 @@ describe("on a worst day", function()
     )
   end)
 
-  for fault, what in pairs { no_space = "finds no space", short_write = "is written short" } do
-    cluster.it("a batch that " .. what .. " goes to the database", function()
+  for fault, what in pairs { no_space = "finds no space", short_write = "is only partly written" } do
+    cluster.it("a batch that " .. what .. " is stored in the database instead", function()
       local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
       warm(c)
       local before = number(c:status "n1", "disk_rows_inserted")
@@ -237,7 +241,7 @@ describe("on a worst day", function()
   end
 
   cluster.it(
-    "the journal leaves the last of a disk to the database and the snapshots",
+    "the journal leaves the last free space to the database and the snapshots",
     function()
       local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
       local function has(file) return cluster.read_file(c.nodes.n1.data .. "/" .. file) ~= "" end
@@ -255,7 +259,7 @@ describe("on a worst day", function()
     end
   )
 
-  cluster.it("a file system that refuses O_DIRECT has a journal all the same", function()
+  cluster.it("the journal works on a file system that rejects O_DIRECT", function()
     local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
     shim.set(c, "n1", { no_direct = true })
     c:start()
@@ -267,7 +271,7 @@ describe("on a worst day", function()
   end)
 
   cluster.it(
-    "clocks that jump by hours, days and years disturb nobody, and health names them",
+    "clocks that jump by days or years disturb no client, and health reports them",
     function()
       local c <close> = started()
       local load <close> = history.start(c, { clients = 4, seed = 3 })
@@ -308,37 +312,40 @@ describe("on a worst day", function()
     end
   )
 
-  cluster.it("sessions and keys expire though the clock was once 20 years ahead", function()
-    local c <close> = cluster.new {
-      nodes = 1,
-      wrap = shim.wrap,
-      flags = {
-        "--request-timeout-ms=1000",
-        "--session-timeout-ms=1000",
-        "--idempotency-min-ms=2000",
-        "--idempotency-max-ms=2000",
-      },
-    }
-    shim.set(c, "n1", { clock_ms = 20 * 31557600000 })
-    c:start()
-    c:leader()
-    local client = cluster.client(c.nodes.n1.http_port)
-    assert.equal(200, client:request("PUT", "/kv/a", "1").status)
-    shim.set(c, "n1", {})
-    assert.equal(200, client:request("POST", "/v1/sessions", "").status)
-    assert.equal(
-      200,
-      client:request("PUT", "/kv/a", "2", { headers = { ["idempotency-key"] = "k" } }).status
-    )
-    cluster.eventually("they expire", function()
-      client:request("PUT", "/kv/b", "1")
-      local status = c:status "n1"
-      return status:find('"keys":0,"open":0', 1, true), status
-    end)
-    -- it does not go back
-    assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000)
-    client:close()
-  end)
+  cluster.it(
+    "sessions and idempotency keys expire although the clock was once 20 years ahead",
+    function()
+      local c <close> = cluster.new {
+        nodes = 1,
+        wrap = shim.wrap,
+        flags = {
+          "--request-timeout-ms=1000",
+          "--session-timeout-ms=1000",
+          "--idempotency-min-ms=2000",
+          "--idempotency-max-ms=2000",
+        },
+      }
+      shim.set(c, "n1", { clock_ms = 20 * 31557600000 })
+      c:start()
+      c:leader()
+      local client = cluster.client(c.nodes.n1.http_port)
+      assert.equal(200, client:request("PUT", "/kv/a", "1").status)
+      shim.set(c, "n1", {})
+      assert.equal(200, client:request("POST", "/v1/sessions", "").status)
+      assert.equal(
+        200,
+        client:request("PUT", "/kv/a", "2", { headers = { ["idempotency-key"] = "k" } }).status
+      )
+      cluster.eventually("they expire", function()
+        client:request("PUT", "/kv/b", "1")
+        local status = c:status "n1"
+        return status:find('"keys":0,"open":0', 1, true), status
+      end)
+      -- The replicated clock does not go back.
+      assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000)
+      client:close()
+    end
+  )
 end)
 
 describe("a node that was once started with its clock a day ahead", function()
@@ -360,7 +367,7 @@ return fsm
 ]]
 
   cluster.it(
-    "has the right time after `repair time`; timers and expiries go on, also in a restored backup",
+    "has the right time after `repair time`, and timers and expiries work, even after a restore",
     function()
       local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
       c.app = c.folder .. "/fsm.lua"
@@ -421,48 +428,45 @@ return fsm
 end)
 
 describe("a node whose clock is 100 days off", function()
-  cluster.it(
-    "takes the tokens that are valid, and no others, as a follower and as the leader",
-    function()
-      local secret = require "moonclave.secret"
-      local c <close> = cluster.new { wrap = shim.wrap }
-      local file = c.folder .. "/secret"
-      cluster.write_file(file, secret.make())
-      assert(require "luv".fs_chmod(file, tonumber("600", 8)))
-      c.flags = { "--secret-file=" .. file }
-      shim.set(c, "n1", { clock_ms = 100 * 86400000 })
-      shim.set(c, "n2", { clock_ms = -100 * 86400000 })
-      c:start()
-      local function status(name, seconds)
-        local token = secret.token(file, "read", "reader", os.time() + seconds)
-        return c:http(
-          name,
-          "GET",
-          "/v1/status",
-          nil,
-          { headers = { authorization = "Bearer " .. token } }
-        ).status
-      end
-      for _, leader in ipairs { "n1", "n2" } do
-        assert.equal(
-          0,
-          (
-            cluster.moonclave(
-              "member",
-              "transfer",
-              leader,
-              "--addr=" .. c:address "n3",
-              c.flags[1]
-            )
+  cluster.it("accepts exactly the valid tokens, as a follower and as the leader", function()
+    local secret = require "moonclave.secret"
+    local c <close> = cluster.new { wrap = shim.wrap }
+    local file = c.folder .. "/secret"
+    cluster.write_file(file, secret.make())
+    assert(require "luv".fs_chmod(file, tonumber("600", 8)))
+    c.flags = { "--secret-file=" .. file }
+    shim.set(c, "n1", { clock_ms = 100 * 86400000 })
+    shim.set(c, "n2", { clock_ms = -100 * 86400000 })
+    c:start()
+    local function status(name, seconds)
+      local token = secret.token(file, "read", "reader", os.time() + seconds)
+      return c:http(
+        name,
+        "GET",
+        "/v1/status",
+        nil,
+        { headers = { authorization = "Bearer " .. token } }
+      ).status
+    end
+    for _, leader in ipairs { "n1", "n2" } do
+      assert.equal(
+        0,
+        (
+          cluster.moonclave(
+            "member",
+            "transfer",
+            leader,
+            "--addr=" .. c:address "n3",
+            c.flags[1]
           )
         )
-        for _, name in ipairs(c.names) do
-          cluster.eventually(
-            name .. " knows the time",
-            function() return status(name, 3600) == 200 and status(name, -3600) == 401 end
-          )
-        end
+      )
+      for _, name in ipairs(c.names) do
+        cluster.eventually(
+          name .. " knows the time",
+          function() return status(name, 3600) == 200 and status(name, -3600) == 401 end
+        )
       end
     end
-  )
+  end)
 end)

@@ -63,7 +63,7 @@ end
 
 local function put(c, name, key) return assert(c:http(name, "PUT", "/kv/" .. key, VALUE)) end
 
--- Writes `mib` MiB to the keys from 1 to `keys`, in turn.
+-- Writes `mib` MiB to the keys from 1 to `keys`, in rotation.
 local function write(c, name, keys, mib)
   for i = 0, mib * MIB // VALUE_BYTES - 1 do
     local answer = put(c, name, i % keys + 1)
@@ -165,7 +165,7 @@ describe("a cluster on small disks", function()
   end)
 
   cluster.it(
-    "goes on when a follower's disk fills, and that follower resumes #extra",
+    "continues when a follower's disk fills, and that follower later resumes #extra",
     function()
       local c <close> = on_disks { 200, 200, 200 }
       local leader = c:leader()
@@ -184,7 +184,7 @@ describe("a cluster on small disks", function()
     end
   )
 
-  cluster.it("is sent no backup that a member has no space to restore #extra", function()
+  cluster.it("is not sent a backup that a member has no space to restore #extra", function()
     local c <close> = on_disks { 120 }
     write(c, "n1", 20, 5)
     local path = c.folder .. "/kv.backup"
@@ -196,7 +196,7 @@ describe("a cluster on small disks", function()
     )
   end)
 
-  cluster.it("sends a snapshot to a follower that was away #extra", function()
+  cluster.it("sends a snapshot to a follower that has fallen behind #extra", function()
     local c <close> = on_disks { 150, 150, 150 }
     local leader = c:leader()
     local away = c:others(leader)[1]
@@ -237,25 +237,28 @@ describe("a cluster on small disks", function()
     end
   )
 
-  cluster.it("serves reads and deletes while another program has the reserve #extra", function()
-    local c <close> = on_disks { 150 }
-    write(c, "n1", 60, 15)
-    local other = leave_free(c, "n1", 150, 10)
-    local answer = put(c, "n1", 1)
-    assert.equal(507, answer.status)
-    assert.matches("commands of more than 1 KiB are rejected", answer.body)
-    assert.matches('"state_full"', c:http("n1", "PUT", "/kv/new", "small").body)
-    assert.is_true(warns(c, "n1"))
-    assert.equal(VALUE, c:http("n1", "GET", "/kv/2").body)
-    delete(c, "n1", 2, 60)
-    backs_up(c, "n1")
-    assert(os.remove(other))
-    cluster.eventually(
-      "the node takes new keys",
-      function() return put(c, "n1", "new").status == 200 end
-    )
-    never_full(c)
-  end)
+  cluster.it(
+    "serves reads and deletes while another program uses the reserved space #extra",
+    function()
+      local c <close> = on_disks { 150 }
+      write(c, "n1", 60, 15)
+      local other = leave_free(c, "n1", 150, 10)
+      local answer = put(c, "n1", 1)
+      assert.equal(507, answer.status)
+      assert.matches("commands of more than 1 KiB are rejected", answer.body)
+      assert.matches('"state_full"', c:http("n1", "PUT", "/kv/new", "small").body)
+      assert.is_true(warns(c, "n1"))
+      assert.equal(VALUE, c:http("n1", "GET", "/kv/2").body)
+      delete(c, "n1", 2, 60)
+      backs_up(c, "n1")
+      assert(os.remove(other))
+      cluster.eventually(
+        "the node takes new keys",
+        function() return put(c, "n1", "new").status == 200 end
+      )
+      never_full(c)
+    end
+  )
 
   cluster.it(
     "rejects rows before the disk is full, and loses none when it is full #extra",
@@ -353,7 +356,7 @@ describe("a cluster on small disks", function()
   )
 
   cluster.it(
-    "completes a change of more rows than the WAL has space for, also after a crash #extra",
+    "completes a row change that is too large for the WAL, even after a crash #extra",
     function()
       local app = cluster.folder()
       finally(function() cluster.remove(app) end)
@@ -398,8 +401,7 @@ describe("a cluster on small disks", function()
       assert.equal(('[{"n":%d}]'):format(rows // 3 * 2 + added), count())
       assert.not_matches("cannot be written", c:log "n1")
 
-      -- Another program's read keeps the WAL from being used again, so the second delete stops
-      -- halfway.
+      -- Another program's read prevents a reset of the WAL, so the second delete stops halfway.
       local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
       local reader = cluster.process("nsenter", {
         "-U",

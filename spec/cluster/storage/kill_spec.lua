@@ -1,4 +1,4 @@
--- Nothing acknowledged is lost: real processes, killed without warning.
+-- Real processes lose no acknowledged write when they are killed without warning.
 local cluster = require "support.cluster"
 
 -- Writes key-FROM ... key-TO round-robin over the nodes named; each must be acknowledged.
@@ -25,9 +25,9 @@ local function read_all(c, names, from, to)
   end
 end
 
-describe("a cluster of three real processes", function()
+describe("a cluster of real processes", function()
   cluster.it(
-    "keeps every acknowledged write when its leader is killed, and the killed one catches up",
+    "keeps every acknowledged write when its leader is killed, and that node catches up",
     function()
       local c <close> = cluster.started()
       local leader = c:leader()
@@ -51,19 +51,22 @@ describe("a cluster of three real processes", function()
     end
   )
 
-  cluster.it("goes on without a killed follower, which catches up from the log", function()
-    local c <close> = cluster.started()
-    local leader = c:leader()
-    local follower = c:others(leader)[1]
-    write_all(c, c.names, 1, 10)
-    c:kill(follower)
-    write_all(c, c:others(follower), 11, 60)
-    c:start(follower)
-    for i = 1, 60 do
-      local answer = c:http(follower, "GET", "/kv/key-" .. i)
-      assert.are.equal("value " .. i, answer and answer.body)
+  cluster.it(
+    "continues without a killed follower, which later catches up from the log",
+    function()
+      local c <close> = cluster.started()
+      local leader = c:leader()
+      local follower = c:others(leader)[1]
+      write_all(c, c.names, 1, 10)
+      c:kill(follower)
+      write_all(c, c:others(follower), 11, 60)
+      c:start(follower)
+      for i = 1, 60 do
+        local answer = c:http(follower, "GET", "/kv/key-" .. i)
+        assert.are.equal("value " .. i, answer and answer.body)
+      end
     end
-  end)
+  )
 
   cluster.it("keeps every acknowledged write when all three are killed at once", function()
     local c <close> = cluster.started()
@@ -78,7 +81,7 @@ describe("a cluster of three real processes", function()
   end)
 
   cluster.it(
-    "answers 503 or 504 without a majority, never 200, and goes on when one is back",
+    "answers 503 or 504 without a majority, and resumes when a node returns",
     function()
       local c <close> = cluster.started { flags = { "--request-timeout-ms=1500" } }
       write_all(c, c.names, 1, 3)
@@ -103,7 +106,7 @@ describe("a cluster of three real processes", function()
     end
   )
 
-  cluster.it("serves alone as a single node, across a kill", function()
+  cluster.it("of one node keeps its writes when it is killed", function()
     local c <close> = cluster.started { nodes = 1 }
     write_all(c, c.names, 1, 20)
     c:kill("n1")
@@ -111,7 +114,7 @@ describe("a cluster of three real processes", function()
     read_all(c, c.names, 1, 20)
   end)
 
-  cluster.it("ends by itself on SIGTERM, with what it acknowledged kept", function()
+  cluster.it("exits on SIGTERM, and keeps every acknowledged write", function()
     local c <close> = cluster.started()
     write_all(c, c.names, 1, 9)
     c:stop(table.unpack(c.names))

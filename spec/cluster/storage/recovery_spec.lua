@@ -1,10 +1,10 @@
--- When things go wrong, as rehearsed: what the tools say is typed, and nothing else.
+-- Disaster recovery. The specs run exactly the commands that the tools recommend.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
 local run = cluster.moonclave
 
--- The commands of a numbered list, without what stands in brackets after them.
+-- Returns the commands of a numbered list, without the remarks in parentheses after them.
 local function steps_of(text)
   local steps = {}
   for line in text:gmatch "\n  %d+%. ([^\n]+)" do
@@ -13,7 +13,7 @@ local function steps_of(text)
   return steps
 end
 
--- Types a command that ends by itself.
+-- Runs a recommended command that terminates by itself.
 local function type_in(line)
   local words = {}
   for word in line:gmatch "%S+" do
@@ -46,7 +46,7 @@ local function voters(c, name)
 end
 
 describe("a follower whose data was damaged while it was down", function()
-  cluster.it("does not start and says why; the doctor's steps bring it back", function()
+  cluster.it("explains why it does not start, and the steps from doctor restore it", function()
     local c <close> = cluster.started()
     put(c, "n1", 1, 20)
     local leader = c:leader()
@@ -95,10 +95,9 @@ describe("a follower whose data was damaged while it was down", function()
   end)
 end)
 
-describe("a majority that is lost for good", function()
+describe("a cluster that has permanently lost its majority", function()
   cluster.it(
-    "is replaced around the survivor; everything that it had is there; "
-      .. "the lost ones cannot come back",
+    "is rebuilt from the survivor with all its data, and the lost nodes cannot return",
     function()
       local c <close> = cluster.started { flags = { "--trailing-entries=0" } }
       put(c, "n1", 1, 30)
@@ -106,7 +105,7 @@ describe("a majority that is lost for good", function()
         local status = c:status("n1")
         return tonumber(status:match '"applied_index":(%d+)') >= 32
       end)
-      -- Its log is empty after the snapshot: all that it has is there.
+      -- The log is empty after the snapshot, so all data must come from the snapshot.
       assert.are.equal(0, (run("snapshot", "--addr", "127.0.0.1:" .. c.nodes.n1.port)))
       c:kill("n1", "n2", "n3")
       cluster.remove(c.nodes.n2.data)
@@ -140,7 +139,7 @@ describe("a majority that is lost for good", function()
         has(c, name, 1, 35)
       end
 
-      -- One of those that were lost comes back with its old folder, beside the new n3.
+      -- A lost node returns with its old folder, although a new n3 has joined.
       c:kill("n3")
       local lost = c.nodes.n3
       local new_data = lost.data
@@ -183,7 +182,7 @@ describe("an entry that crashes every process", function()
       queries = { done = function(state) return state.done end },
     }]]
 
-  cluster.it("is halted before, and skipped on request", function()
+  cluster.it("halts the node, and can be skipped with `repair skip`", function()
     local c <close> =
       cluster.new { nodes = 1, app = false, flags = { "--command-steps-max=100000000000" } }
     c.app = c.folder .. "/burn.lua"
@@ -208,7 +207,8 @@ describe("an entry that crashes every process", function()
       function() return cluster.read_file(archiver.log):find "snapshot at" end
     )
     cluster.spawn(function() c:http("n1", "POST", "/v1/command/burn", "{}") end)
-    -- It answers nobody while it burns; the page says which entry it is at.
+    -- The node answers no requests during the loop, but the file `applying` says which entry it is
+    -- applying.
     local page = c.nodes.n1.data .. "/applying"
     local function burning()
       local bytes = cluster.read_file(page)
@@ -216,7 +216,7 @@ describe("an entry that crashes every process", function()
     end
     for start = 1, 2 do
       cluster.eventually("it applies the entry", function()
-        -- the page may still be the previous run's
+        -- The file may still be from the previous run.
         local _, runs = c:log("n1"):gsub("leads in term", "")
         return runs == start and burning()
       end)

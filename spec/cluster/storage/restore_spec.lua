@@ -104,7 +104,7 @@ end
 
 describe("fences and revisions", function()
   cluster.it(
-    "go on above all that the previous cluster and an earlier restore have given out",
+    "continue above all those issued by the previous cluster or an earlier restore",
     function()
       local old <close> = started(1)
       for _ = 1, 2 do -- so that its term is above that of a new cluster
@@ -132,7 +132,7 @@ describe("fences and revisions", function()
   )
 
   cluster.it(
-    "go on above those of the entries that a recovery has lost, on nodes that join later too",
+    "continue above those of entries lost in a recovery, also on nodes that join later",
     function()
       local c <close> = started(3)
       local session = open_session(c)
@@ -168,7 +168,7 @@ end)
 
 describe("a session id", function()
   cluster.it(
-    "is given once, by the previous cluster, a new one, and two that are restored from one backup",
+    "is unique across the old cluster, a new one, and two restored from one backup",
     function()
       local given = {}
       local function open_some(c)
@@ -209,27 +209,30 @@ describe("the settings of a backup", function()
     )
   end
 
-  cluster.it("come into another cluster, which says so, and outlive its restart", function()
-    local old <close> = started(1, OWN)
-    local new <close> = started(1)
-    local text = restore(new, backup_of(old))
-    assert.matches(
-      "setting:  command_steps_max becomes 70000000 as in the backup; it is 10000000",
-      text
-    )
-    for _ = 1, 2 do
-      assert.same({ 70000000, 600000, 64 << 20 }, {
-        setting(new, "command_steps_max"),
-        setting(new, "idempotency_min_ms"),
-        setting(new, "state_bytes_max"),
-      })
-      post(new, "/v1/snapshot")
-      new:stop "n1"
-      new:start()
+  cluster.it(
+    "are reported and applied by a restore into another cluster, and survive a restart",
+    function()
+      local old <close> = started(1, OWN)
+      local new <close> = started(1)
+      local text = restore(new, backup_of(old))
+      assert.matches(
+        "setting:  command_steps_max becomes 70000000 as in the backup; it is 10000000",
+        text
+      )
+      for _ = 1, 2 do
+        assert.same({ 70000000, 600000, 64 << 20 }, {
+          setting(new, "command_steps_max"),
+          setting(new, "idempotency_min_ms"),
+          setting(new, "state_bytes_max"),
+        })
+        post(new, "/v1/snapshot")
+        new:stop "n1"
+        new:start()
+      end
     end
-  end)
+  )
 
-  cluster.it("are named where they are not taken", function()
+  cluster.it("are listed when a restore does not apply them", function()
     local old <close> = started(1, OWN)
     local path = backup_of(old)
     local new <close> = started(1, { "--state-bytes-max=32MiB" })

@@ -1,6 +1,5 @@
--- Snapshots of real nodes: the log stays short, restarts are quick, one that was away too long
--- comes back by a snapshot, one can be asked for, and a kill in the middle of any of it loses
--- nothing.
+-- Snapshots of real nodes. They keep the log short and restarts fast, bring back a node that has
+-- fallen too far behind, and can be requested. Killing a node during any of this loses nothing.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
@@ -20,13 +19,13 @@ local function flags(...)
   return list
 end
 
--- A number of a node's status; nil while it does not answer.
+-- Returns a number from a node's status, or nil if the node does not answer.
 local function number(c, name, key)
   local status = c:status(name)
   return status and tonumber(status:match('"' .. key .. '":(%d+)'))
 end
 
--- The map about its snapshot, by the names of its fields.
+-- Returns the index and size of a node's snapshot, according to its status.
 local function snapshot_of(c, name)
   local status = c:status(name)
   local map = status and status:match '"snapshot":(%b{})'
@@ -37,9 +36,9 @@ local function snapshot_of(c, name)
     }
 end
 
--- Writes of `clients` at once until `count` are acknowledged, over the nodes that are up. Each goes
--- to key(n, client, doubts): n ascends, `doubts` are the client's writes that were not
--- acknowledged. Returns what was, key -> n.
+-- Runs `clients` concurrent writers against the running nodes until `count` writes are
+-- acknowledged. Each write goes to key(n, client, doubts), where n increases and `doubts` counts
+-- the client's unacknowledged writes. Returns the acknowledged writes, as a map from key to n.
 local function write(c, options)
   local acknowledged, count, number_of = {}, 0, options.from or 0
   local bodies = {}
@@ -85,7 +84,7 @@ local function write(c, options)
   return acknowledged
 end
 
--- Waits until all nodes have applied the same index, and asserts that they hold the same.
+-- Waits until all nodes have applied the same index, and asserts that their states are equal.
 local function agree(c)
   return cluster.eventually("all nodes are at the same index", function()
     local indexes, hashes = {}, {}
@@ -117,7 +116,7 @@ end
 local function other_than(leader) return leader == "n1" and "n2" or "n1" end
 
 describe("snapshots of real nodes", function()
-  cluster.it("keep log and files short under load, and restarts quick", function()
+  cluster.it("keep the log and the files small under load, and restarts fast", function()
     local c <close> =
       cluster.started { flags = flags("--snapshot-log-bytes=65536", "--trailing-entries=100") }
     local function key(n) return "k" .. n % 40 end
@@ -174,7 +173,7 @@ describe("snapshots of real nodes", function()
   end)
 
   cluster.it(
-    "bring back a follower that was away for longer than the log is kept, while writes go on",
+    "catch up a follower that needs entries which were compacted, while writes continue",
     function()
       local c <close> = cluster.started {
         flags = flags(
@@ -237,7 +236,7 @@ describe("snapshots of real nodes", function()
     end
   )
 
-  cluster.it("are taken when asked for, by the node that is asked", function()
+  cluster.it("are taken on request, by the node that receives the request", function()
     local c <close> = cluster.started { flags = FAST }
     write(c, { count = 60, key = function(n) return "k" .. n end })
     local last = agree(c)
@@ -281,7 +280,7 @@ describe("snapshots of real nodes", function()
     end
   end)
 
-  cluster.it("are taken when the app's own api.lua asks for one", function()
+  cluster.it("are taken when the app's api.lua requests one", function()
     local app = cluster.folder()
     cluster.write_file(app .. "/fsm.lua", cluster.read_file "examples/counter.lua")
     cluster.write_file(
@@ -309,8 +308,7 @@ describe("snapshots of real nodes", function()
   end)
 
   cluster.it(
-    "lose nothing that was acknowledged when nodes are killed in the middle of them, "
-      .. "again and again",
+    "lose no acknowledged write when nodes are repeatedly killed while taking them",
     function()
       local c <close> = cluster.started {
         flags = flags(
@@ -322,8 +320,8 @@ describe("snapshots of real nodes", function()
       }
       local over = false
       local all = write(c, {
-        -- a key in doubt is not written again: its last acknowledged value stays, or the one in
-        -- doubt
+        -- A key with an unacknowledged write is not written again, so it ends with either that
+        -- value or the last acknowledged one.
         clients = 8,
         key = function(n, client, doubts) return ("%d-%d-%d"):format(client, doubts, n % 3) end,
         enough = function() return over end,

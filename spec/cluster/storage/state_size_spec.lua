@@ -1,4 +1,5 @@
--- state_bytes_max on a running node: what is refused, how it is told, and the way out.
+-- state_bytes_max on a running node: which commands are rejected, how that is reported, and the
+-- remedy.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
@@ -13,7 +14,7 @@ end
 
 describe("a cluster whose state has reached its limit", function()
   cluster.it(
-    "says so over HTTP, RPC and in health, deletes, and grows again with a higher limit",
+    "reports it over HTTP, RPC and health, allows deletes, and grows after the limit is raised",
     function()
       local c <close> = cluster.started { nodes = 1, flags = { "--state-bytes-max=100KiB" } }
       assert.equal(200, put(c, "a", 50000).status)
@@ -54,8 +55,8 @@ describe("a cluster whose state has reached its limit", function()
   )
 end)
 
-describe("a cluster that is given no limit", function()
-  cluster.it("has one by the node's memory", function()
+describe("a cluster without an explicit state_bytes_max", function()
+  cluster.it("derives a limit from the node's memory", function()
     local c <close> = cluster.started { nodes = 1 }
     local status = c:http("n1", "GET", "/v1/status").body
     assert.is_true(tonumber(status:match '"state_bytes_max":(%d+)') > 1 << 20, status)

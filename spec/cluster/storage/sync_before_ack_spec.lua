@@ -1,6 +1,6 @@
--- An ack leaves a node only after its sync. The system calls of three real nodes are recorded; each
--- acknowledged value is then followed through them: written into the WAL or the journal, synced,
--- and only then vouched for.
+-- A node acknowledges an entry only after syncing it. The spec records the system calls of three
+-- real nodes, and follows each value through them: it must be written to the WAL or the journal,
+-- then synced, and only then acknowledged.
 local cluster = require "support.cluster"
 local strace = require "support.strace"
 local wire = require "native.wire"
@@ -45,9 +45,9 @@ local function frames_of(calls)
   return frames
 end
 
--- When was `text` certainly on the disk, and where? At the end of its write if the file was opened
--- with O_DSYNC; otherwise at the end of the first fdatasync of its file that began after it was
--- written.
+-- Returns the time at which `text` was certainly on the disk, and the kind of file. That is the end
+-- of its write if the file was opened with O_DSYNC, and otherwise the end of the first fdatasync of
+-- that file that began after the write.
 local function synced_at(calls, text)
   local written
   local dsync = {} -- by descriptor
@@ -112,67 +112,74 @@ describe("an idle node", function()
   end)
 end)
 
-describe("a node's ack", function()
-  cluster.it("leaves after the sync that makes the entry durable, on every node", function()
-    local c <close> = cluster.new { wrap = traced }
-    c:start()
-    local leader = c:leader()
-    local acknowledged = {}
-    for i = 1, 30 do
-      -- enough for a journal
-      if i == 16 then assert(c:http(leader, "PUT", "/kv/load", ("l"):rep(100000))) end
-      local text = ("durable-value-%04d-%s"):format(i, ("x"):rep(i))
-      local answer = assert(c:http(leader, "PUT", "/kv/d" .. i, text))
-      assert.are.equal(200, answer.status, answer.body)
-      acknowledged[#acknowledged + 1] =
-        { text = text, index = tonumber(answer.body:match '"revision":(%d+)') }
-    end
-    c:stop(table.unpack(c.names))
+describe("an acknowledgement of an entry", function()
+  cluster.it(
+    "is sent only after the sync that makes the entry durable, on every node",
+    function()
+      local c <close> = cluster.new { wrap = traced }
+      c:start()
+      local leader = c:leader()
+      local acknowledged = {}
+      for i = 1, 30 do
+        -- This write is large enough to start a journal.
+        if i == 16 then assert(c:http(leader, "PUT", "/kv/load", ("l"):rep(100000))) end
+        local text = ("durable-value-%04d-%s"):format(i, ("x"):rep(i))
+        local answer = assert(c:http(leader, "PUT", "/kv/d" .. i, text))
+        assert.are.equal(200, answer.status, answer.body)
+        acknowledged[#acknowledged + 1] =
+          { text = text, index = tonumber(answer.body:match '"revision":(%d+)') }
+      end
+      c:stop(table.unpack(c.names))
 
-    local acks, durable, file_kinds = 0, {}, { wal = 0, journal = 0 }
-    for _, name in ipairs(c.names) do
-      local path = c.folder .. "/" .. name .. ".strace"
-      cluster.eventually(
-        "the record is complete",
-        function() return cluster.read_file(path):find("+++ exited with", 1, true) end
-      )
-      local calls = strace.read(path)
-      local frames = frames_of(calls)
-      for _, value in ipairs(acknowledged) do
-        local synced, file_kind = synced_at(calls, value.text)
-        if file_kind then file_kinds[file_kind] = file_kinds[file_kind] + 1 end
-        durable[value] = durable[value] or 0
-        if synced then durable[value] = durable[value] + 1 end
-        for _, frame in ipairs(frames) do
-          if frame.type == "append_result" and frame.success and frame.match >= value.index then
-            acks = acks + 1
-            assert.is_truthy(
-              synced,
-              name .. " vouched for " .. value.index .. " without syncing it"
-            )
-            assert.is_true(
-              synced <= frame.time,
-              ("%s vouched for %d %.6f s before it was durable"):format(
-                name,
-                value.index,
-                synced - frame.time
+      local acks, durable, file_kinds = 0, {}, { wal = 0, journal = 0 }
+      for _, name in ipairs(c.names) do
+        local path = c.folder .. "/" .. name .. ".strace"
+        cluster.eventually(
+          "the record is complete",
+          function() return cluster.read_file(path):find("+++ exited with", 1, true) end
+        )
+        local calls = strace.read(path)
+        local frames = frames_of(calls)
+        for _, value in ipairs(acknowledged) do
+          local synced, file_kind = synced_at(calls, value.text)
+          if file_kind then file_kinds[file_kind] = file_kinds[file_kind] + 1 end
+          durable[value] = durable[value] or 0
+          if synced then durable[value] = durable[value] + 1 end
+          for _, frame in ipairs(frames) do
+            if
+              frame.type == "append_result"
+              and frame.success
+              and frame.match >= value.index
+            then
+              acks = acks + 1
+              assert.is_truthy(
+                synced,
+                name .. " vouched for " .. value.index .. " without syncing it"
               )
-            )
-            break
+              assert.is_true(
+                synced <= frame.time,
+                ("%s vouched for %d %.6f s before it was durable"):format(
+                  name,
+                  value.index,
+                  synced - frame.time
+                )
+              )
+              break
+            end
           end
         end
       end
-    end
-    assert.is_true(
-      file_kinds.wal >= 15 and file_kinds.journal >= 15,
-      file_kinds.wal .. " and " .. file_kinds.journal
-    )
-    assert.is_true(acks >= 30, "only " .. acks .. " acks were seen")
-    for _, value in ipairs(acknowledged) do
       assert.is_true(
-        durable[value] >= 2,
-        value.index .. " was acknowledged with too few copies synced"
+        file_kinds.wal >= 15 and file_kinds.journal >= 15,
+        file_kinds.wal .. " and " .. file_kinds.journal
       )
+      assert.is_true(acks >= 30, "only " .. acks .. " acks were seen")
+      for _, value in ipairs(acknowledged) do
+        assert.is_true(
+          durable[value] >= 2,
+          value.index .. " was acknowledged with too few copies synced"
+        )
+      end
     end
-  end)
+  )
 end)

@@ -89,28 +89,31 @@ describe("the SQL tables of a cluster", function()
     cluster.run(function() c:close() end)
   end)
 
-  cluster.it("have each row once after all nodes are killed, without a copy", function()
-    for _, name in ipairs(c.names) do
-      post(name, "/v1/snapshot")
+  cluster.it(
+    "have each row once after all nodes are killed, without fetching a copy",
+    function()
+      for _, name in ipairs(c.names) do
+        post(name, "/v1/snapshot")
+      end
+      expect_all_rows()
+      local acknowledged
+      under_load(function()
+        acknowledged = tonumber(add("n1", 500))
+        c:kill("n1", "n2", "n3")
+      end)
+      local leftovers =
+        { c.nodes.n1.data .. "/tables.incoming", c.nodes.n1.data .. "/tables.queue" }
+      for _, path in ipairs(leftovers) do
+        cluster.write_file(path, "of the last process")
+      end
+      c:start()
+      assert.is_true(expect_all_rows() >= acknowledged)
+      for _, path in ipairs(leftovers) do
+        cluster.eventually(path .. " is deleted", function() return not uv.fs_stat(path) end)
+      end
+      assert.same({ 0, 0, 0 }, { copies "n1", copies "n2", copies "n3" })
     end
-    expect_all_rows()
-    local acknowledged
-    under_load(function()
-      acknowledged = tonumber(add("n1", 500))
-      c:kill("n1", "n2", "n3")
-    end)
-    local leftovers =
-      { c.nodes.n1.data .. "/tables.incoming", c.nodes.n1.data .. "/tables.queue" }
-    for _, path in ipairs(leftovers) do
-      cluster.write_file(path, "of the last process")
-    end
-    c:start()
-    assert.is_true(expect_all_rows() >= acknowledged)
-    for _, path in ipairs(leftovers) do
-      cluster.eventually(path .. " is deleted", function() return not uv.fs_stat(path) end)
-    end
-    assert.same({ 0, 0, 0 }, { copies "n1", copies "n2", copies "n3" })
-  end)
+  )
 
   cluster.it("have their temporary files in the data folder", function()
     local select = cluster.process(cluster.program, {
@@ -133,7 +136,7 @@ describe("the SQL tables of a cluster", function()
     assert.equal(uv.fs_realpath(c.nodes.n1.data), folder)
   end)
 
-  cluster.it("reach a member that joins under load", function()
+  cluster.it("are copied to a member that joins under load", function()
     for _ = 1, 5 do
       add("n1", 1)
     end
@@ -148,7 +151,7 @@ describe("the SQL tables of a cluster", function()
     assert.is_true(copies "n4" > 0)
   end)
 
-  cluster.it("come back to a leader whose file is deleted while it runs", function()
+  cluster.it("are fetched again by a leader whose file is deleted while it runs", function()
     local leader = c:leader()
     local before = copies(leader)
     assert(os.remove(file(leader)))
@@ -158,27 +161,30 @@ describe("the SQL tables of a cluster", function()
     expect_all_rows()
   end)
 
-  cluster.it("are checked by doctor, and come back to a node whose file is damaged", function()
-    local count, data = expect_all_rows(), c.nodes.n2.data
-    c:stop "n2"
-    assert.matches(
-      ("SQL tables: %d rows at index"):format(count),
-      run("repair", "doctor", data, "--alone")
-    )
-    local bytes = cluster.read_file(file "n2")
-    cluster.write_file(file "n2", bytes:sub(1, 8192) .. ("\255"):rep(#bytes - 8192))
-    local code, text = moonclave("repair", "doctor", data, "--alone")
-    assert.equal(70, code, text)
-    assert.matches("damaged: tables.db: .*fetches the SQL tables from another member", text)
-    local before = copies "n2"
-    c:launch "n2"
-    add("n1", 1)
-    expect_all_rows()
-    assert.is_true(copies "n2" > before)
-  end)
+  cluster.it(
+    "are checked by doctor, and fetched again by a node whose file is damaged",
+    function()
+      local count, data = expect_all_rows(), c.nodes.n2.data
+      c:stop "n2"
+      assert.matches(
+        ("SQL tables: %d rows at index"):format(count),
+        run("repair", "doctor", data, "--alone")
+      )
+      local bytes = cluster.read_file(file "n2")
+      cluster.write_file(file "n2", bytes:sub(1, 8192) .. ("\255"):rep(#bytes - 8192))
+      local code, text = moonclave("repair", "doctor", data, "--alone")
+      assert.equal(70, code, text)
+      assert.matches("damaged: tables.db: .*fetches the SQL tables from another member", text)
+      local before = copies "n2"
+      c:launch "n2"
+      add("n1", 1)
+      expect_all_rows()
+      assert.is_true(copies "n2" > before)
+    end
+  )
 
   cluster.it(
-    "are compared between the members, which finds a value that SQLite cannot know to be wrong",
+    "can be compared between members, which finds a wrong value that SQLite cannot detect",
     function()
       local function compare()
         return moonclave("repair", "doctor", "--rows", "--addr", c:address "n1")
@@ -231,7 +237,7 @@ describe("the SQL tables of a cluster", function()
   end)
 
   cluster.it(
-    "are restored into a cluster of another app, and leave it with a backup that has none",
+    "can be restored into a cluster of another app, and a backup without tables removes them",
     function()
       local other <close> = cluster.started { nodes = 1, flags = FLAGS }
       local with, without, address =
@@ -305,53 +311,56 @@ describe("the SQL tables of a cluster", function()
     )
   end)
 
-  cluster.it("are found damaged in a backup, which still restores the state", function()
-    local alone <close> = cluster.started { nodes = 1, app = c.app, flags = FLAGS }
-    local path, backup, address =
-      alone.nodes.n1.data .. "/tables.db", alone.folder .. "/backup", alone:address "n1"
-    assert.equal("2000", alone:http("n1", "POST", "/v1/command/add", '{"rows":2000}').body)
-    run("snapshot", "--addr", address)
-    alone:stop "n1"
-    local bytes = cluster.read_file(path)
-    cluster.write_file(
-      path,
-      bytes:sub(1, 20 * 4096) .. ("\255"):rep(4096) .. bytes:sub(21 * 4096 + 1)
-    )
-    alone:start()
-    run("backup", backup, "--addr", address)
-    local code, text = moonclave("backup", "--verify", backup, "--tables", backup .. ".db")
-    assert.equal(70, code, text)
-    assert.matches("already damaged on the node", text)
-    assert.equal(#bytes, uv.fs_stat(backup .. ".db").size)
-    local place = alone.folder .. "/archive"
-    local archiver = cluster.process(
-      cluster.program,
-      { "backup", "--follow", place, "--addr", address },
-      { log = place .. ".log" }
-    )
-    local _ <close> = setmetatable(
-      {},
-      { __close = function() cluster.signal(archiver, "sigkill") end }
-    )
-    cluster.eventually("the archive is found damaged", function()
-      code, text = moonclave("restore", "--verify", place)
-      return code == 70 and text:find "already damaged on the node", text
-    end)
-    cluster.signal(archiver, "sigterm")
-    cluster.wait(archiver)
-    assert.matches(
-      "already damaged on the node",
-      select(2, moonclave("restore", "--verify", place, "--to=latest"))
-    )
-    assert.matches(
-      "tables of the backup are damaged",
-      select(2, moonclave("restore", backup, "-y", "--addr", address))
-    )
-    run("restore", backup, "--without-rows", "--yes", "--addr", address)
-    assert.equal("2000", alone:http("n1", "GET", "/v1/query/count").body)
-  end)
+  cluster.it(
+    "are reported if they are damaged in a backup, whose state can still be restored",
+    function()
+      local alone <close> = cluster.started { nodes = 1, app = c.app, flags = FLAGS }
+      local path, backup, address =
+        alone.nodes.n1.data .. "/tables.db", alone.folder .. "/backup", alone:address "n1"
+      assert.equal("2000", alone:http("n1", "POST", "/v1/command/add", '{"rows":2000}').body)
+      run("snapshot", "--addr", address)
+      alone:stop "n1"
+      local bytes = cluster.read_file(path)
+      cluster.write_file(
+        path,
+        bytes:sub(1, 20 * 4096) .. ("\255"):rep(4096) .. bytes:sub(21 * 4096 + 1)
+      )
+      alone:start()
+      run("backup", backup, "--addr", address)
+      local code, text = moonclave("backup", "--verify", backup, "--tables", backup .. ".db")
+      assert.equal(70, code, text)
+      assert.matches("already damaged on the node", text)
+      assert.equal(#bytes, uv.fs_stat(backup .. ".db").size)
+      local place = alone.folder .. "/archive"
+      local archiver = cluster.process(
+        cluster.program,
+        { "backup", "--follow", place, "--addr", address },
+        { log = place .. ".log" }
+      )
+      local _ <close> = setmetatable(
+        {},
+        { __close = function() cluster.signal(archiver, "sigkill") end }
+      )
+      cluster.eventually("the archive is found damaged", function()
+        code, text = moonclave("restore", "--verify", place)
+        return code == 70 and text:find "already damaged on the node", text
+      end)
+      cluster.signal(archiver, "sigterm")
+      cluster.wait(archiver)
+      assert.matches(
+        "already damaged on the node",
+        select(2, moonclave("restore", "--verify", place, "--to=latest"))
+      )
+      assert.matches(
+        "tables of the backup are damaged",
+        select(2, moonclave("restore", backup, "-y", "--addr", address))
+      )
+      run("restore", backup, "--without-rows", "--yes", "--addr", address)
+      assert.equal("2000", alone:http("n1", "GET", "/v1/query/count").body)
+    end
+  )
 
-  cluster.it("are needed by the survivor from which a cluster is recovered", function()
+  cluster.it("must be present on the survivor from which a cluster is recovered", function()
     local pair <close> = cluster.started { nodes = 2, app = c.app, flags = FLAGS }
     local data, count = pair.nodes.n1.data, "SELECT count(*) AS n FROM entries"
     run("repl", pair:address "n1", "-e", "command.add { rows = 7 }")
@@ -372,27 +381,30 @@ describe("the SQL tables of a cluster", function()
     assert.equal('[{"n":7}]\n', run("sql", count, "--json", "--addr", pair:address "n1"))
   end)
 
-  cluster.it("are missed with advice by a node that nobody can send them", function()
-    local alone <close> = cluster.new { nodes = 1, flags = FLAGS }
-    alone.app = c.app
-    alone:start()
-    assert.equal(200, alone:http("n1", "POST", "/v1/snapshot", "{}").status)
-    alone:stop "n1"
-    assert(os.remove(alone.nodes.n1.data .. "/tables.db"))
-    alone:launch "n1"
-    for command, wanted in pairs {
-      status = "lacks rows of the SQL tables",
-      health = "and restore a backup",
-    } do
-      cluster.eventually(command, function()
-        local _, text = moonclave(command, "--addr", alone:address "n1")
-        return text:find(wanted), text
-      end)
+  cluster.it(
+    "are reported as missing, with advice, by a node that cannot fetch a copy",
+    function()
+      local alone <close> = cluster.new { nodes = 1, flags = FLAGS }
+      alone.app = c.app
+      alone:start()
+      assert.equal(200, alone:http("n1", "POST", "/v1/snapshot", "{}").status)
+      alone:stop "n1"
+      assert(os.remove(alone.nodes.n1.data .. "/tables.db"))
+      alone:launch "n1"
+      for command, wanted in pairs {
+        status = "lacks rows of the SQL tables",
+        health = "and restore a backup",
+      } do
+        cluster.eventually(command, function()
+          local _, text = moonclave(command, "--addr", alone:address "n1")
+          return text:find(wanted), text
+        end)
+      end
+      assert.matches("and restore a backup", alone:log "n1")
     end
-    assert.matches("and restore a backup", alone:log "n1")
-  end)
+  )
 
-  cluster.it("keep a node from starting anew beside them", function()
+  cluster.it("prevent a node from starting if its folder has them but no log", function()
     c:stop "n4"
     local folder = cluster.folder()
     assert(os.rename(file "n4", folder .. "/tables.db"))
@@ -405,7 +417,7 @@ end)
 
 describe("the file of the SQL tables #extra", function()
   cluster.it(
-    "is written while another program reads, and its WAL is used again afterwards",
+    "is written while another program reads it, and its WAL is reset afterwards",
     function()
       local c <close> = cluster.new { nodes = 1, flags = FLAGS }
       local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
@@ -453,83 +465,89 @@ describe("the file of the SQL tables #extra", function()
   )
 
   -- SQLite 3.40.1 reports an empty file as missing (findings/sqlite-empty-file-is-missing.sh).
-  cluster.it("stays in use after its WAL has grown during a backup, and was emptied", function()
-    local c <close> = cluster.new { nodes = 1, flags = FLAGS }
-    local function post(path, body)
-      return c:http("n1", "POST", path .. "?timeout=20", body).body
-    end
-    local function write(megabytes)
-      local count
-      for _ = 1, megabytes do
-        count = post("/v1/command/add", '{"rows":10}')
+  cluster.it(
+    "remains usable after its WAL has grown during a backup and was truncated",
+    function()
+      local c <close> = cluster.new { nodes = 1, flags = FLAGS }
+      local function post(path, body)
+        return c:http("n1", "POST", path .. "?timeout=20", body).body
       end
-      assert.equal(
-        ('[{"n":%s}]'):format(count),
-        post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}')
+      local function write(megabytes)
+        local count
+        for _ = 1, megabytes do
+          count = post("/v1/command/add", '{"rows":10}')
+        end
+        assert.equal(
+          ('[{"n":%s}]'):format(count),
+          post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}')
+        )
+      end
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+      c:start()
+      write(10)
+      local held = c.folder .. "/held"
+      local backup = cluster.process("sh", {
+        "-c",
+        '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; '
+          .. 'do sleep 0.1; done; cat; } >"$2.out"',
+        cluster.program,
+        c:address "n1",
+        held,
+      }, { log = held .. ".log" })
+      cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
+      write(40)
+      os.remove(held)
+      cluster.wait(backup)
+      cluster.eventually(
+        "an empty WAL",
+        function() return uv.fs_stat(c.nodes.n1.data .. "/tables.db-wal").size == 0 end
       )
+      write(1)
+      assert.equal(0, moonclave("backup", "--verify", held .. ".out"))
     end
-    c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
-    c:start()
-    write(10)
-    local held = c.folder .. "/held"
-    local backup = cluster.process("sh", {
-      "-c",
-      '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; '
-        .. 'do sleep 0.1; done; cat; } >"$2.out"',
-      cluster.program,
-      c:address "n1",
-      held,
-    }, { log = held .. ".log" })
-    cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
-    write(40)
-    os.remove(held)
-    cluster.wait(backup)
-    cluster.eventually(
-      "an empty WAL",
-      function() return uv.fs_stat(c.nodes.n1.data .. "/tables.db-wal").size == 0 end
-    )
-    write(1)
-    assert.equal(0, moonclave("backup", "--verify", held .. ".out"))
-  end)
+  )
 
-  cluster.it("does not stay frozen for one backup after the next has failed", function()
-    local c <close> = cluster.new { nodes = 1 }
-    local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
-    local function add(rows)
-      assert.equal(
-        200,
-        c:http("n1", "POST", "/v1/command/add?timeout=60", ('{"rows":%d}'):format(rows)).status
+  cluster.it(
+    "does not stay frozen for an earlier backup after a later backup has failed",
+    function()
+      local c <close> = cluster.new { nodes = 1 }
+      local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
+      local function add(rows)
+        assert.equal(
+          200,
+          c:http("n1", "POST", "/v1/command/add?timeout=60", ('{"rows":%d}'):format(rows)).status
+        )
+      end
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+      c:start()
+      assert.equal(200, c:http("n1", "GET", "/v1/backup").status)
+      local locker = cluster.process("sqlite3", {
+        file,
+        ".timeout 10000",
+        "BEGIN IMMEDIATE",
+        (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held),
+      }, { log = held .. ".log" })
+      cluster.eventually(
+        "the lock",
+        function() return uv.fs_stat(held), cluster.read_file(locker.log) end
       )
+      add(0)
+      cluster.eventually("a failed write", function()
+        moonclave("backup", held .. ".backup", "--addr", c:address "n1", "--timeout", "1")
+        return c:log "n1":find "the SQL tables cannot be written"
+      end)
+      os.remove(held)
+      cluster.wait(locker)
+      for _ = 1, 40 do
+        add(10)
+      end
+      cluster.eventually("a checkpoint", function() return uv.fs_stat(file).size > 16 << 20 end)
     end
-    c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
-    c:start()
-    assert.equal(200, c:http("n1", "GET", "/v1/backup").status)
-    local locker = cluster.process("sqlite3", {
-      file,
-      ".timeout 10000",
-      "BEGIN IMMEDIATE",
-      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held),
-    }, { log = held .. ".log" })
-    cluster.eventually(
-      "the lock",
-      function() return uv.fs_stat(held), cluster.read_file(locker.log) end
-    )
-    add(0)
-    cluster.eventually("a failed write", function()
-      moonclave("backup", held .. ".backup", "--addr", c:address "n1", "--timeout", "1")
-      return c:log "n1":find "the SQL tables cannot be written"
-    end)
-    os.remove(held)
-    cluster.wait(locker)
-    for _ = 1, 40 do
-      add(10)
-    end
-    cluster.eventually("a checkpoint", function() return uv.fs_stat(file).size > 16 << 20 end)
-  end)
+  )
 
-  cluster.it("is synced in steps, so that no sync holds up the log", function()
+  cluster.it("is synced in steps, so that no sync delays the log", function()
     local c <close> = cluster.new {
       nodes = 1,
       wrap = function(c, _, program, arguments)
@@ -594,7 +612,7 @@ return fsm
   end
 
   cluster.it(
-    "has only its new rows, on a node that was away, and after restores with a crash",
+    "has only its new rows, on a node that was down and after a restore and a crash",
     function()
       local c <close> = cluster.new { flags = FLAGS }
       local function run(...)
