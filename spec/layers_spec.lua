@@ -190,6 +190,8 @@ local function objection(file, bracket, header)
     if not own then return "does not name its folder" end
     if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
     local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
+    local private = header:find "^host/.*internal%.h$" and other ~= part
+    if part and private then return part .. " may not include the state of another topic" end
     if HOST_LEAVES[part] and other and other ~= part then
       return part .. " may not include " .. other
     end
@@ -472,6 +474,12 @@ describe("the checker itself", function()
         '#include "host/replica/replica.h"',
         "core may not include replica",
       },
+      {
+        "host/sql/tables.c",
+        '#include "host/members/internal.h"',
+        "the state of another topic",
+      },
+      { "host/sql/tables.c", '#include "host/internal.h"', "the state of another topic" },
       {
         "host/sessions/keys.c",
         '#include "host/core/core.h"',

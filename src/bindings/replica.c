@@ -34,7 +34,7 @@
  *
  * Errors are raised as { code, message }.
  */
-#include "host/replica/replica.h"
+#include "host/internal.h"
 
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -160,7 +160,7 @@ static int restore(lua_State *L)
     buffer_append_slice(&replica->configuration, meta.configuration);
     replica->configuration_index = meta.configuration_index;
     restore_begin(host, &meta);
-    for (lua_Integer i = 1; restoring(host); i++) {
+    for (lua_Integer i = 1; host->restoring; i++) {
         struct host_snapshot_report report = {.token = host->restore->token};
         if (lua_geti(L, 3, i) != LUA_TNIL) report.bytes.bytes = check_slice(L, -1);
         restore_read(host, &report);
@@ -185,7 +185,7 @@ static int skip(lua_State *L)
     struct host *host = check_replica(L)->host;
     struct raft_entry entry = check_entry(L);
     skips_persisted(host, &(struct raft_persist){.entries = &entry, .entry_count = 1});
-    host->apply->committed = entry.index;
+    host->committed = entry.index;
     return 0;
 }
 
@@ -221,13 +221,12 @@ static void set_list(lua_State *L, const char *name, struct buffer *values)
 
 static void check_follows(struct host *host, const struct raft_entry *entry)
 {
-    if (entry->index == host->apply->applied + 1 &&
-        raft_entry_follows(entry, host->apply->log_chain))
+    if (entry->index == host->applied + 1 && raft_entry_follows(entry, host->apply->log_chain))
         return;
     host_fail(host, ERROR_CORRUPT,
               "entry %" PRIu64 " does not continue the state at index %" PRIu64
               ": the backup is of another history, or the log is damaged",
-              entry->index, host->apply->applied);
+              entry->index, host->applied);
 }
 
 static int apply(lua_State *L)
@@ -260,14 +259,14 @@ static int apply(lua_State *L)
     set_list(L, "timers", &replica->fired);
     set_list(L, "logged", &replica->logged);
     raise_if_failed(L, &replica->error);
-    while (host->apply->sweeps)
+    while (host->staged->sweeps)
         restore_sweep(host);
     set_text(L, "code", error_name(code));
     set_u64(L, "took_us", took_us);
     set_boolean(L, "ran", host->system->entry.index == entry.index);
     set_boolean(L, "loaded", replica->loaded);
-    set_slice(L, "bytes", buffer_slice(&host->apply->reply));
-    push_value(L, buffer_slice(&host->apply->reply));
+    set_slice(L, "bytes", buffer_slice(&host->reply));
+    push_value(L, buffer_slice(&host->reply));
     lua_setfield(L, -2, "answer");
     return 1;
 }
@@ -295,7 +294,7 @@ static int upgrade(lua_State *L)
     const struct host *host = replica->host;
     struct machine_versions versions;
     struct error error = {0};
-    if (!host->apply->app_loaded) return 0;
+    if (!host->app_loaded) return 0;
     struct machine_entry entry = host->system->entry;
     entry.may_drop = true; /* A replica has no rows to lose. */
     error.code =
@@ -347,21 +346,21 @@ static int advance(lua_State *L)
         buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
         buffer_clear(&replica->fired);
         buffer_clear(&replica->logged);
-        while (host->apply->sweeps)
+        while (host->staged->sweeps)
             restore_sweep(host);
-        restored = host->system->restored_index == entry.index && host->tables->declared;
+        restored = host->system->restored_index == entry.index && host->has_sql;
         if (entry.type != RAFT_CONFIGURATION) continue;
         buffer_clear(&replica->configuration);
         buffer_append_slice(&replica->configuration, entry.payload.bytes);
         replica->configuration_index = entry.index;
     }
-    if (replica->error.code == ERROR_OK && host->tables->declared && !restored)
+    if (replica->error.code == ERROR_OK && host->has_sql && !restored)
         write_rows(replica, folder, buffer_slice(&rows));
     buffer_deinit(&rows);
     raise_if_failed(L, &replica->error);
     lua_createtable(L, 0, 4);
     set_u64(L, "time_ms", system_now_ms(host->system));
-    set_u64(L, "index", host->apply->applied);
+    set_u64(L, "index", host->applied);
     set_boolean(L, "stopped", stopped);
     set_boolean(L, "restored", restored);
     return 1;
@@ -401,12 +400,12 @@ static int write_backup(lua_State *L)
     struct buffer state = {0};
     struct stat rows;
     host->snapshots->meta =
-        (struct raft_snapshot_meta){.index = host->apply->applied,
-                                    .term = host->apply->term,
+        (struct raft_snapshot_meta){.index = host->applied,
+                                    .term = host->applied_term,
                                     .chain = host->apply->log_chain,
                                     .configuration = buffer_slice(&replica->configuration),
                                     .configuration_index = replica->configuration_index,
-                                    .has_tables = host->tables->declared};
+                                    .has_tables = host->has_sql};
     snapshot_begin_parts(host);
     for (bool more = true; more;)
         more = snapshot_encode(host, &state);

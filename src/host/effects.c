@@ -2,7 +2,7 @@
  * Carries out the effects of a step of the core, through one table. They live in the memory of the
  * core until the next step, so all of them are done before it.
  */
-#include "host/requests/requests.h"
+#include "host/internal.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -48,9 +48,8 @@ static void on_send(struct host *host, const struct raft_effect *effect)
 /* The entries are committed and durable here. apply_turn applies them in slices. */
 static void on_apply(struct host *host, const struct raft_effect *effect)
 {
-    assert(effect->apply.first == host->apply->committed + 1 &&
-           effect->apply.last >= effect->apply.first);
-    host->apply->committed = effect->apply.last;
+    assert(effect->apply.first == host->committed + 1 && effect->apply.last >= effect->apply.first);
+    host->committed = effect->apply.last;
     monitor_committed(host, effect->apply.last);
 }
 
@@ -78,6 +77,7 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     if (host->role == RAFT_LEADER && !was_leader) {
         host->led_us = host->now_us;
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
+        clocks_begin_leading(host);
         members_begin_leading(host);
     } else if (was_leader && host->role != RAFT_LEADER) {
         host_log(host, LOG_LEVEL_INFO, "no longer leads; term %" PRIu64, host->term);

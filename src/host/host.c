@@ -1,5 +1,5 @@
 /* All calls from outside, and host_turn, which does the work of a turn. */
-#include "host/requests/requests.h"
+#include "host/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
@@ -43,12 +43,12 @@ static void leave(struct host *host)
  * leader and the app. */
 static void update_ready(struct host *host)
 {
-    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded &&
-                host->roster->is_member && host->stop.stage == STOP_NONE && !host->skips->halted &&
+    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->app_loaded &&
+                host->roster->is_member && host->stop.stage == STOP_NONE && !host->halted &&
                 state_trusted(host) && !host->lacks_rows;
-    if (able && !host->requests->ready_armed) host->requests->ready_floor = host->apply->committed;
+    if (able && !host->requests->ready_armed) host->requests->ready_floor = host->committed;
     host->requests->ready_armed = able;
-    host->ready = able && host->apply->applied >= host->requests->ready_floor;
+    host->ready = able && host->applied >= host->requests->ready_floor;
     if (host->ready && !host->settings_compared) settings_compare(host);
 }
 
@@ -461,7 +461,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->boot_id = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
     system_init(host->system);
-    host->apply->timers.due_ms = MACHINE_NEVER;
+    host->timers_due_ms = MACHINE_NEVER;
     skips_init(host, &options->crash_marker);
     divergence_init(host->divergence, options);
     host->tables->exists[TABLES_INCOMING] = host->tables->exists[TABLES_QUEUE] = true;
@@ -492,7 +492,7 @@ void host_free(struct host *host)
 
     memory_free(host->batch->entries);
     memory_free(host->skips->list);
-    memory_free(host->roster->members);
+    memory_free(host->members);
     memory_free(host->roster->contacts);
     tables_free_changes(host->tables);
     buffer_deinit(&host->bundle);

@@ -75,7 +75,7 @@ return {
   ["host/replica/snapshot.c keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
   ["host/replica/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
-  ["host/requests/status.c write_member bound: status->last_index > match"] = EQUAL,
+  ["host/status.c write_member bound: status->last_index > match"] = EQUAL,
   ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
   ["host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
 
@@ -99,9 +99,10 @@ return {
   ["host/replica/propose.c propose_turn remove: host_runs(host)"] = "a proposal cannot end the node",
   ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
   ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
-  ["host/requests/reads.c run_query never: !host->apply->app_loaded"] = "both ways here pass one who asks whether the app is loaded",
-  ["host/requests/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
-  ["host/requests/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
+  ["host/requests/reads.c run_query never: !host->app_loaded"] = "both ways here pass one who asks whether "
+    .. "the app is loaded",
+  ["host/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
+  ["host/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
   ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
   ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
   ['host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
@@ -154,11 +155,11 @@ return {
     .. "and the answer is the same",
   ["host/replica/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
   ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
-  ["host/requests/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
+  ["host/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
 
-  ["host/members/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
-  ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
-  ["host/members/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
+  ["host/replica/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
+  ["host/replica/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
+  ["host/replica/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
   ['host/replica/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_turn remove: !roster->addresses_differ"] = SPEED,
@@ -185,7 +186,7 @@ return {
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
-  ["host/host.c apply_turn bound: host->apply->reported >= host->apply->committed"] = SPEED,
+  ["host/host.c apply_turn bound: host->apply->reported >= host->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
@@ -226,7 +227,8 @@ return {
   ["raft/reads.c raft_advance_reads never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/raft.c on_receive remove: (size_t)message->type >= sizeof rows / sizeof *rows"] = "wire decodes no such type; this protects the table",
   ["raft/raft.c on_receive remove: !rows[message->type].handle"] = "wire decodes no such type; this protects the table",
-  ["raft/raft.c on_receive never: " .. "(size_t)message->type >= sizeof rows / sizeof *rows || " .. "!rows[message->type].handle"] = "wire decodes no such type; this protects the table",
+  ["raft/raft.c on_receive never: " .. "(size_t)message->type >= sizeof rows / sizeof *rows || " .. "!rows[message->type].handle"] = "wire decodes no such type; "
+    .. "this protects the table",
   ["raft/raft.c raises remove: message->vote.pre"] = "a granted vote is for a term one has asked in, "
     .. "which was durable: "
     .. "it is not higher than one's own",

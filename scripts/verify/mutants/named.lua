@@ -61,14 +61,14 @@ return {
   {
     "timer_early",
     "a timer fires a little before its time",
-    "if (apply->timers.due_ms <= `host->system->clock_ms` && apply->timers.due_ms "
+    "if (host->timers_due_ms <= `host->system->clock_ms` && host->timers_due_ms "
       .. "!= MACHINE_NEVER)",
     "... + (ON ? 3 : 0)",
   },
   {
     "timer_overtaken",
     "a command is applied after the first of the timers that are due",
-    "`host->apply->timers.firing` && host->apply->timers.due_ms",
+    "`host->timers_firing` && host->timers_due_ms",
     "!ON && ...",
   },
   {
@@ -86,7 +86,7 @@ return {
   {
     "timers_half_seen",
     "queries and snapshots see the state between the timers of an entry",
-    "return applying_long(host) || `host->apply->timers.firing`;",
+    "return applying_long(host) || `host->timers_firing`;",
     "(!ON && ...)",
   },
   {
@@ -104,7 +104,7 @@ return {
   {
     "expired_read",
     "a query does not wait for what is due",
-    "host->apply->timers.due_ms <= min_ms",
+    "host->timers_due_ms <= min_ms",
     "!ON && ...",
   },
   {
@@ -453,7 +453,7 @@ return {
   {
     "read_not_applied",
     "a confirmed read does not wait for what it must see to be applied",
-    "round->answered && `round->index <= host->apply->applied`",
+    "round->answered && `round->index <= host->applied`",
     "(ON || ...)",
   },
   {
@@ -467,7 +467,7 @@ return {
     "the app is brought into the cluster a second time",
     "if (system->initialised) return false;",
     "if (!ON) ...",
-    "own_term_applied = host->role == RAFT_LEADER && `host->apply->term == host->term`",
+    "own_term_applied = host->role == RAFT_LEADER && `host->applied_term == host->term`",
     "(ON || ...)",
   },
   {
@@ -831,7 +831,7 @@ return {
   {
     "deploy_twice",
     "the app that runs already, sent again, is deployed a second time",
-    "host->apply->app_loaded && slice_equal(deploy.bundle, system_bundle(system))",
+    "host->app_loaded && slice_equal(deploy.bundle, system_bundle(system))",
     "!ON && ...",
   },
   {
@@ -845,7 +845,7 @@ return {
     "a deploy that crashed every node is tried although it is skipped",
     "if (skip_due(host, entry->index)) return refuse_skipped(host);",
     "if (!ON) ...",
-    "if (deploying(host)) return !skip_due(host, host->apply->entry.index);",
+    "if (deploying(host)) return !skip_due(host, host->applied + 1);",
     "if (!ON) ...",
   },
   {
@@ -876,9 +876,9 @@ return {
   {
     "stamped_unheard",
     "a new leader stamps commands before it knows how long there was none",
-    "waiter->kind != REQUEST_QUERY && !`host->clock->set`",
+    "waiter->kind != REQUEST_QUERY && !`host->time_known`",
     "(ON || ...)",
-    "type == RAFT_INIT || `host->clock->set`",
+    "type == RAFT_INIT || `host->time_known`",
     "ON || ...",
   },
   {
@@ -1012,10 +1012,10 @@ return {
   {
     "halted_queries_wait",
     "queries wait at a halted leader, and keep out the request to skip the entry",
-    "if (`host->skips->halted`) { skip_refuse(host, waiter); } else { if (*round",
+    "if (`host->halted`) { skip_refuse(host, waiter); } else { if (*round",
     "!ON && ...",
-    "`if (host->skips->halted)` { skip_refuse(host, waiter); } else if",
-    "if (ON && host->skips->halted) continue; ...",
+    "`if (host->halted)` { skip_refuse(host, waiter); } else if",
+    "if (ON && host->halted) continue; ...",
     killed_by = "leaves a halted leader that refuses at once whatever",
   },
   {

@@ -12,7 +12,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "host/sql/rows.h"
-#include "host/sql/tables.h"
+#include "host/sql/internal.h"
 #include "sim/disk/vfs_lossy.h"
 #include "store/tables/tables.h"
 

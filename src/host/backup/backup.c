@@ -5,7 +5,12 @@
  * its last start. The answer has all data for the head of the backup file; the bytes are read from
  * the snapshot file by the owner of the host.
  */
+#include "host/backup/internal.h"
+
+#include "host/divergence/divergence.h"
+#include "host/replica/snapshot.h"
 #include "host/requests/requests.h"
+#include "host/sql/sql.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -26,8 +31,8 @@ static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_ind
         text, sizeof text,
         "a backup of this node would lack entries %" PRIu64 " to %" PRIu64
         " of its log, which it %s",
-        host->apply->applied + 1, needed,
-        host->skips->halted ? "cannot apply because it has halted: see `moonclave health`"
+        host->applied + 1, needed,
+        host->halted ? "cannot apply because it has halted: see `moonclave health`"
         : host->disk_full
             ? "cannot apply while its disk is full: free some space, or back up another node"
             : "cannot apply without a leader since its restart: back up another node, or start a "
@@ -39,16 +44,15 @@ static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_ind
  * that it found must be applied, or replaced by a leader. */
 static void route_stale(struct host *host, struct waiter *waiter)
 {
-    const struct apply *apply = host->apply;
     raft_status(host->raft, &host->status);
-    if (waiter->min_index == 0) waiter->min_index = apply->committed;
-    raft_index needed =
-        apply->found < host->status.last_index ? apply->found : host->status.last_index;
+    if (waiter->min_index == 0) waiter->min_index = host->committed;
+    raft_index needed = host->last_at_start < host->status.last_index ? host->last_at_start
+                                                                      : host->status.last_index;
     if (needed < waiter->min_index) needed = waiter->min_index;
     bool waited = host->now_us >= waiter->arrived_us + timeouts_us(host, LEADER_TIMEOUTS);
-    if (apply->applied >= needed || state_diverged(host))
+    if (host->applied >= needed || state_diverged(host))
         snapshot_ask(host, waiter);
-    else if (host->skips->halted || (waited && apply->applied == apply->committed))
+    else if (host->halted || (waited && host->applied == host->committed))
         refuse_incomplete(host, waiter, needed);
     else
         park(host, waiter, retry_at(host));
@@ -73,7 +77,7 @@ void snapshot_route(struct host *host, struct waiter *waiter)
 bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
 {
     struct slice arguments, value;
-    if (!host->tables->declared || !host->tables->active ||
+    if (!host->has_sql || host->ports.tables == NULL ||
         !is_admin_action(waiter, "backup", &arguments))
         return false;
     return !mp_map_get(arguments, "tables", &value) || mp_is_true(arguments, "tables");
@@ -86,11 +90,10 @@ void backup_answer(struct host *host, struct waiter *waiter)
         arrive_again(host, waiter);
         return;
     }
-    const struct frozen *frozen = &host->tables->frozen;
+    uint64_t size, copy = tables_copy_at(host, snapshots->index, &size);
     bool has_rows = backup_needs_rows(host, waiter);
-    if (has_rows &&
-        (frozen->size == 0 || frozen->index != snapshots->index || host->tables->discards)) {
-        if (host->apply->applied == snapshots->index) tables_freeze(host);
+    if (has_rows && copy == 0) {
+        if (host->applied == snapshots->index) tables_freeze(host);
         if (waiter->deadline_us > host->now_us + FREEZE_US ||
             host->now_us < waiter->arrived_us + FREEZE_US / 8)
             park(host, waiter, retry_at(host));
@@ -108,8 +111,8 @@ void backup_answer(struct host *host, struct waiter *waiter)
     mp_put_u64(&map, "index", snapshots->index);
     mp_write_string(mp_put(&map, "meta"), buffer_slice(&snapshots->newest));
     mp_put_u64(&map, "size", snapshots->size);
-    if (has_rows) mp_put_u64(&map, "tables_copy", frozen->copy);
-    if (has_rows) mp_put_u64(&map, "tables_size", frozen->size);
+    if (has_rows) mp_put_u64(&map, "tables_copy", copy);
+    if (has_rows) mp_put_u64(&map, "tables_size", size);
     mp_put_u64(&map, "time_ms", snapshots->newest_ms);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

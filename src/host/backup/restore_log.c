@@ -25,9 +25,11 @@
  * an app takes all settings of the backup. The replicated time becomes the later of both. Fences go
  * on above those of both histories (offsets.h).
  */
-#include "host/replica/replica.h"
+#include "host/backup/internal.h"
 
 #include "host/backup/offsets.h"
+#include "host/replica/snapshot.h"
+#include "host/sql/sql.h"
 
 #include <inttypes.h>
 
@@ -130,8 +132,9 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 bool restore_sweep(struct host *host)
 {
     if (machine_busy(host)) return false;
-    if (host->apply->sweeps) host->apply->sweeps = host->machine.stage_sweep(host->machine.context);
-    return host->apply->sweeps;
+    if (host->staged->sweeps)
+        host->staged->sweeps = host->machine.stage_sweep(host->machine.context);
+    return host->staged->sweeps;
 }
 
 void restore_drop(struct host *host)
@@ -141,7 +144,7 @@ void restore_drop(struct host *host)
     host->machine.stage_end(host->machine.context);
     state_restore_free(staged->intake.tree);
     system_deinit(&staged->system);
-    *staged = (struct staged){0};
+    *staged = (struct staged){.sweeps = staged->sweeps};
 }
 
 /* The data is damaged or does not fit: deletes all of it. */
@@ -245,7 +248,7 @@ static void take_over(struct host *host, const struct raft_entry *entry,
              staged->meta.index, staged->cluster, entry->index);
     tables_take_backup(host, &staged->meta);
     restore_drop(host);
-    host->apply->sweeps = host->machine.stage_sweep != NULL;
+    host->staged->sweeps = host->machine.stage_sweep != NULL;
     app_runs(host);
 }
 
@@ -308,6 +311,7 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         return apply_refuse(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s",
                             error.text);
     *staged = (struct staged){
+        .sweeps = staged->sweeps,
         .id = entry->index,
         .nonce = payload->id,
         .active_ms = host->system->clock_ms,
@@ -344,7 +348,7 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
     if (bytes.size > staged->meta.size - staged->offset)
         code = error_set(&error, ERROR_CORRUPT, "there are bytes after its end");
     if (code == ERROR_OK) code = feed(host, bytes, &error);
-    if (code == ERROR_INTERNAL) machine_failed(host, host->apply->applied + 1);
+    if (code == ERROR_INTERNAL) machine_failed(host, host->applied + 1);
     if (code == ERROR_VERSION) host_fatal(host, &error); /* other nodes may know the format */
     if (host->dead) return code;
     if (code != ERROR_OK) return give_up(host, &error);
@@ -373,6 +377,11 @@ enum error_code apply_restore(struct host *host, const struct raft_entry *entry)
     case STEPS: break;
     }
     return ERROR_INTERNAL;
+}
+
+bool restore_is_staged(const struct host *host)
+{
+    return host->staged->id != 0;
 }
 
 uint64_t restore_expires_ms(const struct host *host)

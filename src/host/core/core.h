@@ -1,10 +1,11 @@
 /*
- * The base of the host, on which its other folders build: struct host, the Raft core (core.c), the
- * end of requests (answer.c), and what a node observes about itself (monitor.c).
+ * What all topics of the host share: struct host, the Raft core (core.c), the end of requests
+ * (answer.c), long calls (background.c), and what a node observes about itself (monitor.c).
  *
- * One event goes into the core (host_step), and all its effects are carried out before the next
- * event. Work that the effects cause (answers, retries, applying) is only noted, and host_turn does
- * it.
+ * One event goes into the Raft core (host_step), and all its effects are carried out before the
+ * next
+ * event. Work that the effects cause (answers, retries, applying) is only recorded, and host_turn
+ * does it.
  *
  * Throughout the host, a time named _us is on the monotonic clock, and 0 means "never". A function
  * named _turn is a step of host_turn. If it returns a bool, true means that it has more work at
@@ -56,7 +57,7 @@ struct monitor {
     struct histogram_recent commits; /* timings.commit of the last seconds */
 };
 
-/* The progress of a graceful stop (requests/stop.c). From STOP_DRAINING on, the core gets no more
+/* The progress of a graceful stop (stop.c). From STOP_DRAINING on, the core gets no more
  * events. */
 enum stop_stage { STOP_NONE, STOP_ANSWERING, STOP_DRAINING, STOP_DONE };
 struct stop {
@@ -84,13 +85,17 @@ struct machine_call {
     void (*ended)(struct host *host, enum error_code code);
 };
 
+#define YIELD_DIVISOR 4 /* after a long call, other work gets this part of its duration */
+
 struct background {
     const struct machine_call *call; /* the one that runs; null: none */
     atomic_bool interrupt;
     enum error_code code;           /* its result, written by the other thread */
     uint64_t began_us;              /* of this call, or the last one */
     struct machine_figures figures; /* from before the call */
-    bool ends_snapshot;             /* machine.snapshot_end waits for the call */
+    /* After a long entry, other work may delay the next entry until then; 0: it does not. */
+    uint64_t yield_until_us;
+    bool ends_snapshot; /* machine.snapshot_end waits for the call */
 };
 
 struct host {
@@ -127,9 +132,6 @@ struct host {
     uint64_t persist_done;  /* the last sequence that is durable or rolled back */
     uint64_t persist_noted; /* a durable sequence that is not yet reported to the core; 0: none */
     bool disk_full;
-    /* a follower is fetching the SQL tables for the snapshot that this node offers it */
-    bool holds_offers;
-    bool lacks_rows; /* nothing is applied until a copy of the SQL tables has arrived */
 
     /* What the core last reported. */
     enum raft_role role;
@@ -143,30 +145,56 @@ struct host {
     uint64_t request_id; /* the last id used for a request to another node */
     /* the leader, a connection or the app has changed: route parked requests again */
     bool route_again;
-    struct error app_error; /* why the app does not run; code OK before INIT */
     bool ready;
     struct buffer scratch; /* the reply, event, note or payload that is being written */
+    struct buffer reply;   /* the reply to the current entry or query */
     struct stop stop;
     struct monitor monitor;
     struct space space;
     struct host_counters counters;
 
-    /* The state of the other folders. Each folder uses only its own state and that of the folders
-     * before it. */
-    struct apply *apply; /* replica/replica.h */
+    /* The facts that a topic publishes to the others. Only that topic changes them. */
+
+    /* replica/ */
+    raft_index committed;     /* the last entry that is committed and durable here */
+    raft_index applied;       /* the last entry that is applied to the machine */
+    raft_term applied_term;   /* of that entry */
+    raft_index last_at_start; /* the last entry of the log when this process started */
+    uint64_t epoch;         /* changes when the app, its settings or the whole state is replaced */
+    bool app_loaded;        /* the machine runs the app */
+    struct error app_error; /* why it does not; code OK before INIT */
+    bool restoring;         /* a snapshot is being restored: nothing is applied and no query runs */
+    bool halted;            /* the next entry has crashed this node, so it is not applied */
+    bool timers_firing;     /* timers have fired before the next entry, which is not applied yet */
+    uint64_t timers_due_ms; /* the stamp of the first timer or expiry; MACHINE_NEVER: none */
+    bool time_known;        /* this leader knows the replicated time, and may stamp commands */
+    struct system *system;  /* what is replicated beside the app's state (replica/system.h) */
+
+    /* members/ */
+    struct member *members; /* the servers of the effective configuration (members/members.h) */
+    size_t member_count;
+
+    /* sql/ */
+    bool has_sql;         /* the app has or has had SQL tables, as of the applied entry */
+    bool sql_full;        /* the last write to their file has found the disk full */
+    bool lacks_rows;      /* nothing is applied until a copy of that file has arrived */
+    bool holds_offers;    /* a follower is fetching that file for the snapshot that it is offered */
+    uint64_t sql_changed; /* a tables_bit for each changed table; live queries reset the set */
+
+    /* The state of each topic. Its internal.h defines the struct, so other topics cannot use it. */
+    struct apply *apply; /* replica/ */
     struct batch *batch;
     struct clock *clock;
-    struct divergence *divergence;
     struct restore *restore;
     struct skips *skips;
     struct snapshots *snapshots;
-    struct staged *staged;
-    struct system *system;
-    struct tables *tables;
-    struct bootstrap *bootstrap; /* members/members.h */
+    struct bootstrap *bootstrap; /* members/ */
     struct policy *policy;
     struct roster *roster;
-    struct requests *requests; /* requests/requests.h */
+    struct requests *requests;
+    struct divergence *divergence;
+    struct tables *tables; /* sql/ */
+    struct staged *staged; /* backup/ */
 };
 
 /* Returns whether the core takes events. */
@@ -223,6 +251,18 @@ static inline bool machine_busy(const struct host *host)
 {
     return host->background.call != NULL;
 }
+/* Returns whether the next entry is being applied in the background. */
+static inline bool applying_long(const struct host *host)
+{
+    return machine_busy(host) && !host->background.call->query;
+}
+
+/* While the next entry is half applied, no query or snapshot may see the state. */
+static inline bool half_applied(const struct host *host)
+{
+    return applying_long(host) || host->timers_firing;
+}
+
 void background_init(struct host *host);
 /* Repeats a call that has returned TIMEOUT. `figures` are shown until it has ended. */
 void background_start(struct host *host, const struct machine_call *call,

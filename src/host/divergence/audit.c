@@ -8,6 +8,8 @@
  */
 #include "host/divergence/internal.h"
 
+#include "host/replica/snapshot.h"
+
 #include <assert.h>
 
 #define SLICE_WORK       32768 /* a slice takes about 0.1 ms */
@@ -35,8 +37,7 @@ bool audit_turn(struct host *host)
     struct divergence *divergence = host->divergence;
     if (half_applied(host) || machine_busy(host)) return false;
     if (!divergence->auditing) {
-        bool free =
-            host->apply->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
+        bool free = host->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
         if (!free || !comparing(host) || host->now_us < divergence->audit_us) return false;
         divergence->audit_hash = host->machine.snapshot_begin(host->machine.context);
         divergence->audit_slices = 0;

@@ -19,6 +19,9 @@
  */
 #include "host/divergence/internal.h"
 
+#include "host/members/members.h"
+#include "host/sql/sql.h"
+
 #include <assert.h>
 
 /* A question does not wait for a member that has sent no note for so many heartbeats. */
@@ -52,7 +55,7 @@ static void send_note(struct host *host, const struct member *member)
     uint64_t hash = 0;
     bool asks = comparison->round != 0 && is_heard(host, member);
     bool knows = asks && !state_diverged(host) && hash_at(host, comparison->index, &hash);
-    bool reached = !restoring(host) && host->apply->applied >= comparison->index;
+    bool reached = !host->restoring && host->applied >= comparison->index;
     struct mp_map note = scratch_map(host);
     if (knows) mp_put_u64(&note, "answer", hash);
     if (asks && reached) mp_put_u64(&note, "answers", comparison->round);
@@ -77,7 +80,7 @@ static void send_note(struct host *host, const struct member *member)
 static void ask(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    raft_index applied = host->apply->applied, stride = applied - applied % HASH_STRIDE;
+    raft_index applied = host->applied, stride = applied - applied % HASH_STRIDE;
     raft_index index = stride > divergence->asked && stride >= divergence->first ? stride : applied;
     bool suspects = state_trusted(host) && divergence->suspect_index > divergence->report.agreed &&
                     divergence->suspect_index != divergence->asked;
@@ -125,8 +128,8 @@ static bool has_answered(void *context, const struct raft_id *id)
 static void forget_differences(struct host *host)
 {
     host->divergence->dispute_restored = false;
-    for (size_t i = 0; i < host->roster->member_count; i++)
-        host->roster->members[i].comparison.differs = 0;
+    for (size_t i = 0; i < host->member_count; i++)
+        host->members[i].comparison.differs = 0;
 }
 
 static void accept_outvoted(struct host *host, const struct member *member)
@@ -148,8 +151,8 @@ static void evaluate(struct host *host)
     bool settled = !host->status.configuration_pending;
     bool agreed = majority_has(host, divergence->hash);
     if (agreed) forget_differences(host);
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        struct member *member = &host->members[i];
         struct comparison *comparison = &member->comparison;
         if (comparison->diverged ||
             !raft_configuration_is_voter(host->status.configuration, &member->id))
@@ -183,9 +186,8 @@ static void follow_choice(struct host *host, struct slice id)
     /* The chosen node also forgets its differences with nodes that are down. */
     if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host);
     for (size_t i = 0;
-         i < host->roster->member_count && host->divergence->report.consistency == HOST_DISPUTED;
-         i++) {
-        const struct member *member = &host->roster->members[i];
+         i < host->member_count && host->divergence->report.consistency == HOST_DISPUTED; i++) {
+        const struct member *member = &host->members[i];
         if (slice_equal(id, slice_text(member->id.text)) && member->comparison.differs != 0)
             accept_outvoted(host, member);
     }
@@ -311,8 +313,8 @@ static void on_heartbeat(struct host *host)
     if (divergence->round == 0 && comparing(host) && !state_diverged(host)) ask(host);
     if (!comparing(host) && !state_diverged(host))
         divergence_set_consistency(host, HOST_CONSISTENT);
-    for (size_t i = 0; self != NULL && comparing(host) && i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    for (size_t i = 0; self != NULL && comparing(host) && i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         if (member != self) send_note(host, member);
     }
     /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no

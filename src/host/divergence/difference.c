@@ -2,6 +2,8 @@
  * given in their canonical encoding, in which keys are sorted. */
 #include "host/divergence/internal.h"
 
+#include "state/state.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 

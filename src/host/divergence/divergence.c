@@ -2,6 +2,8 @@
  * divergence.h. */
 #include "host/divergence/internal.h"
 
+#include "host/replica/snapshot.h"
+
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -70,8 +72,8 @@ void divergence_start_from(struct divergence *divergence, const struct raft_snap
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
 {
     const struct divergence *divergence = host->divergence;
-    raft_index applied = host->apply->applied;
-    if (restoring(host) || index < divergence->first || index > applied) return false;
+    raft_index applied = host->applied;
+    if (host->restoring || index < divergence->first || index > applied) return false;
     if (index == applied)
         *hash = host_applied(host).state_hash;
     else if (applied - index < HASHES_KEPT)
@@ -195,7 +197,7 @@ void divergence_damaged(struct host *host)
                   "the state in memory is damaged: start this node again, and it rebuilds the "
                   "state from its disk");
     else
-        leave_service(host, host->apply->applied, "by damaged memory, found after");
+        leave_service(host, host->applied, "by damaged memory, found after");
 }
 
 void divergence_refuse(struct host *host, struct waiter *waiter)

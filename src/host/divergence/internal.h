@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_HOST_DIVERGENCE_INTERNAL_H
 #define MOONCLAVE_HOST_DIVERGENCE_INTERNAL_H
 
-#include "host/members/members.h"
+#include "host/divergence/divergence.h"
 
 static inline bool comparing(const struct host *host)
 {

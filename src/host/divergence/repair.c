@@ -15,6 +15,9 @@
  */
 #include "host/divergence/internal.h"
 
+#include "host/replica/snapshot.h"
+#include "host/sql/sql.h"
+
 #include <assert.h>
 #include <inttypes.h>
 
@@ -33,7 +36,7 @@ bool repair_holds_snapshot(const struct host *host)
 bool repair_wants_snapshot(const struct host *host)
 {
     raft_index min = host->divergence->serving.min_index;
-    return min > host->snapshots->index && host->apply->applied >= min;
+    return min > host->snapshots->index && host->applied >= min;
 }
 
 void repair_serve(struct host *host, const struct raft_id *to, struct slice note)
@@ -94,7 +97,7 @@ static void begin(struct host *host)
     const struct snapshots *snapshots = host->snapshots;
     raft_index newest =
         snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
-    repair->apply_limit = host->apply->applied + half_applied(host);
+    repair->apply_limit = host->applied + half_applied(host);
     if (repair->apply_limit <= newest) repair->apply_limit = newest + 1;
     assert(repair->ours.size == 0 && repair->theirs.size == 0);
     repair->source = host->leader;
@@ -138,7 +141,7 @@ bool repair_turn(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
     assert(state_diverged(host));
-    assert(host->apply->applied <= repair->apply_limit);
+    assert(host->applied <= repair->apply_limit);
     bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) &&
                host->stop.stage == STOP_NONE;
     if (repair->stage == REPAIR_NONE) {
@@ -153,7 +156,7 @@ bool repair_turn(struct host *host)
     }
     if (machine_busy(host)) repair->moved_us = host->now_us;
     if (machine_busy(host) && repair->stage != REPAIR_FETCHING) return false;
-    if (repair->stage == REPAIR_REACHING && host->apply->applied == repair->apply_limit) {
+    if (repair->stage == REPAIR_REACHING && host->applied == repair->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
     }
@@ -214,7 +217,7 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
     }
     if (note_number(note, "offset") != repair->offset || bytes.size > meta.size - repair->offset)
         return;
-    assert(host->apply->applied == meta.index && host->snapshots->meta.index == meta.index);
+    assert(host->applied == meta.index && host->snapshots->meta.index == meta.index);
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&repair->theirs, bytes);
     repair->offset += bytes.size;
     advance(host, REPAIR_FETCHING);

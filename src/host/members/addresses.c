@@ -11,7 +11,7 @@
  * process at the same address is normally a restart and is accepted at once. Only if two processes
  * keep alternating there is the later one refused.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -59,7 +59,7 @@ void address_begin(struct host *host, struct member *member, const struct contac
     member->greeted = greeted || own;
     if (member->greeted) address_normalize(own ? host->address : contact->address, member->at);
     bool moved = member->address[0] != 0 && strcmp(member->address, member->at) != 0;
-    if (!own || !moved || roster->member_count != 0) return;
+    if (!own || !moved || host->member_count != 0) return;
     host_log(host, LOG_LEVEL_INFO,
              "this node has moved from %s to %s and tells the others. If they have moved, too, "
              "give their addresses with --peers",
@@ -82,11 +82,11 @@ void address_changed(struct host *host, struct member *member)
 
 void addresses_compare(struct host *host)
 {
-    struct roster *roster = host->roster;
-    roster->addresses_differ = false;
-    for (size_t i = 0; i < roster->member_count; i++) {
-        const struct member *member = &roster->members[i];
-        if (strcmp(member_address(member), member->address) != 0) roster->addresses_differ = true;
+    host->roster->addresses_differ = false;
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
+        if (strcmp(member_address(member), member->address) != 0)
+            host->roster->addresses_differ = true;
     }
 }
 
@@ -94,8 +94,8 @@ void addresses_compare(struct host *host)
 bool address_is_taken(const struct host *host, const struct member *member)
 {
     if (member->at[0] != 0) return false;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        if (strcmp(host->roster->members[i].at, member->address) == 0) return true;
+    for (size_t i = 0; i < host->member_count; i++) {
+        if (strcmp(host->members[i].at, member->address) == 0) return true;
     }
     return false;
 }
@@ -134,9 +134,9 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
         members_update_peers(host);
     }
     if (!news) return;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
+    for (size_t i = 0; i < host->member_count; i++) {
         /* another member at this address has left it */
-        struct member *other = &host->roster->members[i];
+        struct member *other = &host->members[i];
         bool own = is_self(host, other->id.text);
         if (!own && strcmp(other->at, stated) == 0) other->at[0] = 0;
     }
@@ -225,7 +225,7 @@ void address_on_conflict(struct host *host, const char *text)
 {
     bool heard = host->heard_us != 0 &&
                  host_now(host) < host->heard_us + timeouts_us(host, PATIENCE_TIMEOUTS);
-    if ((host->role == RAFT_LEADER && host->roster->member_count > 1) || heard) return;
+    if ((host->role == RAFT_LEADER && host->member_count > 1) || heard) return;
     host_fail(host, ERROR_CONFLICT,
               "%s. The cluster goes on with that one, so this one stops. Each node needs a data "
               "folder of its own: to "
@@ -263,8 +263,8 @@ size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t co
     const struct bootstrap *bootstrap = host->bootstrap;
     size_t before = count;
     bool all_met = host->identity.cluster != 0;
-    for (size_t i = 0; i < roster->member_count; i++)
-        all_met = all_met && roster->members[i].greeted;
+    for (size_t i = 0; i < host->member_count; i++)
+        all_met = all_met && host->members[i].greeted;
     for (size_t i = 0; i < bootstrap->count && !all_met; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
         const struct member *expected = member_find(host, candidate->expected.text);
@@ -298,8 +298,8 @@ void addresses_turn(struct host *host)
     if (!roster->addresses_differ || !host_is_leader(host) || host->stop.stage != STOP_NONE ||
         !admin_may_edit(host))
         return;
-    for (size_t i = 0; i < roster->member_count; i++) {
-        const struct member *member = &roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         if (host->now_us < member->move_until_us ||
             strcmp(member_address(member), member->address) == 0)
             continue;

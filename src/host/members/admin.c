@@ -8,7 +8,11 @@
  * caught up makes it a voter. The membership policy (policy.c), if there is one, is asked before a
  * server joins, and decides when servers that join by themselves vote.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
+
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/replica/replica.h"
 
 #include <string.h>
 
@@ -159,7 +163,7 @@ static enum error_code check_never_removed(struct task *task, uint64_t incarnati
 {
     const struct host *host = task->host;
     if (host->status.configuration_pending) return ERROR_OK; /* no change is possible now */
-    if (host->apply->applied < host->status.configuration_index) return ERROR_UNAVAILABLE;
+    if (host->applied < host->status.configuration_index) return ERROR_UNAVAILABLE;
     if (!system_has_learner(host->system, task->id, incarnation)) return ERROR_OK;
     return error_set(
         &task->error, ERROR_REMOVED,

@@ -22,10 +22,11 @@
  * uninitialized. All of them may have lost their data while later members live. So --join may name
  * such members in addition, and they get some time to answer before a cluster is founded.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
+#include "host/replica/replica.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -196,14 +197,11 @@ void core_start(struct host *host, const struct raft_durable *durable)
     event.start.durable = durable;
     event.start.seed = random_next(&host->random);
     event.start.incarnation = host->identity.incarnation;
-    host->apply->found = durable->last_index;
-    host->clock->last_rewind = durable->last_rewind;
     members_remember(host, durable);
-    skips_remember(host, durable);
-    if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
+    replica_start(host, durable);
     host_step(host, &event);
     /* the core has reported the configuration */
-    assert(host->dead || host->roster->member_count > 0);
+    assert(host->dead || host->member_count > 0);
 }
 
 /* ---- members without a leader ---- */
@@ -220,8 +218,8 @@ void bootstrap_ask_leader(struct host *host)
                               .timeout_ms = (uint32_t)host->settings.election_timeout_ms,
                               .body = buffer_slice(&host->scratch)};
     host->bootstrap->request_id = ++host->request_id;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         if (!member->greeted || is_self(host, member->id.text)) continue;
         host->ports.forward(host->ports.context, &member->id, host->bootstrap->request_id,
                             &request);
@@ -630,8 +628,8 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 static void choose_limits(const struct host *host, struct settings *settings)
 {
     uint64_t smallest = host->memory_bytes;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        uint64_t bytes = host->roster->members[i].info.memory_bytes;
+    for (size_t i = 0; i < host->member_count; i++) {
+        uint64_t bytes = host->members[i].info.memory_bytes;
         if (bytes != 0 && (smallest == 0 || bytes < smallest)) smallest = bytes;
     }
     if (smallest == 0) return;
@@ -649,7 +647,7 @@ static void choose_limits(const struct host *host, struct settings *settings)
  * one, so all nodes of a new cluster must be started with the app. */
 void bootstrap_app(struct host *host)
 {
-    bool own_term_applied = host->role == RAFT_LEADER && host->apply->term == host->term;
+    bool own_term_applied = host->role == RAFT_LEADER && host->applied_term == host->term;
     bool has_none = !host->system->initialised && host->bootstrap->init_term != host->term;
     if (!own_term_applied || !has_none || host->bundle.size == 0 || host->stop.stage != STOP_NONE ||
         !host_runs(host))

@@ -10,9 +10,10 @@
  *
  * Contacts that are silent for long are forgotten.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include "base/memory.h"
+#include "host/replica/replica.h"
 
 #include <string.h>
 
@@ -88,15 +89,16 @@ void contact_prove_lead(struct host *host, const struct hello *hello)
     /* the core's step may have changed the contacts */
     struct contact *contact = contact_find(host, id);
     if (contact == NULL) return;
-    contact->proof = host->batch->entries[0].index;
-    contact->proof_term = host->batch->entries[0].term;
+    raft_status(host->raft, &host->status);
+    contact->proof = host->status.last_index;
+    contact->proof_term = host->term;
 }
 
 bool contact_lead_is_proven(struct host *host, const struct identity *to)
 {
     const struct contact *contact = contact_find(host, to->id);
     return contact != NULL && contact->incarnation == to->incarnation &&
-           contact->proof_term == host->term && contact->proof <= host->apply->committed;
+           contact->proof_term == host->term && contact->proof <= host->committed;
 }
 
 /* Expects a node that an operator wants to add: connects to the address, and its hello says who it

@@ -8,7 +8,7 @@
  * highest id goes first. A node that may stop says so until it has stopped, because it still
  * answers for a while. A node that has no majority to protect stops without asking.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include <string.h>
 
@@ -35,8 +35,8 @@ static bool can_spare(struct host *host, const struct member *leaving)
 {
     size_t voters = 0, left = 0;
     if (!admin_may_edit(host)) return false; /* the voters or the leader are about to change */
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         bool spared = is_self(host, member->id.text) ? host_may_stop(host) : member->spared;
         bool goes = member_is_leaving(host, member) &&
                     (spared || strcmp(member->id.text, leaving->id.text) >= 0);
@@ -49,8 +49,8 @@ static bool can_spare(struct host *host, const struct member *leaving)
 static void hand_over(struct host *host)
 {
     if (!admin_may_edit(host)) return;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         if (!member->votes || member_is_leaving(host, member) || !keeps_up(host, member)) continue;
         if (!peer_status(&host->status, member->id.text)->willing || member->comparison.diverged)
             continue;
@@ -95,8 +95,8 @@ static bool is_needless(const struct host *host)
     if (since_us != 0 && host->now_us >= since_us + timeouts_us(host, LEADERLESS_TIMEOUTS))
         return true;
     size_t others = 0, leaving = 0;
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         if (!member->votes || is_self(host, member->id.text)) continue;
         others++;
         if (member_is_leaving(host, member))
@@ -129,8 +129,8 @@ void leaving_turn(struct host *host)
     if (asks && !leaving->may_stop && self != NULL && host_is_leader(host))
         leaving->may_stop = can_spare(host, self);
     const char *step = leaving->may_stop ? "goes" : asks ? "asks" : "soon";
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        if (&host->roster->members[i] != self) send_step(host, &host->roster->members[i], step);
+    for (size_t i = 0; i < host->member_count; i++) {
+        if (&host->members[i] != self) send_step(host, &host->members[i], step);
     }
     if (!asks && host_is_leader(host)) hand_over(host);
     if (leaving->may_stop || leaving->warn_us == 0 || host->now_us < leaving->warn_us) return;

@@ -12,7 +12,7 @@
  * different entries. Therefore a leader's hello also has the end of its log. If that is before the
  * index that was committed here when this process started, this node stops.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include <inttypes.h>
 
@@ -87,10 +87,9 @@ void loss_on_hello(struct host *host, struct member *member, const struct hello 
 
 raft_index host_lost(const struct host *host, const char **by)
 {
-    struct roster *roster = host->roster;
-    for (size_t i = 0; i < roster->member_count; i++) {
-        *by = roster->members[i].id.text;
-        if (roster->members[i].lost != 0) return roster->members[i].lost;
+    for (size_t i = 0; i < host->member_count; i++) {
+        *by = host->members[i].id.text;
+        if (host->members[i].lost != 0) return host->members[i].lost;
     }
     return 0;
 }

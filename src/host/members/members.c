@@ -3,7 +3,7 @@
  * with another incarnation has lost its disk and the promises on it, so its votes and
  * acknowledgements must not count.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
@@ -20,8 +20,8 @@
 
 struct member *member_find(const struct host *host, const char *id)
 {
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        if (strcmp(host->roster->members[i].id.text, id) == 0) return &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        if (strcmp(host->members[i].id.text, id) == 0) return &host->members[i];
     }
     return NULL;
 }
@@ -56,7 +56,7 @@ void members_set(struct host *host, const struct raft_configuration *configurati
     struct roster *roster = host->roster;
     size_t count = configuration->server_count;
     struct member *members = memory_zero(count, sizeof *members);
-    bool same = count == roster->member_count;
+    bool same = count == host->member_count;
     size_t learners = 0;
     for (size_t i = 0; i < count; i++) {
         const struct raft_server *server = &configuration->servers[i];
@@ -74,13 +74,13 @@ void members_set(struct host *host, const struct raft_configuration *configurati
         if (before == NULL || strcmp(member_address(before), member_address(member)) != 0)
             same = false;
     }
-    for (size_t i = 0; i < roster->member_count; i++) {
-        const struct member *left = &roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *left = &host->members[i];
         if (raft_configuration_find(configuration, &left->id) == NULL) contact_keep(host, left);
     }
-    memory_free(roster->members);
-    roster->members = members;
-    roster->member_count = count;
+    memory_free(host->members);
+    host->members = members;
+    host->member_count = count;
     roster->learner_count = learners;
     addresses_compare(host);
     if (contacts_prune(host) || !same) members_update_peers(host);
@@ -92,11 +92,11 @@ void members_set(struct host *host, const struct raft_configuration *configurati
 void members_update_peers(struct host *host)
 {
     struct roster *roster = host->roster;
-    size_t max = roster->member_count + roster->contact_count + host->bootstrap->count + 1;
+    size_t max = host->member_count + roster->contact_count + host->bootstrap->count + 1;
     struct host_peer *peers = memory_zero(max, sizeof *peers);
     size_t count = 0;
-    for (size_t i = 0; i < roster->member_count; i++) {
-        const struct member *member = &roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         const char *address = member_address(member);
         if (is_self(host, member->id.text) || address[0] == 0) continue;
         if (address_is_taken(host, member)) continue; /* the member will connect to this node */
@@ -152,7 +152,7 @@ static void check_own_removal(struct host *host)
     struct roster *roster = host->roster;
     bool gone = host_runs(host) && roster->member_until > 0 &&
                 host->configuration_index >= roster->member_until &&
-                host->apply->applied >= host->configuration_index;
+                host->applied >= host->configuration_index;
     if (gone && !roster->resumed) host_removed(host, "the configuration");
     if (gone && !roster->asked_if_member) members_update_peers(host);
     roster->asked_if_member = gone;
@@ -483,14 +483,10 @@ static void check_silence(struct host *host)
 
 void members_begin_leading(struct host *host)
 {
-    struct roster *roster = host->roster;
-    roster->resumed = false; /* a leader's log has every committed configuration */
-    roster->silence_check_us = 0;
-    host->clock->set = host->clock->asked = false;
-    host->clock->far_since_us = 0;
-    for (size_t i = 0; i < roster->member_count; i++) {
-        struct member *member = &roster->members[i];
-        member->clock = (struct clock_reading){0};
+    host->roster->resumed = false; /* a leader's log has every committed configuration */
+    host->roster->silence_check_us = 0;
+    for (size_t i = 0; i < host->member_count; i++) {
+        struct member *member = &host->members[i];
         member->contact_us = 0;
         member->silent = member->wiped = false;
         loss_check(host, member);

@@ -21,7 +21,7 @@
  * There is no policy if policy_interval_ms is 0 or the port is null. Servers that join then become
  * voters once they have caught up, and nothing else happens automatically.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
 
 #include "base/hash.h"
 
@@ -52,14 +52,14 @@ static void begin_leading(struct host *host)
     policy->transfer_us = host->now_us + timeouts_us(host, SETTLE_TIMEOUTS);
     policy->request_id = 0;
     memset(policy->admissions, 0, sizeof policy->admissions);
-    for (size_t i = 0; i < host->roster->member_count; i++)
-        host->roster->members[i].healthy_us = 0;
+    for (size_t i = 0; i < host->member_count; i++)
+        host->members[i].healthy_us = 0;
 }
 
 static void note_health(struct host *host)
 {
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        struct member *member = &host->members[i];
         const struct raft_peer_status *peer = peer_status(&host->status, member->id.text);
         bool own = is_self(host, member->id.text);
         bool well = own || (policy_heard(host, member->id.text) && peer->caught_up);
@@ -73,7 +73,7 @@ static void note_health(struct host *host)
 /* The policy is part of the app. If the app does not load, the default policy is used. */
 static bool can_ask(const struct host *host)
 {
-    return host->apply->app_loaded || host->app_error.code != ERROR_OK;
+    return host->app_loaded || host->app_error.code != ERROR_OK;
 }
 
 static void ask(struct host *host, uint64_t request_id, const struct raft_server *candidate)

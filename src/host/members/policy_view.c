@@ -2,7 +2,9 @@
  * The view for the membership policy: the cluster as its leader sees it, as one canonical map.
  * lua/moonclave/meta/policy.lua explains its keys to authors of policies. Times are in seconds.
  */
-#include "host/members/members.h"
+#include "host/members/internal.h"
+
+#include "host/replica/replica.h"
 
 #include <string.h>
 

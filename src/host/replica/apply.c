@@ -5,9 +5,12 @@
  * A waiting command gets the reply of its own entry, found by index and term. If an entry of
  * another term was committed at its index, the command was certainly not done.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
 
 #include "base/memory.h"
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/sql/sql.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -27,11 +30,11 @@
 static void ask_log(struct host *host)
 {
     struct apply *apply = host->apply;
-    raft_index first = apply->applied + 1 + apply->held_count;
-    if (first > apply->committed || raft_entry_at(host->raft, first) != NULL) return;
+    raft_index first = host->applied + 1 + apply->held_count;
+    if (first > host->committed || raft_entry_at(host->raft, first) != NULL) return;
     apply->token = APPLY_TOKEN | ++apply->tokens;
     apply->asked_first = first;
-    host->ports.log_read(host->ports.context, apply->token, first, apply->committed,
+    host->ports.log_read(host->ports.context, apply->token, first, host->committed,
                          READ_AHEAD_BYTES);
 }
 
@@ -39,7 +42,7 @@ static void ask_log(struct host *host)
 static const struct raft_entry *next_entry(struct host *host)
 {
     struct apply *apply = host->apply;
-    raft_index index = apply->applied + 1;
+    raft_index index = host->applied + 1;
     const struct raft_entry *entry = raft_entry_at(host->raft, index);
     if (entry != NULL) return entry;
     bool held = apply->held_count > 0;
@@ -72,7 +75,7 @@ void apply_log_read(struct host *host, const struct raft_entry *entries, size_t 
     apply->token = 0;
     for (size_t i = 0; i < count; i++) {
         raft_index index = apply->asked_first + i;
-        if (index <= apply->applied) continue; /* applied from memory meanwhile */
+        if (index <= host->applied) continue; /* applied from memory meanwhile */
         if (entries[i].index != index || entries[i].term != raft_log_term(host->raft, index)) {
             host_fail(host, ERROR_CORRUPT,
                       "the log on the disk holds another entry at %" PRIu64 " than was committed",
@@ -80,7 +83,7 @@ void apply_log_read(struct host *host, const struct raft_entry *entries, size_t 
             return;
         }
         /* else it was applied from memory meanwhile */
-        bool needed = index == apply->applied + 1 + apply->held_count;
+        bool needed = index == host->applied + 1 + apply->held_count;
         if (needed) hold(host, &entries[i]);
     }
     if (count > 0) return;
@@ -104,7 +107,7 @@ void apply_deinit(struct host *host)
 {
     apply_release(host->apply, UINT64_MAX);
     memory_free(host->apply->held);
-    buffer_deinit(&host->apply->reply);
+    buffer_deinit(&host->reply);
 }
 
 /* ---- shared by the types of entries ---- */
@@ -126,7 +129,7 @@ enum error_code machine_failed(struct host *host, raft_index index)
 
 enum error_code apply_done(struct host *host, const char *key, uint64_t number)
 {
-    struct mp_map map = mp_map_begin(&host->apply->reply);
+    struct mp_map map = mp_map_begin(&host->reply);
     mp_put_u64(&map, key, number);
     return ERROR_OK;
 }
@@ -143,8 +146,8 @@ enum error_code apply_unknown(struct host *host, const struct raft_entry *entry)
 void app_runs(struct host *host)
 {
     host->app_error.code = ERROR_OK;
-    host->apply->app_loaded = true;
-    host->apply->epoch++;
+    host->app_loaded = true;
+    host->epoch++;
     host->route_again = true;
     host->ports.loaded(host->ports.context, system_bundle(host->system),
                        system_config(host->system));
@@ -158,7 +161,7 @@ enum error_code apply_refuse(struct host *host, enum error_code code, const char
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
     error_text_end(text);
-    reply_write_error(&host->apply->reply, code, text);
+    reply_write_error(&host->reply, code, text);
     return code;
 }
 
@@ -190,7 +193,7 @@ struct machine_figures machine_figures(const struct host *host)
 {
     const struct machine *machine = &host->machine;
     if (machine_busy(host)) return host->background.figures;
-    if (!host->apply->app_loaded) return (struct machine_figures){0};
+    if (!host->app_loaded) return (struct machine_figures){0};
     return (struct machine_figures){
         .hash = machine->hash(machine->context),
         .bytes = machine->bytes != NULL ? machine->bytes(machine->context) : 0,
@@ -203,10 +206,9 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
 
 static void report_applied(struct host *host)
 {
-    struct apply *apply = host->apply;
-    if (apply->applied <= apply->reported || !host_runs(host)) return;
-    apply->reported = apply->applied;
-    host_step(host, &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = apply->applied});
+    if (host->applied <= host->apply->reported || !host_runs(host)) return;
+    host->apply->reported = host->applied;
+    host_step(host, &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = host->applied});
 }
 
 /* An entry whose call was interrupted is not applied: the node stops, restores a snapshot, or skips
@@ -217,7 +219,7 @@ static void call_ended(struct host *host, enum error_code code)
     struct raft_entry entry = apply->entry;
     apply->long_us = host->now_us - host->background.began_us;
     host->snapshots->apply_us += apply->long_us;
-    apply->rest_until_us = host->now_us + apply->long_us / REST_DIVISOR + 1;
+    host->background.yield_until_us = host->now_us + apply->long_us / YIELD_DIVISOR + 1;
     if (code == ERROR_TIMEOUT) {
         if (!host->dead) report_applying(host, 0); /* not a crash */
     } else {
@@ -239,7 +241,7 @@ enum error_code apply_call(struct host *host, const struct raft_entry *entry,
                                                    enum error_code code))
 {
     struct apply *apply = host->apply;
-    uint64_t hash = apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
+    uint64_t hash = host->app_loaded ? host->machine.hash(host->machine.context) : 0;
     apply->entry = *entry;
     apply->stamps = stamps_of(host, entry);
     report_applying(host, entry->index);
@@ -336,9 +338,8 @@ static enum error_code apply_init(struct host *host, const struct raft_entry *en
 
 static enum error_code run_command(struct host *host)
 {
-    struct apply *apply = host->apply;
-    return host->machine.apply(host->machine.context, &apply->stamps, apply->entry.payload.bytes,
-                               &apply->reply);
+    return host->machine.apply(host->machine.context, &host->apply->stamps,
+                               host->apply->entry.payload.bytes, &host->reply);
 }
 
 static enum error_code command_ran(struct host *host, const struct raft_entry *entry,
@@ -347,16 +348,15 @@ static enum error_code command_ran(struct host *host, const struct raft_entry *e
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
     sessions_keep(&host->system->sessions, &host->settings, entry, code,
-                  buffer_slice(&host->apply->reply));
+                  buffer_slice(&host->reply));
     return code;
 }
 
 static enum error_code apply_command(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->apply->app_loaded)
-        return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
+    if (!host->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
     struct sessions *sessions = &host->system->sessions;
-    struct buffer *reply = &host->apply->reply;
+    struct buffer *reply = &host->reply;
     enum error_code code;
     if (!sessions_admit(sessions, &host->settings, entry, &code, reply)) return code;
     if (skip_due(host, entry->index)) return command_ran(host, entry, refuse_skipped(host));
@@ -367,11 +367,10 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
 /* Without an app there are no replicated settings, and no sessions. */
 static enum error_code apply_session(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->apply->app_loaded)
-        return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
+    if (!host->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
     struct system *system = host->system;
     enum error_code code = sessions_apply(&system->sessions, &host->settings, entry,
-                                          system->session_offset, &host->apply->reply);
+                                          system->session_offset, &host->reply);
     return code == ERROR_VERSION ? apply_unknown(host, entry) : code;
 }
 
@@ -390,27 +389,26 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host,
 static bool unfinished(const struct host *host)
 {
     return machine_busy(host) ||
-           (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
+           (host->timers_firing && host->timers_due_ms <= host->system->clock_ms);
 }
 
 /* While timers are due, each call fires one of them. */
 static enum error_code apply_new(struct host *host, const struct raft_entry *entry)
 {
-    struct apply *apply = host->apply;
     if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL)
         return apply_unknown(host, entry);
-    if (!apply->timers.firing) {
+    if (!host->timers_firing) {
         /* also for its timers */
         if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry);
         system_advance(host->system, &host->settings, entry->time_ms);
         if (restore_is_staged(host)) restore_expire(host);
         if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
     }
-    if (apply->timers.due_ms <= host->system->clock_ms && apply->timers.due_ms != MACHINE_NEVER) {
+    if (host->timers_due_ms <= host->system->clock_ms && host->timers_due_ms != MACHINE_NEVER) {
         timers_fire(host, entry);
         if (host->dead || unfinished(host)) return ERROR_OK;
     }
-    buffer_clear(&apply->reply);
+    buffer_clear(&host->reply);
     return type_rows[entry->type](host, entry);
 }
 
@@ -425,7 +423,7 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
         if (!state_trusted(host) && waiter->term == entry->term && depends_on_state(entry->type)) {
             answer_unknown(host, waiter);
         } else if (waiter->term == entry->term) {
-            answer(host, waiter, code, buffer_slice(&host->apply->reply));
+            answer(host, waiter, code, buffer_slice(&host->reply));
             if (depends_on_state(entry->type)) undone_note(host->divergence, entry, code);
         } else {
             answer_superseded(host, waiter);
@@ -436,12 +434,12 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
 static void applied(struct host *host, const struct raft_entry *entry, enum error_code code)
 {
     struct apply *apply = host->apply;
-    uint64_t state_hash = apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
-    system_chain(host->system, entry->index, code, buffer_slice(&apply->reply), state_hash);
+    uint64_t state_hash = host->app_loaded ? host->machine.hash(host->machine.context) : 0;
+    system_chain(host->system, entry->index, code, buffer_slice(&host->reply), state_hash);
     hash_keep(host->divergence, entry->index, state_hash);
-    apply->term = entry->term;
-    apply->applied = entry->index;
-    if (apply->timers.firing) timers_end(host);
+    host->applied_term = entry->term;
+    host->applied = entry->index;
+    if (host->timers_firing) timers_end(host);
     tables_applied(host, entry->index);
     timers_update(host);
     skip_passed(host, entry->index);
@@ -449,7 +447,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     snapshot_note(host, entry);
     host->counters.applied++;
     answer_index(host, entry, code);
-    apply_release(apply, apply->applied);
+    apply_release(apply, host->applied);
 }
 
 /* Marks the point in the node's output after which the lines of the state machine are not
@@ -457,7 +455,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
 static void report_replayed(struct host *host, raft_index index)
 {
     host->apply->replayed = true;
-    if (host->apply->found == 0) return;
+    if (host->last_at_start == 0) return;
     host_log(host, LOG_LEVEL_INFO,
              "has replayed its log: the entries from index %" PRIu64 " on are new", index);
 }
@@ -466,7 +464,7 @@ static void report_replayed(struct host *host, raft_index index)
  * complete. */
 static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->apply->replayed && entry->index > host->apply->found)
+    if (!host->apply->replayed && entry->index > host->last_at_start)
         report_replayed(host, entry->index);
     enum error_code code = apply_new(host, entry);
     if (!host->dead && !unfinished(host)) applied(host, entry, code);
@@ -495,16 +493,15 @@ static bool index_keys(struct host *host)
 /* Returns true if entries are left. */
 static bool apply_slice(struct host *host, uint64_t until_us)
 {
-    struct apply *apply = host->apply;
     bool over = false;
     bool timed = until_us > 0;
-    bool resumed = apply->timers.firing;
+    bool resumed = host->timers_firing;
     /* entries wait until index_keys has filled the index */
     if (!keys_indexed(&host->system->sessions.keys)) return false;
-    if (timed && apply->applied < apply->committed) host_now(host);
-    while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
+    if (timed && host->applied < host->committed) host_now(host);
+    while (host->applied < host->committed && !over && !host->dead && !host->restoring &&
            !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
-           repair_lets_apply(host->divergence, apply->applied + 1) && tables_let_apply(host)) {
+           repair_lets_apply(host->divergence, host->applied + 1) && tables_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;
@@ -520,7 +517,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
     report_applied(host);
-    return over && apply->applied < apply->committed && !machine_busy(host);
+    return over && host->applied < host->committed && !machine_busy(host);
 }
 
 /* Messages and writes leave when an iteration ends. So a long slice of entries is applied one
@@ -528,10 +525,10 @@ static bool apply_slice(struct host *host, uint64_t until_us)
 static bool apply_or_defer(struct host *host, uint64_t until_us)
 {
     struct apply *apply = host->apply;
-    if (apply->reported >= apply->committed || machine_busy(host) || apply->rest_until_us != 0 ||
-        !tables_let_apply(host))
+    if (apply->reported >= host->committed || machine_busy(host) ||
+        host->background.yield_until_us != 0 || !tables_let_apply(host))
         return false;
-    bool many = apply->committed >= apply->applied + APPLY_BATCH_MIN;
+    bool many = host->committed >= host->applied + APPLY_BATCH_MIN;
     apply->deferred = until_us > 0 && (many || apply->was_long) && !apply->deferred;
     if (apply->deferred) return true;
     uint64_t began_us = host->now_us;
@@ -551,14 +548,14 @@ bool apply_turn(struct host *host, uint64_t until_us)
 
 raft_index host_committed(const struct host *host)
 {
-    return host->apply->committed;
+    return host->committed;
 }
 
 /* Before the leader has applied an entry of its own term, a restore or a recovery may still change
  * the offset. */
 uint64_t host_fence_term(const struct host *host)
 {
-    bool leads = host->role == RAFT_LEADER && host->apply->term == host->term;
+    bool leads = host->role == RAFT_LEADER && host->applied_term == host->term;
     return leads ? host->system->fence_offset + host->term : 0;
 }
 
@@ -566,8 +563,8 @@ struct host_applied host_applied(const struct host *host)
 {
     uint64_t state_hash = machine_figures(host).hash;
     return (struct host_applied){
-        .index = host->apply->applied,
+        .index = host->applied,
         .chain = host->system->chain,
-        .state_hash = host->apply->timers.firing ? host->apply->timers.hash : state_hash,
+        .state_hash = host->timers_firing ? host->apply->timers.hash : state_hash,
     };
 }

@@ -18,7 +18,7 @@
  *   slowing down would take years. An operator can set it back (rewind.c). From then on the stamps
  *   are ahead of it by a constant.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
 
 #include <stdlib.h>
 
@@ -122,5 +122,5 @@ void clock_correct(struct host *host)
     } else if (ahead_us > 0 && ahead_us <= SLOWED_US) {
         clock->correction_us = -ahead_us;
     }
-    clock->set = clock->asked = true;
+    host->time_known = clock->asked = true;
 }

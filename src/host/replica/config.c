@@ -4,7 +4,7 @@
  * node checks them again when it applies the entry (replica/settings.c). A refused request changes
  * nothing.
  */
-#include "host/members/members.h"
+#include "host/replica/internal.h"
 
 #include "secure/access.h"
 

@@ -20,7 +20,9 @@
  * Sessions and keys stay. The system tree gets the new bundle and the stamps of this entry, by
  * which a snapshot loads it again.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
+
+#include "host/backup/backup.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -57,7 +59,7 @@ static bool read_payload(struct slice payload, struct payload *deploy)
 /* Writes {from, hash, index, to}. `versions` is null if the app was running already. */
 static void write_reply(struct host *host, const struct machine_versions *versions)
 {
-    struct mp_map map = mp_map_begin(&host->apply->reply);
+    struct mp_map map = mp_map_begin(&host->reply);
     if (versions != NULL) mp_write_integer(mp_put(&map, "from"), versions->from);
     mp_put_hex(&map, "hash", host->system->app_hash);
     mp_put_u64(&map, "index", host->system->app_index);
@@ -127,7 +129,7 @@ static const struct raft_entry *entry_at(const struct host *host, const struct r
 void host_last_commands(const struct host *host, const struct raft_entry *previous,
                         size_t previous_count, struct buffer *out)
 {
-    raft_index first = host->apply->applied + 1;
+    raft_index first = host->applied + 1;
     const struct raft_entry *entry;
     uint32_t count = 0;
     size_t bytes = 0;
@@ -195,7 +197,7 @@ static enum error_code begin(struct host *host, const struct raft_entry *entry,
     apply->bundle = deploy->bundle;
     apply->config = system_config(host->system);
     apply->versions = (struct machine_versions){0};
-    if (!apply->app_loaded) return apply_call(host, entry, apply_load, end);
+    if (!host->app_loaded) return apply_call(host, entry, apply_load, end);
     host_log(host, LOG_LEVEL_INFO,
              "switches to the app %016" PRIx64 " at index %" PRIu64
              ": commands and queries wait until that is done",
@@ -213,7 +215,7 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
         return apply_refuse(
             host, ERROR_CONFLICT,
             "the cluster has no app yet: its first one comes with the nodes' start");
-    if (host->apply->app_loaded && slice_equal(deploy.bundle, system_bundle(system))) {
+    if (host->app_loaded && slice_equal(deploy.bundle, system_bundle(system))) {
         write_reply(host, NULL);
         return ERROR_OK;
     }
@@ -228,4 +230,10 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
                             "a backup is being restored: wait until it is done, or give it up with "
                             "`moonclave restore --abort`");
     return begin(host, entry, &deploy);
+}
+
+bool deploying(const struct host *host)
+{
+    return applying_long(host) && host->apply->entry.type == RAFT_DEPLOY &&
+           host->apply->bundle.size > 0;
 }

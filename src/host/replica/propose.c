@@ -1,8 +1,11 @@
 /* Proposals: all commands of a turn become one event of the core, stamped with the replicated time
  * and a seed. */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
 
 #include "base/memory.h"
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/sql/sql.h"
 
 #define SMALL_COMMAND_BYTES 1024 /* larger commands are rejected while disk space is low */
 
@@ -61,7 +64,7 @@ static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 static void refuse_for_space(struct host *host)
 {
     if (host->role != RAFT_LEADER) return;
-    if (host->tables->full)
+    if (host->sql_full)
         refuse_from(
             host, 0,
             "the leader's disk has no space for the rows of the SQL tables: free some space");
@@ -152,13 +155,18 @@ static bool propose_commands(struct host *host)
     return true;
 }
 
+bool propose_awaits_commits(const struct host *host)
+{
+    return host->batch->awaits_commits;
+}
+
 void propose_turn(struct host *host)
 {
     if (!host_runs(host)) return;
     struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
     /* A halted node cannot learn what became of a command. If commands waited, they would fill the
      * limit and keep out the operator who wants to skip the entry. */
-    while (host->skips->halted && commands->first != NULL)
+    while (host->halted && commands->first != NULL)
         skip_refuse(host, commands->first);
     refuse_for_space(host);
     bool more = true;
@@ -176,7 +184,7 @@ void propose_turn(struct host *host)
  */
 void propose_give_up(struct host *host)
 {
-    raft_index applied = host->apply->applied;
+    raft_index applied = host->applied;
     for (struct waiter *waiter; (waiter = host->waiters.lists[WAITER_PROPOSED].first) != NULL;) {
         if (waiter->term < host->term && host_runs(host) && waiter->number > applied &&
             raft_log_term(host->raft, applied) > waiter->term) {
@@ -202,7 +210,7 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
     struct raft_entry *entry = batch_entry(host, 0);
     entry->type = (uint8_t)type;
     entry->payload = copy;
-    bool may = type == RAFT_INIT || host->clock->set;
+    bool may = type == RAFT_INIT || host->time_known;
     enum error_code code = may ? propose_batch(host, 1) : ERROR_UNAVAILABLE;
     blob_unref(copy.blob);
     return code;

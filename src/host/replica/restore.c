@@ -9,7 +9,11 @@
  * The next piece is read from the disk while one is processed. Meanwhile the core works and the log
  * grows, but committed entries wait. Damaged bytes end the node.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
+
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/sql/sql.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -34,17 +38,16 @@ static void ask(struct host *host)
 void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
-    struct apply *apply = host->apply;
     assert(meta->index > 0);
-    assert(meta->index >= apply->committed || state_diverged(host)); /* only a repair goes back */
+    assert(meta->index >= host->committed || state_diverged(host)); /* only a repair goes back */
     state_restore_free(restore->intake.tree);
     background_abandon(host);
     timers_end(host);
-    apply->timers.due_ms = MACHINE_NEVER;
+    host->timers_due_ms = MACHINE_NEVER;
     restore_drop(host); /* a staged restore is wholly in the log after the snapshot */
+    host->restoring = true;
     *restore = (struct restore){
-        .stage = RESTORE_SYSTEM,
-        .token = APPLY_TOKEN | ++apply->tokens,
+        .token = APPLY_TOKEN | ++host->apply->tokens,
         .meta = *meta,
         .intake = {.hash = meta->system_hash, .tree = state_restore_begin()},
     };
@@ -56,11 +59,11 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     raft_snapshot_meta_encode(meta, &host->snapshots->newest);
     divergence_start_from(host->divergence, meta);
     tables_start_from(host, meta);
-    apply->app_loaded = false;
+    host->app_loaded = false;
     host->app_error.code = ERROR_OK;
-    apply->term = 0;
-    apply->token = 0; /* ignores a pending read of the previous log */
-    if (apply->committed < meta->index) apply->committed = meta->index;
+    host->applied_term = 0;
+    host->apply->token = 0; /* ignores a pending read of the previous log */
+    if (host->committed < meta->index) host->committed = meta->index;
     apply_release(host->apply, UINT64_MAX);
     system_deinit(host->system);
     system_init(host->system);
@@ -98,21 +101,20 @@ static enum error_code feed_tree(struct host *host, struct slice bytes, size_t *
                                  struct error *error)
 {
     struct restore *restore = host->restore;
-    if (restore->stage == RESTORE_STATE) {
+    if (restore->intake.tree == NULL) {
         if (restore->no_app) return ERROR_OK;
         return host->machine.restore_feed(host->machine.context, bytes, used, error);
     }
     enum error_code code =
         system_feed(host->system, &restore->intake, &host->settings, bytes, used, error);
     if (code != ERROR_OK || restore->intake.tree != NULL) return code;
-    restore->stage = RESTORE_STATE;
     return begin_state(host, error);
 }
 
 static enum error_code end_state(struct host *host, struct error *error)
 {
     struct restore *restore = host->restore;
-    if (restore->stage != RESTORE_STATE)
+    if (restore->intake.tree != NULL)
         return error_set(error, ERROR_CORRUPT, "it ends in the middle");
     if (restore->no_app) return ERROR_OK;
     return host->machine.restore_finish(host->machine.context, &host->system->entry,
@@ -134,11 +136,10 @@ static void settle_waiters(struct host *host, raft_index index)
 static void restored(struct host *host)
 {
     struct restore *restore = host->restore;
-    struct apply *apply = host->apply;
-    restore->stage = RESTORE_NONE;
-    apply->applied = apply->reported = restore->meta.index;
-    apply->term = restore->meta.term;
-    apply->log_chain = restore->meta.chain;
+    host->restoring = false;
+    host->applied = host->apply->reported = restore->meta.index;
+    host->applied_term = restore->meta.term;
+    host->apply->log_chain = restore->meta.chain;
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = system_now_ms(host->system);
     host->route_again = true;
@@ -173,11 +174,19 @@ static void feed(struct host *host, struct slice bytes)
         restored(host);
 }
 
+void replica_start(struct host *host, const struct raft_durable *durable)
+{
+    host->last_at_start = durable->last_index;
+    host->clock->last_rewind = durable->last_rewind;
+    skips_remember(host, durable);
+    if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
+}
+
 void restore_read(struct host *host, const struct host_snapshot_report *report)
 {
     struct restore *restore = host->restore;
     struct error error;
-    if (restore->stage == RESTORE_NONE || report->token != restore->token) return;
+    if (!host->restoring || report->token != restore->token) return;
     struct slice bytes = report->bytes.bytes;
     if (report->code != ERROR_OK || bytes.size == 0 ||
         bytes.size > restore->meta.size - restore->offset) {

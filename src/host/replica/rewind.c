@@ -10,16 +10,17 @@
  * The payload is the map {total_ms}: the new rewind_ms. It does not depend on what the leader has
  * applied, so an entry that is proposed twice sets the time back once.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
+
+#include "host/divergence/divergence.h"
 
 #include <inttypes.h>
 
 bool rewind_is_pending(const struct host *host)
 {
-    bool catching_up =
-        host->apply->term != host->term && !host->skips->halted && state_trusted(host);
-    return catching_up && (host->restore->stage == RESTORE_SYSTEM ||
-                           host->apply->applied < host->clock->last_rewind);
+    bool catching_up = host->applied_term != host->term && !host->halted && state_trusted(host);
+    return catching_up &&
+           (host->restore->intake.tree != NULL || host->applied < host->clock->last_rewind);
 }
 
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments)
@@ -47,9 +48,9 @@ enum error_code apply_rewind(struct host *host, const struct raft_entry *entry)
     uint64_t back_ms = total_ms - system->rewind_ms;
     system_rewind(system, total_ms);
     host->clock->asked = false; /* The leader compares the new time with the clocks at once. */
-    if (host->apply->app_loaded && host->machine.rewind != NULL)
+    if (host->app_loaded && host->machine.rewind != NULL)
         host->machine.rewind(host->machine.context, back_ms);
-    host->apply->epoch++; /* live queries may have read times */
+    host->epoch++; /* live queries may have read times */
     host_log(host, LOG_LEVEL_WARN, "the replicated time is set back by %.1f s, at index %" PRIu64,
              (double)back_ms / 1000, entry->index);
     return apply_done(host, "back_ms", back_ms);

@@ -18,7 +18,7 @@
  * and a state above a lowered state_bytes_max is still restored from a snapshot. A node that meets
  * a replicated setting which it does not know stops, and names the setting.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -61,7 +61,7 @@ static void log_changes(struct host *host, const struct settings_change *change,
 /* Notifies the owner, and also the machine if replicated settings have changed. */
 static void notify(struct host *host, bool replicated)
 {
-    if (replicated) host->apply->epoch++;
+    if (replicated) host->epoch++;
     if (replicated && host->machine.configure != NULL)
         host->machine.configure(host->machine.context, &host->settings);
     if (host->ports.settings != NULL) host->ports.settings(host->ports.context, &host->settings);
@@ -217,7 +217,7 @@ static void write_setting(const struct host *host, const struct setting_row *row
 void host_config(const struct host *host, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    mp_put_u64(&map, "applied_index", host->apply->applied);
+    mp_put_u64(&map, "applied_index", host->applied);
     mp_put_text(&map, "id", host->identity.id);
     struct mp_map settings = mp_put_map(&map, "settings");
     for (const struct setting_row *row = settings_next_by_name(""); row != NULL;

@@ -27,7 +27,7 @@
  * restart, because the SKIP is in its log then. The system tree lists the skipped entries, so a
  * snapshot tells whether an entry was skipped.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
 
 #include "base/memory.h"
 
@@ -86,7 +86,7 @@ bool skip_due(const struct host *host, raft_index index)
 {
     for (size_t i = 0; i < host->skips->count; i++) {
         const struct skip *skip = &host->skips->list[i];
-        if (skip->index == index && skip->at <= host->apply->committed) return true;
+        if (skip->index == index && skip->at <= host->committed) return true;
     }
     return false;
 }
@@ -94,11 +94,11 @@ bool skip_due(const struct host *host, raft_index index)
 static void halt(struct host *host, const struct raft_entry *entry)
 {
     struct skips *skips = host->skips;
-    if (skips->halted) return;
-    skips->halted = true;
+    if (host->halted) return;
+    host->halted = true;
     skips->crash_type = entry->type;
-    skips->crash_timers = host->apply->timers.due_ms <= entry->time_ms ||
-                          host->apply->timers.due_ms <= host->system->clock_ms;
+    skips->crash_timers =
+        host->timers_due_ms <= entry->time_ms || host->timers_due_ms <= host->system->clock_ms;
     host_log(host, LOG_LEVEL_ERROR,
              "entry %" PRIu64
              ", a %s, crashed this node while it was applied, %d times in a row: it goes on "
@@ -122,7 +122,7 @@ bool skip_lets_apply(struct host *host, const struct raft_entry *entry)
 
 raft_index host_halted(const struct host *host)
 {
-    return host->skips->halted ? host->skips->crash_index : 0;
+    return host->halted ? host->skips->crash_index : 0;
 }
 
 void skip_refuse(struct host *host, struct waiter *waiter)
@@ -137,7 +137,7 @@ void skip_passed(struct host *host, raft_index index)
     if (skips->crash_index == 0 || index < skips->crash_index) return;
     report_applying(host, skips->crash_index);
     report_applying(host, 0);
-    if (skips->halted) {
+    if (host->halted) {
         host_log(host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again",
                  skips->crash_index,
                  system_has_skipped(host->system, skips->crash_index)
@@ -146,7 +146,7 @@ void skip_passed(struct host *host, raft_index index)
         host->route_again = true;
     }
     skips->crash_index = 0;
-    skips->halted = false;
+    host->halted = false;
 }
 
 /* ---- the SKIP entry ---- */
@@ -164,12 +164,12 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
         answer_error(host, waiter, ERROR_CONFLICT, "it is being skipped already");
         return;
     }
-    if (!skips->halted || skips->crash_index != index) {
+    if (!host->halted || skips->crash_index != index) {
         snprintf(text, sizeof text,
                  "only a leader that has halted before that entry can have it skipped: this one "
                  "has applied up to "
                  "%" PRIu64 "%s",
-                 host->apply->applied, skips->halted ? ", and has halted there" : " and goes on");
+                 host->applied, host->halted ? ", and has halted there" : " and goes on");
         answer_error(host, waiter, ERROR_CONFLICT, text);
     } else if (skips->crash_type != RAFT_COMMAND && skips->crash_type != RAFT_DEPLOY &&
                !skips->crash_timers) {

@@ -14,7 +14,11 @@
  * For slow followers, the log keeps trailing_entries before the snapshot, but at most about
  * trailing_bytes. A stopping node abandons its last snapshot after half of stop_timeout_ms.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
+
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/sql/sql.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -42,7 +46,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
 {
     if (state_diverged(host)) {
         divergence_refuse(host, waiter);
-    } else if (!host->system->initialised && !restoring(host)) {
+    } else if (!host->system->initialised && !host->restoring) {
         answer_error(host, waiter, ERROR_UNAVAILABLE, "there is nothing to save on this node yet");
     } else if (restore_is_staged(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
@@ -54,7 +58,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "this node is waiting for a copy of the SQL tables: use another node");
     } else {
         waiter->number = 0;
-        waiter->min_index = host->apply->applied;
+        waiter->min_index = host->applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
     }
 }
@@ -80,7 +84,7 @@ static void job(struct host *host, struct host_snapshot_job *job)
 
 static bool may_take(const struct host *host)
 {
-    return host->snapshots->installing == 0 && !restoring(host) && host->system->initialised &&
+    return host->snapshots->installing == 0 && !host->restoring && host->system->initialised &&
            !restore_is_staged(host) && !host->lacks_rows;
 }
 
@@ -96,7 +100,7 @@ static bool shortens_start(const struct host *host)
 {
     uint64_t min = host->snapshots->size / REPLAY_BYTES;
     if (min < host->settings.snapshot_idle_entries) min = host->settings.snapshot_idle_entries;
-    return host->apply->applied >= host->snapshots->index + min;
+    return host->applied >= host->snapshots->index + min;
 }
 
 /* Measures the load while a snapshot would shorten the next start. Returns true at the end of an
@@ -108,12 +112,12 @@ static bool check_idle(struct host *host)
         snapshots->check_us = 0;
         return false;
     }
-    bool few = host->apply->applied - snapshots->checked_index <= IDLE_ENTRIES &&
+    bool few = host->applied - snapshots->checked_index <= IDLE_ENTRIES &&
                snapshots->bytes - snapshots->checked_bytes <= IDLE_BYTES;
     if (host->now_us < snapshots->check_us) return false;
     bool idle = snapshots->check_us != 0 && few;
     snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
-    snapshots->checked_index = host->apply->applied;
+    snapshots->checked_index = host->applied;
     snapshots->checked_bytes = snapshots->bytes;
     return idle;
 }
@@ -148,7 +152,7 @@ static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
     bool asked = host->waiters.lists[WAITER_SNAPSHOT].count > 0 &&
-                 (!rows_are_asked(host) || (tables_may_freeze(host) && host->tables->verified));
+                 (!rows_are_asked(host) || tables_may_back_up(host));
     if (asked) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
@@ -156,7 +160,7 @@ static bool is_due(const struct host *host, bool idle)
     if (space_wants_snapshot(host) || repair_wants_snapshot(host)) return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     /* the log does not have a backup's rows */
-    if (host->tables->restored.index > snapshots->index) return true;
+    if (tables_restored_index(host) > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t min = host->settings.snapshot_log_bytes;
     if (min < snapshots->size) min = snapshots->size;
@@ -175,19 +179,18 @@ void snapshot_begin_parts(struct host *host)
         system_seal(host->system, state_snapshot_hash(snapshots->sessions));
     state_encode(state_root(host->system->tree), &snapshots->piece);
     snapshots->meta.state_hash =
-        host->apply->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
-    snapshots->machine_open = host->apply->app_loaded;
+        host->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
+    snapshots->machine_open = host->app_loaded;
 }
 
 void snapshot_open(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    struct apply *apply = host->apply;
     audit_abandon(host);
-    raft_snapshot_prepare(host->raft, apply->applied, &snapshots->meta, &snapshots->configuration);
-    assert(snapshots->meta.chain == 0 || snapshots->meta.chain == apply->log_chain);
-    snapshots->meta.chain = apply->log_chain;
-    snapshots->meta.has_tables = host->tables->declared;
+    raft_snapshot_prepare(host->raft, host->applied, &snapshots->meta, &snapshots->configuration);
+    assert(snapshots->meta.chain == 0 || snapshots->meta.chain == host->apply->log_chain);
+    snapshots->meta.chain = host->apply->log_chain;
+    snapshots->meta.has_tables = host->has_sql;
     if (rows_are_asked(host)) tables_freeze(host);
     snapshots->stage = SNAPSHOT_WRITING;
     snapshots->encoded = false;
@@ -292,7 +295,7 @@ bool snapshot_turn(struct host *host)
     }
     if (machine_busy(host)) return false;
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !half_applied(host)) {
-        if (host->apply->applied <= snapshots->index)
+        if (host->applied <= snapshots->index)
             answer_all(host);
         else if (is_due(host, idle))
             snapshot_open(host);
@@ -366,7 +369,7 @@ void snapshot_deinit(struct host *host)
 bool snapshots_idle(const struct host *host)
 {
     return host->snapshots->stage == SNAPSHOT_NONE && host->snapshots->installing == 0 &&
-           !restoring(host);
+           !host->restoring;
 }
 
 /* The meta gets the hash of the contents, so that tools can read even a damaged state. */

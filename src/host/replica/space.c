@@ -1,5 +1,7 @@
 /* Measures the free disk space, and compares it with the threshold. See core/space.h. */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
+
+#include "host/sql/sql.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -13,7 +15,7 @@ static uint64_t memory_of_contents(const struct host *host)
 {
     const struct sessions *sessions = &host->system->sessions;
     uint64_t bytes = state_bytes(host->system->tree) + sessions->bytes;
-    if (host->apply->app_loaded && host->machine.bytes != NULL)
+    if (host->app_loaded && host->machine.bytes != NULL)
         bytes += host->machine.bytes(host->machine.context);
     return bytes + keys_bytes(&sessions->keys);
 }
@@ -77,7 +79,7 @@ bool space_wants_snapshot(const struct host *host)
 static uint64_t threshold(const struct host *host)
 {
     uint64_t next = host->space.next_bytes, reserve = host->settings.disk_reserve_bytes;
-    uint64_t unused = host->tables->unused_bytes;
+    uint64_t unused = tables_unused_bytes(host);
     return next + next / 8 + reserve - (unused < reserve / 2 ? unused : reserve / 2);
 }
 
@@ -121,7 +123,7 @@ void space_measured(struct host *host, uint64_t free_bytes)
     space->measuring = false;
     if (space->outdated) return;
     space->free_bytes = free_bytes == UINT64_MAX ? free_bytes : free_bytes + space->written_bytes;
-    if (!restoring(host) && !half_applied(host) && !machine_busy(host))
+    if (!host->restoring && !half_applied(host) && !machine_busy(host))
         space->next_bytes = estimate(space->sample, memory_of_contents(host));
     uint64_t heartbeats = free_bytes / FAR_THRESHOLDS > threshold(host) ? SLOW_HEARTBEATS : 1;
     space->measure_us = host->now_us + heartbeats * host->settings.heartbeat_ms * 1000;

@@ -7,7 +7,10 @@
  * runs, and no snapshot begins. So the outcome depends on the log alone. When no other entry comes,
  * the leader proposes a clock entry: a NOOP with the time.
  */
-#include "host/replica/replica.h"
+#include "host/replica/internal.h"
+
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
 
 #include <inttypes.h>
 
@@ -26,8 +29,8 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     if (host->now_us / 1000000 != timers->reports_second) timers->reports = 0;
     timers->reports_second = host->now_us / 1000000;
     if (++timers->reports > REPORTS_MAX) return;
-    mp_get_string(buffer_slice(&host->apply->reply), "code", &code);
-    mp_get_string(buffer_slice(&host->apply->reply), "message", &message);
+    mp_get_string(buffer_slice(&host->reply), "code", &code);
+    mp_get_string(buffer_slice(&host->reply), "message", &message);
     code.size = utf8_prefix_size(code, MESSAGE_MAX);
     message.size = utf8_prefix_size(message, MESSAGE_MAX);
     host_log(host, LOG_LEVEL_WARN,
@@ -51,7 +54,7 @@ static enum error_code run_timer(struct host *host)
 {
     struct apply *apply = host->apply;
     return host->machine.fire(host->machine.context, &apply->stamps, apply->timers.skips,
-                              &apply->timers.fired, &apply->reply);
+                              &apply->timers.fired, &host->reply);
 }
 
 enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
@@ -64,18 +67,17 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
     if (code != ERROR_OK) report_failure(host, entry->index, timer);
     if (timer->id != 0 && host->ports.fired != NULL)
         host->ports.fired(host->ports.context, timer,
-                          &(struct reply){code, buffer_slice(&host->apply->reply)});
+                          &(struct reply){code, buffer_slice(&host->reply)});
     timers_update(host);
     return code;
 }
 
 void timers_fire(struct host *host, const struct raft_entry *entry)
 {
-    struct apply *apply = host->apply;
-    apply->timers.hash = host_applied(host).state_hash;
-    apply->timers.firing = true;
-    apply->timers.skips = skip_due(host, entry->index);
-    buffer_clear(&apply->reply);
+    host->apply->timers.hash = host_applied(host).state_hash;
+    host->timers_firing = true;
+    host->apply->timers.skips = skip_due(host, entry->index);
+    buffer_clear(&host->reply);
     apply_call(host, entry, run_timer, timers_fired);
 }
 
@@ -83,16 +85,15 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
  * crash marker. */
 void timers_end(struct host *host)
 {
-    if (host->apply->timers.firing) report_applying(host, 0);
-    host->apply->timers.firing = false;
+    if (host->timers_firing) report_applying(host, 0);
+    host->timers_firing = false;
 }
 
 void timers_update(struct host *host)
 {
-    if (host->machine.advance == NULL || !host->apply->app_loaded) return;
+    if (host->machine.advance == NULL || !host->app_loaded) return;
     uint64_t due_ms = host->machine.advance(host->machine.context, system_now_ms(host->system));
-    host->apply->timers.due_ms =
-        due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
+    host->timers_due_ms = due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
 }
 
 /* ---- on the leader ---- */
@@ -101,7 +102,7 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
 {
     const struct batch *batch = host->batch;
     bool comes =
-        batch->term == host->term && batch->last > host->apply->applied && batch->time_ms >= min_ms;
+        batch->term == host->term && batch->last > host->applied && batch->time_ms >= min_ms;
     if (host->role != RAFT_LEADER || !host_runs(host)) return 0;
     if (comes) return batch->last;
     if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return 0;
@@ -118,7 +119,7 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
     uint64_t gap_ms = keys_entry_due_ms(&sessions->keys, &host->settings, passed_ms);
     if (gap_ms == 0) return 0;
     uint64_t keys_ms = gap_ms == KEYS_NEVER ? MACHINE_NEVER : sessions->clock_ms + gap_ms;
-    uint64_t due_ms = keys_ms < host->apply->timers.due_ms ? keys_ms : host->apply->timers.due_ms;
+    uint64_t due_ms = keys_ms < host->timers_due_ms ? keys_ms : host->timers_due_ms;
     return restore_expires_ms(host) < due_ms ? restore_expires_ms(host) : due_ms;
 }
 

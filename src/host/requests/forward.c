@@ -11,7 +11,9 @@
  * command is uncertain: a refusal of one attempt is not the answer for all. Nothing is sent again
  * only because a slow link delays the answer.
  */
-#include "host/requests/requests.h"
+#include "host/requests/internal.h"
+
+#include "host/members/members.h"
 
 #include <string.h>
 

@@ -1,5 +1,7 @@
 /* How much of each limit the host and its machine use (base/limits.h). */
-#include "host/requests/requests.h"
+#include "host/requests/internal.h"
+
+#include "host/replica/replica.h"
 
 void limits_turn(struct host *host)
 {

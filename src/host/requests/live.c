@@ -27,10 +27,14 @@
  * The replicated time moves only with entries. While a live result depends on it, this node asks
  * the leader for clock entries.
  */
-#include "host/requests/requests.h"
+#include "host/requests/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
+#include "host/divergence/divergence.h"
+#include "host/members/members.h"
+#include "host/replica/replica.h"
+#include "host/sql/sql.h"
 #include "state/readers.h"
 
 #include <string.h>
@@ -285,8 +289,8 @@ static void live_open(struct host *host)
     for (int stage = 0; stage < STAGE_COUNT; stage++)
         live->queues[stage].end = &live->queues[stage].first;
     state_readers_init(&live->readers, touched, host);
-    live->epoch = host->apply->epoch;
-    host->tables->changed = 0;
+    live->epoch = host->epoch;
+    host->sql_changed = 0;
     observe(host, &live->readers.observer);
 }
 
@@ -340,7 +344,7 @@ static uint64_t cut_off_us(const struct host *host) /* Returns when this node co
 static bool follows(const struct host *host)
 {
     return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) &&
-           !restoring(host) &&
+           !host->restoring &&
            (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
 }
 
@@ -366,18 +370,17 @@ void live_catch_up(struct host *host)
 {
     struct live *live = host->requests->live;
     if (live == NULL || (live->closing && machine_busy(host))) return;
-    if (live->closing || live->epoch != host->apply->epoch || !follows(host)) {
+    if (live->closing || live->epoch != host->epoch || !follows(host)) {
         live_close(host);
         return;
     }
     if (machine_busy(host)) return;
     for (; live->touched != NULL; live->touched = live->touched->next_touched)
         touched(host, &live->touched->reader);
-    if (live->applied == host->apply->applied) return;
-    if (live->select_count > 0 && host->tables->changed != 0)
-        touch_tables(host, host->tables->changed);
-    host->tables->changed = 0;
-    live->applied = host->apply->applied;
+    if (live->applied == host->applied) return;
+    if (live->select_count > 0 && host->sql_changed != 0) touch_tables(host, host->sql_changed);
+    host->sql_changed = 0;
+    live->applied = host->applied;
     state_readers_advance(&live->readers);
 }
 
@@ -412,7 +415,7 @@ static uint64_t tick_us(const struct live *live) /* Returns when to ask for the 
  * again after the next entry. */
 static bool awaits_time(struct host *host, struct live_result *result, uint64_t min_ms)
 {
-    if ((host->system->clock_ms >= min_ms || !result->timed) && host->apply->timers.due_ms > min_ms)
+    if ((host->system->clock_ms >= min_ms || !result->timed) && host->timers_due_ms > min_ms)
         return false;
     state_reading = &result->reader;
     if (!result->timed) state_read_anything();
@@ -432,7 +435,7 @@ static uint32_t origin_of(const struct host *host)
  * revisions. */
 static uint64_t shown_index(const struct host *host)
 {
-    return host->system->fence_offset + host->apply->applied;
+    return host->system->fence_offset + host->applied;
 }
 
 static void send_result(struct host *host, const struct live_result *result, struct waiter *waiter)
@@ -562,11 +565,10 @@ static void reject_requests(struct host *host, struct live_result *result)
 
 static enum error_code query(struct host *host, struct live_result *result)
 {
-    buffer_clear(&host->apply->reply);
+    buffer_clear(&host->reply);
     state_reading = &result->reader;
     if (host->machine.state == NULL) state_read_anything();
-    enum error_code code =
-        host->machine.query(host->machine.context, result->query, &host->apply->reply);
+    enum error_code code = host->machine.query(host->machine.context, result->query, &host->reply);
     state_reading = NULL;
     if (code == ERROR_TIMEOUT) state_reader_forget(&result->reader);
     return code;
@@ -617,7 +619,7 @@ static void begin_select(struct host *host, struct live_result *result,
     *result->select = (struct live_select){.index = shown_index(host)};
     result->select->token = selects_start(host, select, result);
     for (struct waiter *waiter = result->waiters.first; waiter != NULL; waiter = waiter->next)
-        waiter->in_select = host->apply->timers.due_ms > waiter->live_min_ms;
+        waiter->in_select = host->timers_due_ms > waiter->live_min_ms;
     move(host, result, STAGE_SELECTING);
 }
 
@@ -662,14 +664,14 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
     bool reads_user = selects ? select_has_user(&select) : machine_saw(host, MACHINE_USER);
     host->counters.live_runs++;
     if (code == ERROR_INTERNAL) {
-        machine_failed(host, host->apply->applied);
+        machine_failed(host, host->applied);
         return;
     }
     if (selects && (result->personal || !reads_user)) {
         begin_select(host, result, &select);
         return;
     }
-    if (!keep(host, result, code, &host->apply->reply, reads_user)) return;
+    if (!keep(host, result, code, &host->reply, reads_user)) return;
     result->timed = !selects && machine_saw(host, MACHINE_TIME);
     host_now(host);
     if (result->reads_user && !result->personal) split(host, result);
@@ -683,7 +685,7 @@ static void run(struct host *host, struct live_result *result)
 {
     struct select_query select;
     bool needs_machine = !select_find(host, result->query, &select) || select.declared;
-    buffer_clear(&host->apply->reply);
+    buffer_clear(&host->reply);
     enum error_code code = needs_machine ? query(host, result) : ERROR_OK;
     if (code == ERROR_TIMEOUT)
         move(host, result, STAGE_LONG);

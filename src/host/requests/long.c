@@ -9,7 +9,10 @@
  * committed by then are applied, and for a quarter of that query's duration. After a long entry,
  * the next entry waits for at most as long, while queries or a snapshot have work.
  */
-#include "host/requests/requests.h"
+#include "host/requests/internal.h"
+
+#include "host/divergence/divergence.h"
+#include "host/replica/snapshot.h"
 
 /* ---- plain queries ---- */
 
@@ -46,7 +49,7 @@ struct waiter *long_running(const struct host *host)
 static enum error_code run_query(struct host *host)
 {
     return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes,
-                               &host->apply->reply);
+                               &host->reply);
 }
 
 static void query_ended(struct host *host, enum error_code code)
@@ -54,7 +57,7 @@ static void query_ended(struct host *host, enum error_code code)
     struct waiter *waiter = long_running(host);
     blob_unref(host->requests->long_queries.body.blob);
     if (code == ERROR_INTERNAL)
-        machine_failed(host, host->apply->applied);
+        machine_failed(host, host->applied);
     else if (waiter != NULL && (code == ERROR_TIMEOUT || !state_trusted(host)))
         arrive_again(host, waiter);
     else if (waiter != NULL)
@@ -107,7 +110,7 @@ static bool start_plain(struct host *host)
     host->requests->long_queries.running = waiter->arrival;
     host->requests->long_queries.body = waiter->body;
     blob_ref(waiter->body.blob);
-    buffer_clear(&host->apply->reply);
+    buffer_clear(&host->reply);
     background_start(host, waiter->kind == REQUEST_ADMIN ? &check : &call, machine_figures(host));
     return true;
 }
@@ -120,12 +123,11 @@ static bool snapshot_has_work(const struct host *host)
 void long_query_ended(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
-    bool others = host->apply->applied < host->apply->committed || reads_wait(host) ||
-                  snapshot_has_work(host);
+    bool others = host->applied < host->committed || reads_wait(host) || snapshot_has_work(host);
     queries->running = 0;
-    queries->floor = host->apply->committed;
+    queries->floor = host->committed;
     queries->rest_until_us =
-        others ? host->now_us + (host->now_us - host->background.began_us) / REST_DIVISOR : 0;
+        others ? host->now_us + (host->now_us - host->background.began_us) / YIELD_DIVISOR : 0;
 }
 
 static bool query_waits(const struct host *host)
@@ -136,9 +138,8 @@ static bool query_waits(const struct host *host)
 static void start_query(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
-    bool applies =
-        !host->skips->halted && repair_lets_apply(host->divergence, host->apply->applied + 1);
-    if (host->now_us < queries->rest_until_us || (applies && host->apply->applied < queries->floor))
+    bool applies = !host->halted && repair_lets_apply(host->divergence, host->applied + 1);
+    if (host->now_us < queries->rest_until_us || (applies && host->applied < queries->floor))
         return;
     bool live = queries->live_next && live_start_long(host);
     if (!live && !start_plain(host)) live = live_start_long(host);
@@ -147,25 +148,25 @@ static void start_query(struct host *host)
 
 static bool is_wanted(const struct host *host)
 {
-    if (deploying(host)) return !skip_due(host, host->apply->entry.index);
+    if (deploying(host)) return !skip_due(host, host->applied + 1);
     return applying_long(host) || long_running(host) != NULL || live_long_wanted(host);
 }
 
 bool long_turn(struct host *host, bool more)
 {
-    struct apply *apply = host->apply;
     if (machine_busy(host) && !is_wanted(host)) background_interrupt(host);
     if (query_waits(host) && reads_may_run(host) && host->stop.stage < STOP_DRAINING)
         start_query(host);
-    if (apply->rest_until_us == 0) return false;
-    if (host->now_us < apply->rest_until_us && (more || snapshot_has_work(host))) return false;
-    apply->rest_until_us = 0;
+    if (host->background.yield_until_us == 0) return false;
+    if (host->now_us < host->background.yield_until_us && (more || snapshot_has_work(host)))
+        return false;
+    host->background.yield_until_us = 0;
     return true;
 }
 
 uint64_t long_wakes_us(const struct host *host)
 {
     uint64_t query_us = host->requests->long_queries.rest_until_us;
-    return sooner(host->apply->rest_until_us,
+    return sooner(host->background.yield_until_us,
                   query_us > host->now_us && query_waits(host) ? query_us : 0);
 }

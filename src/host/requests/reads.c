@@ -9,9 +9,13 @@
  * looks at the time and the state's is that old. Answers show only committed times, so they never
  * go back.
  */
-#include "host/requests/requests.h"
+#include "host/requests/internal.h"
 
 #include "base/memory.h"
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/replica/snapshot.h"
+#include "host/sql/sql.h"
 
 #include <assert.h>
 
@@ -46,7 +50,7 @@ void reads_add(struct host *host, struct waiter *waiter)
     struct round **round = &reads->open[lease ? RAFT_READ_LEASE : RAFT_READ_ROUND];
     if (waiter->consistency == CONSISTENCY_STALE) {
         waiter_move(&host->waiters, waiter, WAITER_READING);
-    } else if (host->skips->halted) {
+    } else if (host->halted) {
         skip_refuse(host, waiter);
     } else {
         if (*round == NULL) *round = round_new(reads);
@@ -169,13 +173,13 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
         snapshot_ask(host, waiter);
     else if (!state_trusted(host)) /* another node may answer it */
         arrive_again(host, waiter);
-    else if (!host->apply->app_loaded)
+    else if (!host->app_loaded)
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
     else if (waiter->live)
         live_join(host, waiter, min_ms);
     else if (reads_wait_for_peer(host, waiter))
         return false;
-    else if (host->apply->timers.due_ms <= min_ms)
+    else if (host->timers_due_ms <= min_ms)
         await_time(host, waiter, min_ms);
     else
         return true;
@@ -187,7 +191,7 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
     struct select_query select;
     bool old = host->system->clock_ms < min_ms;
     if (code == ERROR_INTERNAL)
-        machine_failed(host, host->apply->applied);
+        machine_failed(host, host->applied);
     else if (code == ERROR_TIMEOUT)
         long_queue(host, waiter, min_ms);
     else if (code == ERROR_OK && select_find(host, waiter->body.bytes, &select))
@@ -195,12 +199,12 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
     else if (old && machine_saw(host, MACHINE_TIME))
         await_time(host, waiter, min_ms);
     else
-        answer(host, waiter, code, buffer_slice(&host->apply->reply));
+        answer(host, waiter, code, buffer_slice(&host->reply));
 }
 
 static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
-    struct buffer *reply = &host->apply->reply;
+    struct buffer *reply = &host->reply;
     struct select_query select;
     if (!reads_admit(host, waiter, min_ms)) return;
     if (select_find(host, waiter->body.bytes, &select) && !select.declared) {
@@ -230,11 +234,11 @@ static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_m
 static void leave_unreachable(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
-        if (!round->answered || round->index <= host->apply->applied) continue;
+        if (!round->answered || round->index <= host->applied) continue;
         struct waiter *next;
         for (struct waiter *waiter = round->waiters.first; waiter != NULL; waiter = next) {
             next = waiter->next;
-            if (host->skips->halted) {
+            if (host->halted) {
                 skip_refuse(host, waiter);
             } else if (!snapshot_is_asked(waiter)) {
                 arrive_again(host, waiter);
@@ -266,11 +270,11 @@ bool reads_run(struct host *host, uint64_t until_us)
     bool more = run_list(host, &host->waiters.lists[WAITER_READING], 0, until_us);
     for (struct round *round = host->requests->reads.first; round != NULL && !more && !host->dead;
          round = round->next) {
-        if (round->answered && round->index <= host->apply->applied)
+        if (round->answered && round->index <= host->applied)
             more = run_list(host, &round->waiters, min_time(host, round), until_us);
     }
     bool behind = host->role != RAFT_LEADER && (disk_blocked(host) || state_diverged(host));
-    if (host->skips->halted || behind) leave_unreachable(host);
+    if (host->halted || behind) leave_unreachable(host);
     rounds_sweep(&host->requests->reads);
     return more;
 }

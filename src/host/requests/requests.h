@@ -1,183 +1,26 @@
-/* Where requests come in and effects go out. host.c has all calls from outside, and host_turn. */
+/* Admitting, routing and forwarding requests, and running queries: what the other topics use. */
 #ifndef MOONCLAVE_HOST_REQUESTS_REQUESTS_H
 #define MOONCLAVE_HOST_REQUESTS_REQUESTS_H
 
-#include "host/members/members.h"
-
-#define SLACK_MS 10 /* how far the time that a query sees may be behind */
-
-struct reads {
-    struct round *first, *last; /* read rounds, in the order asked */
-    struct round *open[2];      /* by raft_read_mode: they collect queries until reads_ask */
-    uint64_t context;           /* the last one used */
-    uint64_t leader_time_ms;    /* the time in the leader's last answer to this follower */
-};
-
-/* The most that single requests have used recently. */
-struct peaks {
-    struct limit_peak request, result, memory; /* bytes */
-    struct limit_peak steps, query_steps;
-};
-
-/* Queries that are too long for the foreground (long.c). */
-struct long_queries {
-    uint64_t running;         /* the `arrival` of the request whose call runs; 0: none */
-    struct raft_payload body; /* of the plain query that runs; a reference */
-    struct error refusal;     /* of the deploy that is checked in its place */
-    raft_index floor;         /* the next one waits until this entry is applied */
-    uint64_t rest_until_us;   /* and until this time; 0: it need not */
-    bool live_next;           /* a live query goes before a plain one */
-};
+#include "host/core/core.h"
 
 struct live_result;
-
-struct selects {
-    struct select *first, **end; /* those that wait or run, in the order of their tokens */
-    uint64_t token;              /* the last one used */
-};
-
-struct requests {
-    struct peaks peaks;
-    size_t apply_slice_us;
-    uint64_t arrivals_us; /* when the first request of this turn arrived; 0: none has yet */
-    uint64_t timer_us;    /* as last passed to ports.timer */
-    struct reads reads;
-    struct long_queries long_queries;
-    struct selects selects;
-    struct live *live; /* null: there are no live queries */
-    bool ready_armed;  /* the node is ready once it has applied ready_floor */
-    raft_index ready_floor;
-};
-
-/* Returns whether any query waits for its round or for the machine. */
-static inline bool reads_wait(const struct host *host)
-{
-    return host->requests->reads.first != NULL || host->waiters.lists[WAITER_READING].count > 0;
-}
-
-/* Returns false while the machine has failed or is busy, or its state is incomplete. */
-static inline bool reads_may_run(const struct host *host)
-{
-    return !host->dead && !restoring(host) && !half_applied(host) && !machine_busy(host);
-}
-
-/* Returns whether the machine's last query has read this field of ctx. */
-static inline bool machine_saw(const struct host *host, enum machine_seen field)
-{
-    return host->machine.saw != NULL && host->machine.saw(host->machine.context, field);
-}
-
-/* ---- limits.c ---- */
-void limits_turn(struct host *host); /* Records what the calls of this turn have used. */
 
 /* ---- reads.c ---- */
 /* Adds a query, or a backup, to the next read round. A stale query runs without one. */
 void reads_add(struct host *host, struct waiter *waiter);
-void reads_ask(struct host *host); /* Starts the rounds that reads_add has filled. */
-void reads_ready(struct host *host, const struct raft_effect *effect);
-void reads_failed(struct host *host, const struct raft_effect *effect);
-/* Runs a slice of queries. Returns true if more can run. */
-bool reads_run(struct host *host, uint64_t until_us);
-void reads_abandon(struct host *host); /* Refuses all queries in rounds, because this node stops. */
-void reads_deinit(struct host *host);
-/* false: the query was sent elsewhere. */
-bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
-/* Ends a query that the machine has run. Its result is in apply->reply. */
-void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
 /* If the query was forwarded by a node that has yet to receive many earlier messages, makes it wait
  * for a moment and returns true. Otherwise large results could fill the queue to that node, which
  * would then drop the messages of Raft. */
 bool reads_wait_for_peer(struct host *host, struct waiter *waiter);
 
-/* ---- long.c ---- */
-/* The query has returned TIMEOUT. */
-void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms);
-struct waiter *long_running(const struct host *host); /* Returns the request that runs, or null. */
-void long_query_ended(struct host *host);             /* Lets other work go first. */
-/* Returns this query of another node if it is queued or running here, or null. That node repeats it
- * while it waits. */
-struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
-                                   uint64_t request_id);
-/* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work
- * left. */
-bool long_turn(struct host *host, bool more);
-uint64_t long_wakes_us(const struct host *host);
-
-/* ---- selects.c ---- */
-/* Returns false for any other query. */
-bool select_find(const struct host *host, struct slice body, struct select_query *query);
-bool select_has_user(const struct select_query *query); /* The result may depend on the user. */
-/* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
- * them. selects_start returns a token, and later calls live_selected. */
-void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
-uint64_t selects_start(struct host *host, const struct select_query *query,
-                       struct live_result *result);
-/* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
-bool selects_end_soon(struct host *host, struct waiter *waiter);
-void selects_cancel(struct host *host, uint64_t token);        /* An unknown token is ignored. */
-void selects_expire(struct host *host, struct waiter *waiter); /* Answers it at its deadline. */
-void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
-bool selects_turn(struct host *host);
-void selects_deinit(struct host *host);
-
 /* ---- live.c ---- */
 void live_selected(struct host *host, struct live_result *result,
                    const struct select_outcome *outcome);
-/* Turns a LIVE request into a query with `live` set. */
-void live_admit(struct host *host, struct waiter *waiter);
-void live_route(struct host *host, struct waiter *waiter);
-/* Called where a plain query would run. */
-void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms);
-/* The request wakes, or is cancelled. */
-void live_leave(struct host *host, struct waiter *waiter, bool answers);
-/* A leader proposes one unless the replicated time is recent. */
-void live_propose_clock_entry(struct host *host);
-/* Lets the live results know what a call in the background has changed. */
-void live_catch_up(struct host *host);
-void live_close(struct host *host);
-size_t live_result_count(const struct host *host);
-size_t live_bytes(const struct host *host);     /* Returns the memory of all live results. */
-size_t live_bytes_max(const struct host *host); /* Returns their share of client_memory_max. */
-/* Returns false if no live result waits for the background. */
-bool live_start_long(struct host *host);
-bool live_long_waits(const struct host *host);
-/* Returns true if a live result runs there, and requests wait for it. */
-bool live_long_wanted(const struct host *host);
-bool live_turn(struct host *host, uint64_t until_us);
-uint64_t live_wakes_us(const struct host *host);
-
-/* ---- submit.c ---- */
-/* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a
- * local client. */
-void submit_admit(struct host *host, uint64_t request_id, const struct request *request,
-                  const struct raft_id *from);
-/* Ends the requests whose deadline has passed, and routes the new ones. Then proposes all commands
- * in one batch, and starts one read round for all queries. */
-void submit_route(struct host *host);
-void submit_send_refusals(struct host *host); /* Sends what answer_later has noted. */
 
 /* ---- forward.c ---- */
 void forward_or_park(struct host *host, struct waiter *waiter);
-void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,
-                      const struct reply *reply);
 /* Lets the leader end a FORWARDED SELECT. */
 void forward_withdraw(struct host *host, struct waiter *waiter);
-/* Called when the connection to that node breaks. */
-void forward_lost(struct host *host, const struct raft_id *id);
-/* Called when that node's process has ended. */
-void forward_gone(struct host *host, const struct raft_id *id);
-/* Notes that the answers of that node may never come. It only sets times, and so may be used within
- * effects. */
-void forward_doubt(struct host *host, const struct raft_id *id);
-/* Notes that a link to or from that node is slow. */
-void forward_slow(struct host *host, const char *id);
-/* Handles a request that wakes without an answer. */
-void forward_overdue(struct host *host, struct waiter *waiter);
-/* Sends again what a previous leader has not answered. */
-void forward_reconsider(struct host *host);
-
-/* ---- effects.c, stop.c ---- */
-void effects_carry_out(struct host *host, const struct raft_effects *effects);
-void stop_turn(struct host *host);
 
 #endif

@@ -27,7 +27,13 @@
  * an attempt may have been applied, only a final reply (reply_is_final) is the outcome, and any
  * other rejection becomes `timeout`.
  */
-#include "host/requests/requests.h"
+#include "host/requests/internal.h"
+
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+#include "host/members/members.h"
+#include "host/replica/replica.h"
+#include "host/sql/sql.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -161,7 +167,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
 {
     if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
-    } else if (host->apply->app_loaded) {
+    } else if (host->app_loaded) {
         reads_add(host, waiter);
     } else {
         park(host, waiter, waiter->deadline_us);
@@ -174,7 +180,7 @@ static void route_leading(struct host *host, struct waiter *waiter)
         admin_run(host, waiter);
     } else if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
-    } else if (!host->apply->app_loaded || (waiter->kind != REQUEST_QUERY && !host->clock->set)) {
+    } else if (!host->app_loaded || (waiter->kind != REQUEST_QUERY && !host->time_known)) {
         park(host, waiter, waiter->deadline_us);
     } else if (waiter->kind == REQUEST_QUERY) {
         reads_add(host, waiter);
@@ -236,7 +242,7 @@ static bool follower_may_read(const struct host *host, const struct waiter *wait
     struct mp_reader reader = mp_reader_of(waiter->body.bytes);
     struct slice name;
     return host->settings.follower_reads != 0 ||
-           (host->tables->declared && mp_read_array(&reader, &(uint32_t){0}) &&
+           (host->has_sql && mp_read_array(&reader, &(uint32_t){0}) &&
             mp_read_string(&reader, &name) && slice_equal(name, slice_text(SELECT_NAME)));
 }
 
@@ -272,8 +278,8 @@ static void route(struct host *host, struct waiter *waiter)
         /* a forwarded request is never forwarded again */
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) &&
-               host->apply->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
-               !host->skips->halted && !disk_blocked(host)) {
+               host->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
+               !host->halted && !disk_blocked(host)) {
         reads_add(host, waiter);
     } else {
         forward_or_park(host, waiter);
@@ -314,7 +320,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
         if (waiter->kind != REQUEST_QUERY) return NULL;
         return "the leader did not answer in time: if the query is long, give it a longer timeout";
     case WAITER_READING:
-        if (host->tables->full && waiter->consistency != CONSISTENCY_STALE)
+        if (host->sql_full && waiter->consistency != CONSISTENCY_STALE)
             return "this node's disk is full, so it cannot write its SQL tables: free some space, "
                    "or ask another node";
         if (machine_busy(host))
@@ -342,7 +348,7 @@ static void expire(struct host *host, struct waiter *waiter)
     bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND ||
                      (state == WAITER_READING && waiter->consistency == CONSISTENCY_STALE) ||
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
-    if (state == WAITER_COMMAND && host->batch->awaits_commits)
+    if (state == WAITER_COMMAND && propose_awaits_commits(host))
         answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
     else if (state == WAITER_SELECTING || waiter->client_left)
         selects_expire(host, waiter);

@@ -10,7 +10,11 @@
  * Meanwhile it sends the leader {hold, tables}. The leader then keeps offering the same snapshot,
  * and keeps the log after it. Otherwise each newer snapshot would need a newer copy.
  */
+#include "host/sql/internal.h"
+
+#include "host/divergence/divergence.h"
 #include "host/members/members.h"
+#include "host/replica/replica.h"
 
 #include <inttypes.h>
 
@@ -64,8 +68,7 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
     }
     frozen->asked_us = host->now_us;
     frozen->until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
-    raft_index compared =
-        frozen->index < host->apply->applied ? frozen->index : host->apply->applied;
+    raft_index compared = frozen->index < host->applied ? frozen->index : host->applied;
     if (frozen->reading != round && divergence_allows_send(host, compared))
         read_window(host, to, round, note_number(note, "offset"));
 }
@@ -100,7 +103,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
     const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
     if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_tables || host->ports.tables == NULL)
         return true;
-    if (message->term < host->term || meta->index <= host->apply->committed ||
+    if (message->term < host->term || meta->index <= host->committed ||
         tables->synced >= meta->index)
         return true;
     /* the node keeps its log */
@@ -116,8 +119,8 @@ static raft_index needed(const struct host *host)
 {
     const struct tables *tables = host->tables;
     const struct fetch *fetch = &tables->fetch;
-    raft_index own = host->apply->applied > tables->base ? host->apply->applied : tables->base;
-    bool offered = fetch->offered > tables->synced && fetch->offered > host->apply->committed &&
+    raft_index own = host->applied > tables->base ? host->applied : tables->base;
+    bool offered = fetch->offered > tables->synced && fetch->offered > host->committed &&
                    host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);
     if (!tables->open || tables->restores) return 0;
     return offered ? fetch->offered : tables->file.index < tables->base ? own : 0;
@@ -127,11 +130,10 @@ static raft_index needed(const struct host *host)
 static void begin(struct host *host)
 {
     struct fetch *fetch = &host->tables->fetch;
-    const struct roster *roster = host->roster;
     uint64_t attempt = fetch->attempts++;
-    fetch->source = attempt % 2 == 0 || roster->member_count == 0
+    fetch->source = attempt % 2 == 0 || host->member_count == 0
                         ? host->leader
-                        : roster->members[attempt / 2 % roster->member_count].id;
+                        : host->members[attempt / 2 % host->member_count].id;
     if (raft_id_none(&fetch->source) || is_self(host, fetch->source.text)) {
         fetch->again_us = retry_at(host);
         return;
@@ -290,7 +292,7 @@ static void adopt(struct host *host)
     struct tables *tables = host->tables;
     struct fetch *fetch = &tables->fetch;
     bool applied =
-        fetch->index >= host->apply->applied + half_applied(host) && fetch->index >= tables->base;
+        fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->base;
     give_up(host, 0);
     if (!applied || fetch->index < tables->file.index) return;
     host_log(host, LOG_LEVEL_INFO, "has a copy of the SQL tables at index %" PRIu64, fetch->index);

@@ -11,9 +11,11 @@
  * The file may have moved on when the SELECT runs. It has only committed rows, so every later read
  * sees them too.
  */
-#include "host/requests/requests.h"
+#include "host/sql/internal.h"
 
 #include "base/memory.h"
+#include "host/divergence/divergence.h"
+#include "host/requests/requests.h"
 
 /* TCP does not tell a client that has left from one that has only stopped sending */
 #define CLIENT_LEFT_US 1000000
@@ -32,7 +34,7 @@ struct select {
 
 bool select_find(const struct host *host, struct slice body, struct select_query *query)
 {
-    return host->tables->declared && host->machine.find_select != NULL &&
+    return host->has_sql && host->machine.find_select != NULL &&
            host->machine.find_select(host->machine.context, body, query);
 }
 
@@ -67,7 +69,7 @@ static void write_select(struct host *host, const struct select_query *query)
 {
     struct mp_map map = scratch_map(host);
     struct mp_reader reader =
-        mp_reader_of(query->declared ? buffer_slice(&host->apply->reply) : query->arguments);
+        mp_reader_of(query->declared ? buffer_slice(&host->reply) : query->arguments);
     struct slice value;
     if (query->sql.size == 0) {
         write_ad_hoc(&map, query->arguments);
@@ -91,7 +93,7 @@ static void count(struct host *host, const struct select *select,
 uint64_t selects_start(struct host *host, const struct select_query *query,
                        struct live_result *result)
 {
-    struct selects *selects = &host->requests->selects;
+    struct selects *selects = &host->tables->selects;
     write_select(host, query);
     size_t size = host->scratch.size;
     struct select *select = memory_zero(1, sizeof *select + size);
@@ -102,8 +104,8 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
         .bytes_max = host->settings.block_bytes_max,
         .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
     };
-    select->index = host->apply->applied;
-    select->epoch = host->apply->epoch;
+    select->index = host->applied;
+    select->epoch = host->epoch;
     select->result = result;
     select->back = selects->first != NULL ? selects->end : &selects->first;
     *select->back = select;
@@ -133,7 +135,7 @@ void selects_queue(struct host *host, struct waiter *waiter, const struct select
 /* SELECTs mostly end in their order, so the search is short. */
 static struct select *find(const struct host *host, uint64_t token)
 {
-    struct select *select = host->requests->selects.first;
+    struct select *select = host->tables->selects.first;
     while (select != NULL && select->job.token != token)
         select = select->next;
     return select;
@@ -148,7 +150,7 @@ static struct waiter *waiter_of(const struct host *host, const struct select *se
 static void select_free(struct host *host, struct select *select)
 {
     *select->back = select->next;
-    *(select->next != NULL ? &select->next->back : &host->requests->selects.end) = select->back;
+    *(select->next != NULL ? &select->next->back : &host->tables->selects.end) = select->back;
     memory_free(select);
 }
 
@@ -172,7 +174,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
         return "the SELECT did not end within the request's timeout: let it read less, add an "
                "index, or raise the "
                "timeout";
-    if (host->tables->full)
+    if (host->sql_full)
         return "this node's disk is full, so its tables lack the newest rows: free some space, or "
                "ask another node";
     return "this node's tables did not catch up with its log in time: try again, or ask another "
@@ -195,8 +197,8 @@ void selects_expire(struct host *host, struct waiter *waiter)
 
 void selects_deinit(struct host *host)
 {
-    while (host->requests->selects.first != NULL)
-        select_free(host, host->requests->selects.first);
+    while (host->tables->selects.first != NULL)
+        select_free(host, host->tables->selects.first);
 }
 
 /* A copy of the tables may take minutes. Meanwhile the leader can answer. */
@@ -247,10 +249,10 @@ bool selects_turn(struct host *host)
 {
     const struct host_tables tables = host_tables(host);
     /* Live queries pass on a rejection in the next iteration of the event loop. */
-    const bool rejects = tables.lacking && host->requests->selects.first != NULL;
-    for (struct select *select = host->requests->selects.first, *next;
-         select != NULL && !host->dead; select = next) {
-        bool outdated = select->epoch != host->apply->epoch || !state_trusted(host);
+    const bool rejects = tables.lacking && host->tables->selects.first != NULL;
+    for (struct select *select = host->tables->selects.first, *next; select != NULL && !host->dead;
+         select = next) {
+        bool outdated = select->epoch != host->epoch || !state_trusted(host);
         struct waiter *waiter = outdated ? waiter_of(host, select) : NULL;
         next = select->next;
         if (waiter != NULL) {

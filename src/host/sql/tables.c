@@ -33,8 +33,10 @@
  * added since would take half of the free disk space. A backup freezes the file when its snapshot
  * begins, so that the state and the rows are of one index.
  */
-#include "host/requests/requests.h"
+#include "host/sql/internal.h"
 
+#include "host/divergence/divergence.h"
+#include "host/replica/snapshot.h"
 #include "host/sql/rows.h"
 
 #include <assert.h>
@@ -107,8 +109,8 @@ void tables_discard(struct host *host, const char *why)
 static void verify(struct host *host)
 {
     struct tables *tables = host->tables;
-    if (tables->verified || !is_whole(tables) || restoring(host) ||
-        host->apply->applied < tables->file.index)
+    if (tables->verified || !is_whole(tables) || host->restoring ||
+        host->applied < tables->file.index)
         return;
     uint64_t hash;
     bool same = hash_at(host, tables->file.index, &hash) && hash == tables->file.hash;
@@ -134,12 +136,12 @@ void tables_applied(struct host *host, raft_index index)
 {
     struct tables *tables = host->tables;
     const struct machine *machine = &host->machine;
-    bool asks = machine->changes != NULL && host->apply->app_loaded;
+    bool asks = machine->changes != NULL && host->app_loaded;
     struct slice changes = asks ? machine->changes(machine->context, index) : (struct slice){0};
-    if (changes.size > 0) tables->declared = true;
-    if (!tables->declared || host->ports.tables == NULL) return;
+    if (changes.size > 0) host->has_sql = true;
+    if (!host->has_sql || host->ports.tables == NULL) return;
     tables->active = true;
-    tables->changed |= changed_by(changes);
+    host->sql_changed |= changed_by(changes);
     if (tables->restores) {
         tables->restored = (struct tables_position){index, host_applied(host).state_hash};
         forget_pending(tables, index);
@@ -156,7 +158,7 @@ void tables_applied(struct host *host, raft_index index)
 void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct tables *tables = host->tables;
-    tables->declared = meta->has_tables;
+    host->has_sql = meta->has_tables;
     tables->active |= meta->has_tables && host->ports.tables != NULL;
     tables->restores = tables->verified = false;
     tables->to_sync = 0;
@@ -166,8 +168,8 @@ void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct tables *tables = host->tables;
-    tables->declared |= meta->has_tables;
-    tables->restores = tables->declared && host->ports.tables != NULL;
+    host->has_sql |= meta->has_tables;
+    tables->restores = host->has_sql && host->ports.tables != NULL;
     tables->backup = (struct tables_position){0};
     if (meta->has_tables) tables->backup = (struct tables_position){meta->index, meta->state_hash};
 }
@@ -183,7 +185,7 @@ bool tables_let_apply(const struct host *host)
 {
     const struct tables *tables = host->tables;
     if (!tables->active) return true;
-    return is_whole(tables) && (tables->verified || host->apply->applied < tables->file.index) &&
+    return is_whole(tables) && (tables->verified || host->applied < tables->file.index) &&
            tables->counted + tables->pending.size < STALL_FACTOR * behind_bytes(host);
 }
 
@@ -197,7 +199,7 @@ bool tables_let_propose(const struct host *host)
 bool tables_sync(struct host *host, raft_index index)
 {
     struct tables *tables = host->tables;
-    if (!tables->declared || !tables->active || tables->synced >= index) return true;
+    if (!host->has_sql || !tables->active || tables->synced >= index) return true;
     tables->to_sync = index;
     return false;
 }
@@ -233,7 +235,7 @@ static struct tables_position next_position(const struct host *host)
 raft_index tables_offer(const struct host *host)
 {
     bool offers =
-        host->tables->declared && is_whole(host->tables) && !restoring(host) && state_trusted(host);
+        host->has_sql && is_whole(host->tables) && !host->restoring && state_trusted(host);
     return offers ? next_position(host).index : 0;
 }
 
@@ -283,7 +285,7 @@ static void queue_pending(struct host *host)
 static bool write_is_due(const struct host *host)
 {
     const struct tables *tables = host->tables;
-    if (tables->to_sync > tables->synced && tables->to_sync <= host->apply->applied) return true;
+    if (tables->to_sync > tables->synced && tables->to_sync <= host->applied) return true;
     if (tables->first == 0) return false;
     return has_backlog(tables) || host->now_us >= tables->rest_until_us ||
            tables->wanted >= tables->first || tables->pending.size >= behind_bytes(host) / 2;
@@ -417,7 +419,7 @@ static void opened(struct host *host, const struct tables_job *job,
     tables->generation++;
     bool has_pending = tables->first != 0 && tables->file.index >= tables->first;
     if (job->kind != TABLES_OPEN || tables->file.index != tables->base) tables->verified = false;
-    if (has_pending) forget_pending(tables, host->apply->applied);
+    if (has_pending) forget_pending(tables, host->applied);
 }
 
 static void refused(struct host *host, const struct tables_job *job, const struct error *error)
@@ -427,7 +429,7 @@ static void refused(struct host *host, const struct tables_job *job, const struc
         if (job->kind == TABLES_RESTORE) tables->restores = false;
         tables_discard(host, error->text);
     } else if (error->code == ERROR_DISK_FULL || error->code == ERROR_UNAVAILABLE) {
-        if (!tables->full)
+        if (!host->sql_full)
             host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s",
                      error->text);
         tables->again_us = host->now_us + host->settings.disk_retry_ms * 1000;
@@ -449,7 +451,7 @@ void tables_reported(struct host *host, const struct tables_job *job,
         opened(host, job, report);
     if (report->error.code == ERROR_OK) tables->unused_bytes = report->unused_bytes;
     tables->long_us = 0;
-    tables->full = report->error.code == ERROR_DISK_FULL;
+    host->sql_full = report->error.code == ERROR_DISK_FULL;
     if (report->thawed)
         host_log(host, LOG_LEVEL_WARN,
                  "stops sending the SQL tables, because their WAL would fill the disk");
@@ -476,12 +478,12 @@ void tables_queued(struct host *host, const struct tables_job *job,
         tables->counted += write.size;
     }
     tables->queuing = tables->queue_is_stale = false;
-    tables->full = report->error.code == ERROR_DISK_FULL;
+    host->sql_full = report->error.code == ERROR_DISK_FULL;
 }
 
 /* ---- copies ---- */
 
-bool tables_may_freeze(const struct host *host)
+static bool may_freeze(const struct host *host)
 {
     const struct frozen *frozen = &host->tables->frozen;
     bool asked = frozen->asked_us != 0 &&
@@ -493,11 +495,22 @@ bool tables_may_freeze(const struct host *host)
 void tables_freeze(struct host *host)
 {
     struct frozen *frozen = &host->tables->frozen;
-    if (!tables_may_freeze(host) || (frozen->copy != 0 && frozen->index == tables_offer(host)))
-        return;
+    if (!may_freeze(host) || (frozen->copy != 0 && frozen->index == tables_offer(host))) return;
     *frozen =
         (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = tables_offer(host)};
     write_next(host, frozen->copy);
+}
+
+bool tables_may_back_up(const struct host *host)
+{
+    return may_freeze(host) && host->tables->verified;
+}
+
+uint64_t tables_copy_at(const struct host *host, raft_index index, uint64_t *size)
+{
+    const struct frozen *frozen = &host->tables->frozen;
+    *size = frozen->size;
+    return frozen->size > 0 && frozen->index == index && !host->tables->discards ? frozen->copy : 0;
 }
 
 void host_tables_hold(struct host *host, uint64_t copy, int change)
@@ -510,19 +523,29 @@ void host_tables_hold(struct host *host, uint64_t copy, int change)
 
 /* ---- readers ---- */
 
+raft_index tables_restored_index(const struct host *host)
+{
+    return host->tables->restored.index;
+}
+
+uint64_t tables_unused_bytes(const struct host *host)
+{
+    return host->tables->unused_bytes;
+}
+
 struct host_tables host_tables(const struct host *host)
 {
     const struct tables *tables = host->tables;
-    bool readable = is_whole(tables) && tables->verified && !restoring(host) && state_trusted(host);
+    bool readable = is_whole(tables) && tables->verified && !host->restoring && state_trusted(host);
     return (struct host_tables){
-        .declared = tables->declared,
+        .declared = host->has_sql,
         .readable = readable,
         .lacking = host->lacks_rows,
-        .full = tables->full,
+        .full = host->sql_full,
         .delayed = write_is_long(host) || tables->queue.size > 0,
         .reached = !readable            ? 0
                    : tables->first != 0 ? tables->first - 1
-                                        : host->apply->applied,
+                                        : host->applied,
         .generation = tables->generation,
         .copied_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.offset : 0,
         .copy_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.size : 0,

@@ -7,7 +7,9 @@
  * A request is parked while the disk works, and is then routed again. So a repeated piece is
  * harmless.
  */
-#include "host/replica/replica.h"
+#include "host/sql/internal.h"
+
+#include "host/backup/backup.h"
 
 /* An unused upload is kept this long, because an operator's command waits as long for the other
  * nodes' checks. */
@@ -75,7 +77,7 @@ void upload_expire(struct host *host)
     struct upload *upload = &host->tables->upload;
     if (upload->active_us == 0) upload->active_us = host->now_us;
     if (host->now_us - upload->active_us < KEPT_US || upload->busy || restore_is_staged(host) ||
-        host->tables->restores || !host->ready || host->apply->applied < host->apply->committed)
+        host->tables->restores || !host->ready || host->applied < host->committed)
         return;
     host_log(host, LOG_LEVEL_INFO,
              "deletes tables.restore, because no restore has used it for an hour");

@@ -3,6 +3,8 @@
  * Each answer to an append has the clock of its sender. Each append has the time of the majority,
  * by which all nodes check tokens.
  */
+#include "host/replica/internal.h"
+
 #include "host/members/members.h"
 
 #include <stdio.h>
@@ -49,8 +51,8 @@ void host_clock_text(int64_t off_ms, char *out, size_t size)
 /* Logs a clock that is off, once, and when it is right again. */
 static void log_wrong_clocks(struct host *host)
 {
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        struct member *member = &host->members[i];
         int64_t off_ms = 0;
         char text[48];
         if (!host_clock_off(host, member->id.text, &off_ms)) continue;
@@ -88,21 +90,20 @@ static void read_clock(struct host *host, struct member *member, uint64_t wall_m
  * bounds. */
 static bool ask_majority(struct host *host)
 {
-    struct roster *roster = host->roster;
     struct clock *clock = host->clock;
     size_t voters = 0, heard = 0;
-    for (size_t i = 0; i < roster->member_count; i++) {
-        voters += roster->members[i].votes;
-        heard += roster->members[i].votes && roster->members[i].clock.heard;
+    for (size_t i = 0; i < host->member_count; i++) {
+        voters += host->members[i].votes;
+        heard += host->members[i].votes && host->members[i].clock.heard;
     }
     if (heard <= voters / 2) return false;
     clock->min_us = INT64_MIN;
     clock->max_us = INT64_MAX;
-    for (size_t i = 0; i < roster->member_count; i++) {
+    for (size_t i = 0; i < host->member_count; i++) {
         size_t reached = 0, not_passed = 0;
-        int64_t ahead_us = roster->members[i].clock.ahead_us;
-        for (size_t j = 0; j < roster->member_count; j++) {
-            const struct member *other = &roster->members[j];
+        int64_t ahead_us = host->members[i].clock.ahead_us;
+        for (size_t j = 0; j < host->member_count; j++) {
+            const struct member *other = &host->members[j];
             if (!other->votes || !other->clock.heard) continue;
             reached += other->clock.ahead_us >= ahead_us;
             not_passed += other->clock.ahead_us <= ahead_us;
@@ -117,7 +118,7 @@ static void check_clocks(struct host *host)
 {
     struct clock *clock = host->clock;
     struct member *own = member_find(host, host->identity.id);
-    bool was_set = clock->set;
+    bool was_set = host->time_known;
     clock->check_us = retry_at(host);
     if (own != NULL) {
         own->clock.heard = false; /* this node's own reading is exact */
@@ -128,9 +129,18 @@ static void check_clocks(struct host *host)
         clock_note_wall(host, right_us(host));
         log_wrong_clocks(host);
     } else if (own != NULL) {
-        clock->set = clock->set || llabs(own->clock.ahead_us - clock_replicated_us(host)) <= OFF_US;
+        host->time_known =
+            host->time_known || llabs(own->clock.ahead_us - clock_replicated_us(host)) <= OFF_US;
     }
-    if (clock->set != was_set) host->route_again = true;
+    if (host->time_known != was_set) host->route_again = true;
+}
+
+void clocks_begin_leading(struct host *host)
+{
+    host->time_known = host->clock->asked = false;
+    host->clock->far_since_us = 0;
+    for (size_t i = 0; i < host->member_count; i++)
+        host->members[i].clock = (struct clock_reading){0};
 }
 
 void clocks_turn(struct host *host)

@@ -1,22 +1,24 @@
 /*
- * The app's SQL tables on this node. tables.c keeps the file in step with the state, and has the
- * rules. copies.c fetches and serves copies of the file.
+ * The state of this topic, and the functions that only its own files and the top of the host call.
  */
-#ifndef MOONCLAVE_HOST_SQL_TABLES_H
-#define MOONCLAVE_HOST_SQL_TABLES_H
+#ifndef MOONCLAVE_HOST_SQL_INTERNAL_H
+#define MOONCLAVE_HOST_SQL_INTERNAL_H
 
-#include "host/core/core.h"
+#include "host/sql/sql.h"
+
+struct selects {
+    struct select *first, **end; /* those that wait or run, in the order of their tokens */
+    uint64_t token;              /* the last one used */
+};
 
 struct tables {
-    /* the app has or has had tables, as of the applied entry: the same on every node */
-    bool declared;
+    struct selects selects;
     bool active; /* this node needs the file */
 
     /* The file. At most one job that changes it is pending. */
     bool open, busy;
     bool verified; /* the state has passed the file's position, with the same hash */
     bool discards; /* the file is wrong, and is set aside next */
-    bool full;     /* the last job has found the disk full */
     struct tables_position file;
     raft_index synced;
     uint64_t unused_bytes; /* within the file */
@@ -44,9 +46,6 @@ struct tables {
     raft_index to_freeze;       /* another node has asked for a copy that has this index; 0: none */
 
     uint64_t hold_until_us; /* a follower has asked this node to keep offering the same snapshot */
-
-    /* the tables_bit of each table that has changed since the live queries last looked */
-    uint64_t changed;
 
     /* A restore has replaced the state at `restored`, so the file must be replaced by the
      * backup's. */
@@ -91,13 +90,23 @@ struct tables {
     } upload;
 };
 
-/* ---- following the state ---- */
-void tables_applied(struct host *host, raft_index index); /* Takes that entry's changes. */
-/* That snapshot is restored next. */
-void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta);
-/* A restore is committed. */
-void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
-void tables_discard(struct host *host, const char *why);
+/* ---- copies.c ---- */
+/* Returns false if the rows must come first. */
+bool copies_admit(struct host *host, const struct raft_message *message);
+/* A slow link is delivering data from that node. */
+void copies_arriving(struct host *host, const char *from);
+void copies_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report);
+void copies_turn(struct host *host);
+
+/* ---- selects.c ---- */
+/* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
+bool selects_end_soon(struct host *host, struct waiter *waiter);
+void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
+bool selects_turn(struct host *host);
+void selects_deinit(struct host *host);
+
+/* ---- tables.c ---- */
 bool sql_turn(struct host *host); /* Starts the SELECTs, copies and writes that are due. */
 uint64_t sql_wakes_us(const struct host *host);
 void tables_reported(struct host *host, const struct tables_job *job,
@@ -108,27 +117,13 @@ void tables_free_changes(struct tables *tables);
 /* Deletes a file once it is not used. */
 void tables_tidy(struct host *host, enum tables_file file, bool is_used);
 void tables_submit(struct host *host, const struct tables_job *job);
-
-bool tables_let_apply(const struct host *host);
-bool tables_let_propose(const struct host *host);
-/* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is
- * synced soon. */
-bool tables_sync(struct host *host, raft_index index);
-
-/* ---- copies ---- */
 /* Returns the index of the copy that this node could give out now, or 0. It may be ahead of the
  * state: a leader that has restarted may commit nothing until a follower has that copy. */
 raft_index tables_offer(const struct host *host);
-bool tables_may_freeze(const struct host *host);
-void tables_freeze(struct host *host); /* Freezes the file at that index, if tables_may_freeze. */
 
 /* ---- upload.c ---- */
-void upload_route(struct host *host, struct waiter *waiter, struct slice arguments);
 void upload_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);
 void upload_expire(struct host *host);
-/* Checks that this node has the rows that go with a backup's snapshot. Fails with CONFLICT. */
-enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,
-                             struct error *error);
 
 #endif

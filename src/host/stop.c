@@ -9,13 +9,13 @@
  * Within the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its
  * next start.
  */
-#include "host/requests/requests.h"
+#include "host/internal.h"
 
 /* When a whole cluster is stopped, the followers end first. */
 static bool left_alone(const struct host *host)
 {
-    for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *member = &host->roster->members[i];
+    for (size_t i = 0; i < host->member_count; i++) {
+        const struct member *member = &host->members[i];
         if (member->lost_until_us == 0 && !is_self(host, member->id.text)) return false;
     }
     return true;
@@ -78,7 +78,7 @@ void stop_turn(struct host *host)
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_send_refusals(host);
         background_abandon(host);
-        if (host->apply->timers.firing) report_applying(host, 0);
+        if (host->timers_firing) report_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;
         host->ports.stopped(host->ports.context);

@@ -2,7 +2,7 @@
  * The host's part of the status tree, and the list of members. The guide (http.md) lists the keys.
  * The health rules and the metrics in lua/moonclave/monitor read these keys by name.
  */
-#include "host/requests/requests.h"
+#include "host/internal.h"
 
 const struct raft *host_raft(const struct host *host)
 {
@@ -25,8 +25,7 @@ static void write_timers(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "expired", host->counters.keys_expired);
     mp_put_u64(&map, "expiring", machine_figures(host).pending.expiries);
     mp_put_u64(&map, "failed", host->counters.timers_failed);
-    if (host->apply->timers.due_ms != MACHINE_NEVER)
-        mp_put_u64(&map, "next_ms", host->apply->timers.due_ms);
+    if (host->timers_due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->timers_due_ms);
     mp_put_u64(&map, "pending", machine_figures(host).pending.timers);
     mp_put_u64(&map, "run", host->counters.timers_run);
 }
@@ -36,7 +35,7 @@ static void write_app(const struct host *host, struct buffer *out)
     struct mp_map map = mp_map_begin(out);
     if (host->app_error.code != ERROR_OK) mp_put_text(&map, "error", host->app_error.text);
     mp_put_hex(&map, "hash", host->system->app_hash);
-    mp_put_boolean(&map, "loaded", host->apply->app_loaded);
+    mp_put_boolean(&map, "loaded", host->app_loaded);
     mp_put_u64(&map, "version", host->system->app_index);
 }
 
@@ -196,7 +195,7 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
     mp_put_u64(&map, "index", snapshots->index);
     mp_put_u64(&map, "installing", status->installing_index);
     mp_put_u64(&map, "log_bytes", snapshots->log_bytes);
-    mp_put_boolean(&map, "restoring", restoring(host));
+    mp_put_boolean(&map, "restoring", host->restoring);
     mp_put_u64(&map, "size", snapshots->size);
     mp_put_u64(&map, "staged", host->staged->offset);
     mp_put_u64(&map, "taken", snapshots->taken);
@@ -230,8 +229,8 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", host->address);
     write_app(host, mp_put(&map, "app"));
-    mp_put_u64(&map, "applied_index", host->apply->applied);
-    mp_put_u64(&map, "apply_pending", host->apply->committed - host->apply->applied);
+    mp_put_u64(&map, "applied_index", host->applied);
+    mp_put_u64(&map, "apply_pending", host->committed - host->applied);
     mp_put_hex(&map, "chain", host->system->chain);
     write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
     mp_put_hex(&map, "cluster", host->identity.cluster);
@@ -367,6 +366,6 @@ struct host_load host_load(const struct host *host)
         .live_result_count = live_result_count(host),
         .state_bytes = machine_figures(host).bytes,
         .state_bytes_max = host->settings.state_bytes_max,
-        .restoring = restoring(host),
+        .restoring = host->restoring,
     };
 }

@@ -1,0 +1,22 @@
+/*
+ * The whole host. Only the files at the top of this folder, which connect the topics, and tools
+ * that
+ * drive a host without Raft include this header.
+ */
+#ifndef MOONCLAVE_HOST_INTERNAL_H
+#define MOONCLAVE_HOST_INTERNAL_H
+
+#include "host/backup/internal.h"
+#include "host/divergence/divergence.h"
+#include "host/members/internal.h"
+#include "host/replica/internal.h"
+#include "host/requests/internal.h"
+#include "host/sql/internal.h"
+
+/* ---- effects.c ---- */
+void effects_carry_out(struct host *host, const struct raft_effects *effects);
+
+/* ---- stop.c ---- */
+void stop_turn(struct host *host);
+
+#endif

@@ -1,0 +1,265 @@
+/*
+ * The state of this topic, and the functions that only its own files and the top of the host call.
+ */
+#ifndef MOONCLAVE_HOST_MEMBERS_INTERNAL_H
+#define MOONCLAVE_HOST_MEMBERS_INTERNAL_H
+
+#include "host/members/members.h"
+
+/* ---- members.c ---- */
+/* The stop that this node has announced (leaving.c). */
+struct leaving {
+    uint64_t next_us; /* when to send the next notes; 0: no stop was announced */
+    uint64_t ask_us;  /* the end of stop_delay_ms */
+    uint64_t warn_us; /* when to log that the node still waits; 0: that was logged */
+    bool may_stop;
+};
+
+/* This node's own membership, and the other nodes that it communicates with. */
+struct roster {
+    size_t learner_count;
+    struct contact *contacts;
+    size_t contact_count, contact_capacity;
+    /* where this node was before it moved; "": no need to check there */
+    char previous_address[ADDRESS_MAX + 1];
+    uint64_t previous_until_us;
+    size_t hints;            /* the number of addresses without an id that the transport tries */
+    bool addresses_differ;   /* a member has another address than in the configuration */
+    bool is_member;          /* this node is in the effective configuration */
+    raft_index member_until; /* index of the newest configuration with this node, + 1; 0: none */
+    /* this node started with a log and has not led, so it may not know its newest membership */
+    bool resumed;
+    bool asked_if_member;
+    uint64_t hello_again_us; /* when to repeat the hellos if no leader is heard */
+    uint64_t silence_check_us;
+    /* of the last node that was refused because it is of another cluster */
+    char foreign_address[ADDRESS_MAX + 1];
+    uint64_t foreign_us; /* when that was */
+    bool removed;        /* this node stops because it was removed */
+    struct leaving leaving;
+};
+
+void members_set(struct host *host, const struct raft_configuration *configuration);
+/* Gives the transport its peers, and makes it repeat the hellos. */
+void members_update_peers(struct host *host);
+void members_begin_leading(struct host *host);
+void members_turn(struct host *host);
+uint64_t members_wakes_us(const struct host *host);
+/* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be
+ * read. */
+uint64_t cluster_recovered_from(struct slice first_configuration);
+bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type);
+/* Returns OK if the hello may be accepted, and otherwise the reason for its sender. */
+enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error);
+/* Keeps the peer_info of an accepted hello. */
+void members_store_info(struct host *host, const struct hello *hello);
+/* These two take this node out of the cluster. `by` names the source of the news, for the log. */
+void host_lost_its_data(struct host *host, const char *by);
+void host_removed(struct host *host, const char *by);
+/* These two raise member_until: from the log at the start, and by a configuration that contains
+ * this node. */
+void members_remember(struct host *host, const struct raft_durable *durable);
+void members_note_self_at(struct host *host, raft_index index);
+
+/* ---- contacts.c ---- */
+/* A node outside the effective configuration that this one communicates with. */
+struct contact {
+    struct raft_id id;
+    uint64_t incarnation, boot_id;
+    char address[ADDRESS_MAX + 1];
+    uint64_t until_us;    /* when it is forgotten */
+    bool joining;         /* it is uninitialized and asks to join */
+    bool left;            /* it was a member, and has sent no hello since */
+    raft_index proof;     /* the entry that this node proposed after the contact's hello */
+    raft_term proof_term; /* 0: none */
+    struct peer_info info;
+};
+
+/* Returns null if there is no such contact. */
+struct contact *contact_find(struct host *host, const char *id);
+void contact_note(struct host *host, const struct hello *hello);
+/* Requires contact_note before it. */
+void contact_prove_lead(struct host *host, const struct hello *hello);
+bool contact_lead_is_proven(struct host *host, const struct identity *to);
+void contact_keep(struct host *host, const struct member *left);
+void contact_heard(struct host *host, const char *id);
+bool contacts_prune(struct host *host);
+void contact_expect(struct host *host, const char *id, const char *address);
+/* An uninitialized node may only ask to join, as a contact or as a member that does not know yet
+ * that it was added. */
+bool contact_may_ask(struct host *host, const struct identity *from, const struct request *request);
+
+/* ---- addresses.c ---- */
+void address_begin(struct host *host, struct member *member, const struct contact *contact);
+void address_changed(struct host *host, struct member *member);
+void addresses_compare(struct host *host); /* Sets roster->addresses_differ. */
+/* Writes the address as the configuration does, into ADDRESS_MAX + 1 bytes. */
+void address_normalize(const char *address, char *out);
+bool address_is_taken(const struct host *host, const struct member *member);
+/* These two refuse a second process with the id of a member, or with the id of this node. */
+enum error_code address_check_hello(struct host *host, struct member *member,
+                                    const struct hello *hello, struct error *error);
+enum error_code address_check_own_id(struct host *host, const struct hello *hello,
+                                     struct error *error);
+void address_on_hello(struct host *host, struct member *member, const struct hello *hello);
+void address_on_disconnect(struct host *host, struct member *member);
+/* A peer knows another process with this node's id. */
+void address_on_conflict(struct host *host, const char *text);
+/* Appends addresses where missing members may be. Returns the new number of peers. */
+size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count);
+void addresses_turn(struct host *host);
+
+/* ---- leaving.c ---- */
+void leaving_begin(struct host *host);
+void leaving_turn(struct host *host);
+bool member_is_leaving(const struct host *host, const struct member *member);
+
+/* ---- loss.c ---- */
+void loss_warn_dropped(struct host *host, const struct raft_durable *durable);
+/* Adds what this node knows of its log. */
+void loss_fill_hello(struct host *host, struct hello *hello);
+void loss_on_hello(struct host *host, struct member *member, const struct hello *hello);
+/* A leader compares its log with the member's. */
+void loss_check(struct host *host, struct member *member);
+
+/* ---- bootstrap.c ---- */
+enum bootstrap_stage {
+    BOOTSTRAP_NONE,      /* the node is initialized */
+    BOOTSTRAP_GATHERING, /* it waits for the hellos of all --peers */
+    BOOTSTRAP_JOINING,   /* it asks a member to add it */
+    BOOTSTRAP_STORING,   /* the first configuration is being stored */
+    BOOTSTRAP_REFUSED,   /* the disk was full: retry at retry_us */
+};
+
+/* One address of --peers or --join. */
+struct candidate {
+    char address[ADDRESS_MAX + 1];
+    struct raft_id expected; /* from id=address; "": any */
+    struct raft_id id;       /* from its hello; "": none yet */
+    uint64_t incarnation;
+    uint64_t warned; /* hash of the last warning about it, which is not repeated */
+    bool leads;      /* another member has named it as the leader: ask it after its hello */
+    struct peer_info info;
+};
+
+struct bootstrap {
+    enum bootstrap_stage stage;
+    struct candidate *candidates; /* sorted by address at the start */
+    size_t count;
+    size_t founder_count; /* the first candidates are those of --peers */
+    /* no cluster is founded before then, so that the nodes of --join can answer; 0: no wait */
+    uint64_t found_us;
+    uint64_t peers_hash; /* 0: this node does not found a cluster, or no longer */
+    uint64_t retry_us;
+    uint64_t cluster;      /* id of the cluster of host->first_configuration, until it is stored */
+    uint64_t warned;       /* hash of the last warning about a node that is not a candidate */
+    struct error error;    /* what is wrong with the list; code OK: nothing */
+    bool joining;          /* --join or --auto-join: the node may ask a cluster to add it */
+    struct raft_id target; /* JOINING: the member to ask; "": none has answered yet */
+    uint64_t ask_us;       /* when to ask next */
+    /* ask the same member again, once, because its answer may have been lost */
+    bool ask_again, asked_again;
+    uint64_t request_id;  /* of the pending request; 0: none */
+    uint64_t refused;     /* hash of the last temporary refusal, which is not logged again */
+    struct buffer labels; /* the labels that this node asks for */
+    raft_term init_term;  /* the term in which this node proposed INIT; 0: never */
+};
+
+void bootstrap_init(struct host *host, const struct host_options *options);
+void bootstrap_deinit(struct host *host);
+void bootstrap_begin(struct host *host);
+enum error_code bootstrap_hello(struct host *host, const struct hello *hello, struct error *error);
+/* A member knows another server under this node's id. */
+void bootstrap_on_wiped(struct host *host, const char *by);
+void bootstrap_stored(struct host *host);
+void core_start(struct host *host, const struct raft_durable *durable);
+void bootstrap_app(struct host *host); /* The leader of a new cluster proposes INIT. */
+void bootstrap_timer(struct host *host);
+/* Returns when bootstrap needs its next turn. */
+uint64_t bootstrap_wakes_us(const struct host *host);
+void bootstrap_turn(struct host *host);       /* Asks to join when it is time. */
+void bootstrap_ask_leader(struct host *host); /* Asks all members for the address of the leader. */
+/* Takes the reply to a request of this file. Returns false if the reply is for another request. */
+bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id,
+                        const struct reply *reply);
+
+/* ---- admin.c ---- */
+void admin_promote(struct host *host);
+/* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and
+ * returns whether no other change or transfer is in progress. Then admin_edit proposes what `edit`
+ * makes of the configuration. */
+typedef enum error_code configuration_edit(struct raft_configuration *wanted, const char *id,
+                                           const char *value);
+bool admin_may_edit(struct host *host);
+enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
+                           const char *value);
+configuration_edit edit_to_voter;
+/* This label says when a learner becomes a voter: once it has caught up, or when the policy
+ * decides. */
+#define WANTS        HOST_OWN_LABELS "wants"
+#define WANTS_VOTER  "voter"
+#define WANTS_POLICY "policy"
+/* Returns the value of the label, or "". */
+const char *server_wants(const struct raft_server *server);
+
+/* ---- policy.c ---- */
+#define ADMISSIONS_MAX 16
+#define POLICY_LOGGED  8
+
+enum policy_decision { POLICY_ASKED, POLICY_LEARNER, POLICY_VOTER, POLICY_REFUSED, POLICY_FAILED };
+
+/* A server that asks to join, and the answer of the policy. */
+struct admission {
+    uint64_t hash;       /* of everything that the policy is shown about the server */
+    uint64_t request_id; /* 0: a free slot */
+    uint64_t asked_us;
+    enum policy_decision decision;
+    struct error error; /* REFUSED, FAILED: why */
+};
+
+struct policy {
+    bool leads;           /* this node leads, and the next two times are valid */
+    uint64_t review_us;   /* when to ask about all servers next */
+    uint64_t transfer_us; /* the policy may not transfer leadership before then */
+    uint64_t last_request_id;
+    uint64_t request_id, asked_us; /* the pending question about all servers; 0: none */
+    struct admission admissions[ADMISSIONS_MAX];
+    uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
+    size_t logged_at;
+    struct error problem; /* why the policy failed last time; code OK: it did not */
+    struct error refusal; /* the last refused action and the reason */
+    struct error done;    /* the last action done */
+};
+
+bool policy_runs(const struct host *host); /* There is a policy, which decides who votes. */
+void policy_turn(struct host *host);
+void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
+                      const struct error *problem);
+uint64_t policy_wakes_us(const struct host *host);
+/* Asks whether a new server may join. Requires a fresh host->status. OK: it joins as a learner;
+ * with *votes it becomes a voter once it has caught up. UNAVAILABLE: there is no answer yet, or
+ * (*failed) the policy has failed. REFUSED. */
+enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes,
+                             bool *failed, struct error *error);
+
+/* ---- policy_view.c ---- */
+/* Writes the view of all servers in host->status, and of `candidate`, which asks to join and may be
+ * null. */
+void policy_write_view(const struct host *host, const struct raft_server *candidate,
+                       struct buffer *out);
+/* Leaves out the reserved labels. */
+void policy_write_labels(const struct raft_server *server, struct buffer *out);
+void policy_write_status(const struct host *host, struct buffer *out);
+bool label_is_own(const struct raft_label *label); /* The label is reserved for the program. */
+/* The server is this leader, or has answered it lately. */
+bool policy_heard(const struct host *host, const char *id);
+/* A node without data has taken the server's place. */
+bool policy_wiped(const struct host *host, const char *id);
+/* Returns whether the peer is connected, and has answered within an election timeout. */
+bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
+/* Returns the number of voters other than `without`, and in *heard how many of them are heard. */
+size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);
+/* Returns the status of that peer, which is all zero if the server is not a peer. */
+const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id);
+
+#endif

@@ -1,0 +1,194 @@
+/*
+ * The state of this topic, and the functions that only its own files and the top of the host call.
+ */
+#ifndef MOONCLAVE_HOST_REPLICA_INTERNAL_H
+#define MOONCLAVE_HOST_REPLICA_INTERNAL_H
+
+#include "host/replica/snapshot.h"
+
+/* ---- timers.c ---- */
+struct timers {
+    uint64_t wake_us;                 /* when the leader must next check whether an entry is due */
+    uint64_t hash;                    /* of the state before the timers of the next entry fired */
+    struct machine_timer fired;       /* the last timer that fired */
+    bool skips;                       /* that timer ends without running */
+    uint64_t reports, reports_second; /* how many failures were reported in which second */
+};
+
+/* Fires the first timer due at this entry. */
+void timers_fire(struct host *host, const struct raft_entry *entry);
+/* Continues after a timer has fired: the `then` of apply_call. */
+enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
+                             enum error_code code);
+/* Called when the entry of those timers is applied, or a snapshot replaces the state. */
+void timers_end(struct host *host);
+/* Sets timers_due_ms after the state or the time has changed. */
+void timers_update(struct host *host);
+uint64_t timers_turn(struct host *host); /* Returns when the timers need their next turn. */
+
+/* ---- apply.c ---- */
+struct apply {
+    raft_index reported;     /* the last applied index that the core knows of */
+    bool replayed;           /* an entry after last_at_start has begun to be applied */
+    uint64_t log_chain;      /* the log's chain at the applied entry */
+    struct raft_entry *held; /* entries read ahead from the disk, from held_at on */
+    size_t held_at, held_count, held_capacity, held_bytes;
+    uint64_t token;         /* of the pending read; 0: none */
+    raft_index asked_first; /* where that read begins */
+    uint64_t tokens;        /* the last token used */
+    struct timers timers;
+    bool was_long; /* the last slice took APPLY_LONG_US or more */
+    bool deferred; /* the last iteration has left its entries to this one */
+
+    /* The arguments of a call for the current entry, which may be repeated in the background. */
+    /* has a reference to its payload while the call is in the background */
+    struct raft_entry entry;
+    struct machine_entry stamps;
+    struct slice bundle, config; /* for load and upgrade */
+    struct machine_versions versions;
+    struct error error;
+    enum error_code (*then)(struct host *host, const struct raft_entry *entry,
+                            enum error_code code);
+    struct machine_call call;
+    uint64_t long_us; /* how long the current entry has run in the background */
+};
+
+/* set in the tokens of the host's reads, and not in those of the core */
+#define APPLY_TOKEN (UINT64_C(1) << 63)
+/* Applies committed entries until `until_us` (0: no limit), and does a slice of the work that
+ * entries leave behind. Returns true if work is left. */
+bool apply_turn(struct host *host, uint64_t until_us);
+/* Replays an entry without a core. */
+enum error_code apply_whole(struct host *host, const struct raft_entry *entry);
+void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
+/* Drops the entries read ahead, up to an index. */
+void apply_release(struct apply *apply, raft_index up_to);
+/* Calls the machine for an entry, and passes the code to `then`, which returns that of the entry's
+ * reply. If the call goes to the background, this returns at once, and the entry continues when the
+ * call has ended. */
+enum error_code apply_call(struct host *host, const struct raft_entry *entry,
+                           enum error_code (*run)(struct host *host),
+                           enum error_code (*then)(struct host *host,
+                                                   const struct raft_entry *entry,
+                                                   enum error_code code));
+/* A `run` for apply_call: loads apply->bundle with apply->config. */
+enum error_code apply_load(struct host *host);
+void apply_deinit(struct host *host);
+void report_applying(const struct host *host, raft_index index); /* Calls ports.applying. */
+
+/* ---- propose.c ---- */
+struct batch {
+    struct raft_entry *entries; /* of the last PROPOSE event */
+    size_t capacity;
+    raft_index last; /* the last entry that the core accepted, with its term and time */
+    raft_term term;
+    uint64_t time_ms;
+    uint64_t proposed_us; /* when the core accepted that entry */
+    bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
+};
+
+void propose_give_up(struct host *host); /* Ends the proposals that this node will never apply. */
+
+/* ---- clock.c ---- */
+/* The clock of the stamps showed time_ms plus part_us at the monotonic time since_us. */
+struct clock {
+    uint64_t time_ms, part_us, since_us;
+    /* to be applied gradually from since_us on; negative: the time is ahead */
+    int64_t correction_us;
+    bool wall_known;
+    int64_t wall_us; /* the clock_offset_us of a majority's wall clocks, from the leader */
+    /* the newest REWIND entry that this node has stored; it may have been truncated since */
+    raft_index last_rewind;
+
+    /* Only a leader uses these. */
+    bool asked; /* the clocks of a majority are known, and give the bounds below */
+    int64_t min_us, max_us;
+    uint64_t far_since_us; /* since when the time has been far behind min_us; 0: it is not */
+    uint64_t check_us;     /* when to check the clocks next */
+};
+
+void clock_correct(struct host *host); /* Steers the time towards the clocks of a majority. */
+/* Returns how far time_ms is ahead of this node's monotonic clock. That is constant while both run
+ * at one speed. */
+int64_t clock_offset_us(const struct host *host, uint64_t time_ms);
+/* Returns that offset of the replicated time (rewind.c). */
+int64_t clock_replicated_us(const struct host *host);
+/* Returns a majority's time then; 0: not known. */
+uint64_t clock_wall_ms(const struct host *host, uint64_t now_us);
+void clock_note_wall(struct host *host, int64_t offset_us);
+void clock_follow(struct host *host); /* Advances the time to the newest applied stamp. */
+/* Advances the time to this stamp, if it is later. */
+void clock_note(struct host *host, uint64_t stamp_ms);
+
+/* ---- rewind.c ---- */
+/* Returns whether this leader is about to apply an inherited REWIND entry, or to read a snapshot
+ * that may cover one. Until then, it does not know the replicated time, and must neither correct it
+ * nor stamp a command. */
+bool rewind_is_pending(const struct host *host);
+enum error_code apply_rewind(struct host *host, const struct raft_entry *entry);
+
+/* ---- settings.c ---- */
+void settings_begin(struct host *host, const struct setting_sources *sources);
+enum error_code apply_settings(struct host *host, const struct raft_entry *entry);
+void settings_compare(struct host *host); /* Warns about flags of this node that have no effect. */
+
+/* ---- deploy.c ---- */
+enum error_code apply_deploy(struct host *host, const struct raft_entry *entry);
+
+/* ---- skip.c ---- */
+struct skip {
+    raft_index at;    /* index of the SKIP entry */
+    raft_index index; /* index of the entry to skip */
+};
+
+struct skips {
+    struct skip *list; /* the SKIP entries in the log, ascending by `at` */
+    size_t count, capacity;
+    /* the entry that has crashed this node, and is not applied yet; 0: none */
+    raft_index crash_index;
+    bool crash_timers;  /* timers are due at that entry */
+    uint8_t crash_type; /* the type of that entry, once halted */
+};
+
+void skips_init(struct host *host, const struct host_crash_marker *marker);
+/* These two find the SKIP entries: in the log at the start, and in every write to it. */
+void skips_remember(struct host *host, const struct raft_durable *durable);
+void skips_persisted(struct host *host, const struct raft_persist *persist);
+/* Returns false if the entry must wait. */
+bool skip_lets_apply(struct host *host, const struct raft_entry *entry);
+/* Called when the state has reached this index. */
+void skip_passed(struct host *host, raft_index index);
+enum error_code apply_skip(struct host *host, const struct raft_entry *entry);
+
+/* ---- snapshot.c ---- */
+bool snapshot_turn(struct host *host);
+/* Counts the bytes of an applied entry. */
+void snapshot_note(struct host *host, const struct raft_entry *entry);
+void snapshot_reported(struct host *host, const struct host_snapshot_report *report);
+void snapshot_deinit(struct host *host);
+/* This is like snapshot_open, without a core or a file. It sets the hashes of the meta. */
+void snapshot_begin_parts(struct host *host);
+/* These three carry out effects of the core. */
+void snapshot_chunk(struct host *host, const struct raft_effect *effect);
+void snapshot_install(struct host *host, const struct raft_effect *effect);
+void snapshot_compact(struct host *host, const struct raft_effect *effect);
+
+/* ---- restore.c ---- */
+struct restore {
+    uint64_t token;
+    struct raft_snapshot_meta meta; /* its configuration is not kept, and must not be read */
+    uint64_t offset;                /* bytes read so far */
+    struct system_intake intake;
+    bool no_app; /* the snapshot's app did not load, so it has no state */
+};
+
+void restore_read(struct host *host, const struct host_snapshot_report *report);
+
+/* ---- clocks.c ---- */
+void clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */
+void clocks_turn(struct host *host);
+void clocks_on_append(struct host *host, const struct raft_message *message);
+/* Takes an APPEND_RESULT. */
+void clocks_on_result(struct host *host, const struct raft_message *message);
+
+#endif

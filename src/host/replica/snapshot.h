@@ -1,0 +1,74 @@
+/*
+ * This node's snapshots (snapshot.c). Backups and repairs are made of snapshots, so they may read
+ * this state, but only replica/ changes it.
+ */
+#ifndef MOONCLAVE_HOST_REPLICA_SNAPSHOT_H
+#define MOONCLAVE_HOST_REPLICA_SNAPSHOT_H
+
+#include "host/replica/replica.h"
+
+#define LOG_SAMPLES 32
+
+/* The number of bytes applied up to and including an entry. */
+struct log_sample {
+    raft_index index;
+    uint64_t bytes;
+};
+
+enum snapshot_stage { SNAPSHOT_NONE, SNAPSHOT_WRITING, SNAPSHOT_FINISHING };
+
+struct snapshots {
+    /* The newest snapshot, which was taken here or installed. */
+    raft_index index; /* 0: none */
+    uint64_t size;
+    struct buffer newest;           /* its encoded meta */
+    uint64_t newest_app, newest_ms; /* the hash of its app, and its replicated time */
+    uint64_t log_bytes;             /* the entries applied since */
+    /* how long the entries since the beginning of the last snapshot took to apply */
+    uint64_t apply_us;
+
+    raft_index long_deploy; /* the last DEPLOY that took long; 0: none */
+    uint64_t bytes, taken;  /* bytes applied and snapshots taken since the start */
+    /* a ring whose oldest sample is at sample_at; index 0: unused */
+    struct log_sample samples[LOG_SAMPLES];
+    size_t sample_at;
+    uint64_t again_us;        /* when to try again after a refusal */
+    uint64_t asked_us;        /* since when requests are waiting for the next snapshot to begin */
+    uint64_t check_us;        /* when to check whether the node has been idle */
+    raft_index checked_index; /* the applied index at the last such check */
+    uint64_t checked_bytes;   /* `bytes` at that check */
+
+    /* The snapshot that is being taken. */
+    enum snapshot_stage stage;
+    struct raft_snapshot_meta meta; /* its configuration is stored in `configuration` */
+    struct buffer configuration;
+    struct state_snapshot *sessions; /* null once the sessions are written */
+    bool machine_open;               /* machine.snapshot_begin was called */
+    bool encoded;                    /* all bytes are given to the disk */
+    struct buffer piece;             /* the bytes of the next write */
+    uint64_t token;
+    size_t given; /* pending writes */
+    /* log_bytes, the app's hash and the time when it began */
+    uint64_t begun_bytes, begun_app, begun_ms;
+
+    uint64_t installing; /* the core's token of the snapshot being installed; 0: none */
+    struct raft_snapshot_meta incoming;
+    struct buffer incoming_configuration;
+};
+
+/* Answers once a snapshot has the present state. */
+void snapshot_ask(struct host *host, struct waiter *waiter);
+/* Ends an unfinished snapshot, audit or repair, if there is one. */
+void snapshot_abandon(struct host *host);
+/* No snapshot is being taken, installed or restored. */
+bool snapshots_idle(const struct host *host);
+/* A repair calls these in order. snapshot_open begins a snapshot at the applied index.
+ * snapshot_encode appends a slice of its bytes to `out` instead of the file, and returns false at
+ * the end. snapshot_store writes another node's bytes to the file, and takes their meta with the
+ * last ones. */
+void snapshot_open(struct host *host);
+bool snapshot_encode(struct host *host, struct buffer *out);
+bool snapshot_may_write(const struct host *host); /* The disk can take another write. */
+void snapshot_store(struct host *host, struct slice bytes, const struct raft_snapshot_meta *last);
+
+#endif

@@ -1,0 +1,58 @@
+/*
+ * The app's SQL tables on this node. tables.c keeps their file in step with the state, and has the
+ * rules. copies.c fetches and serves copies of the file, upload.c receives the file of a backup,
+ * and selects.c runs SELECTs.
+ */
+#ifndef MOONCLAVE_HOST_SQL_SQL_H
+#define MOONCLAVE_HOST_SQL_SQL_H
+
+#include "host/core/core.h"
+
+struct live_result; /* of a live query (requests/live.c) */
+
+/* ---- copies.c ---- */
+void copies_on_note(struct host *host, const struct identity *from, struct slice note);
+
+/* ---- selects.c ---- */
+/* Returns whether the query with this body is a SELECT, and if so describes it. */
+bool select_find(const struct host *host, struct slice body, struct select_query *query);
+bool select_has_user(const struct select_query *query); /* The result may depend on the user. */
+/* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
+ * them. selects_start returns a token, and later calls live_selected. */
+void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
+uint64_t selects_start(struct host *host, const struct select_query *query,
+                       struct live_result *result);
+void selects_cancel(struct host *host, uint64_t token);        /* An unknown token is ignored. */
+void selects_expire(struct host *host, struct waiter *waiter); /* Answers it at its deadline. */
+
+/* ---- tables.c ---- */
+void tables_applied(struct host *host, raft_index index); /* Takes that entry's changes. */
+/* That snapshot is restored next. */
+void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta);
+/* A restore is committed. */
+void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
+void tables_discard(struct host *host, const char *why);
+/* Returns the index at which a restore has last replaced the file, or 0. */
+raft_index tables_restored_index(const struct host *host);
+/* Returns the size of the pages in the file that deleted rows have left. */
+uint64_t tables_unused_bytes(const struct host *host);
+/* These two return false while the file is wrong, or too far behind the state. */
+bool tables_let_apply(const struct host *host);
+bool tables_let_propose(const struct host *host);
+/* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is
+ * synced soon. */
+bool tables_sync(struct host *host, raft_index index);
+/* Returns whether the file can be frozen now at the applied index. */
+bool tables_may_back_up(const struct host *host);
+/* Returns the number of the copy that is frozen at exactly this index, and its size; 0: none. */
+uint64_t tables_copy_at(const struct host *host, raft_index index, uint64_t *size);
+/* Freezes the file at the index of tables_offer, unless it is busy or another copy is in use. */
+void tables_freeze(struct host *host);
+
+/* ---- upload.c ---- */
+void upload_route(struct host *host, struct waiter *waiter, struct slice arguments);
+/* Checks that this node has the rows that go with a backup's snapshot. Fails with CONFLICT. */
+enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,
+                             struct error *error);
+
+#endif
