@@ -230,7 +230,7 @@ static int start(lua_State *L)
 static int turn(lua_State *L)
 {
     struct world *world = check_world(L);
-    lua_pushboolean(L, host_turn(world->host));
+    lua_pushboolean(L, host_iterate(world->host));
     return finish(world, 1);
 }
 

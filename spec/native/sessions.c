@@ -12,7 +12,7 @@
  *   s:encode() -> bytes    s:hash() -> integer    s:figures() -> {open=, bytes=, keys=, key_bytes=}
  *   s:configure{setting = n}             changes settings
  *   s:keys() -> {promised_bytes=, reach_ms=, index_bytes=, overdue=}
- *   s:tend() -> whether there was work on the index of keys; does one slice of it
+ *   s:index_slice() -> whether there was work on the index of keys; does one slice of it
  *   s:fill{from=, count=, reply=} -> how many ran, and how many were answered again: commands under
  *   numbered keys sessions.body(action[, acknowledged]) -> the body of a SESSION request
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
@@ -180,9 +180,9 @@ static int keys(lua_State *L)
     return 1;
 }
 
-static int tend(lua_State *L)
+static int index_slice(lua_State *L)
 {
-    lua_pushboolean(L, keys_tend(&check_fixture(L)->sessions.keys));
+    lua_pushboolean(L, keys_index_slice(&check_fixture(L)->sessions.keys));
     return 1;
 }
 
@@ -233,9 +233,10 @@ __attribute__((visibility("default"))) int luaopen_native_sessions(lua_State *L)
 int luaopen_native_sessions(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"advance", advance}, {"command", command}, {"session", session},     {"encode", encode},
-        {"hash", hash},       {"figures", figures}, {"configure", configure}, {"keys", keys},
-        {"tend", tend},       {"fill", fill},       {"__gc", close},          {NULL, NULL},
+        {"advance", advance},     {"command", command}, {"session", session},
+        {"encode", encode},       {"hash", hash},       {"figures", figures},
+        {"configure", configure}, {"keys", keys},       {"index_slice", index_slice},
+        {"fill", fill},           {"__gc", close},      {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"new", new}, {"decode", decode}, {"body", body}, {"key", key}, {NULL, NULL},

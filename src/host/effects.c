@@ -45,7 +45,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     host->ports.send(host->ports.context, &message);
 }
 
-/* The entries are committed and durable here. apply_turn applies them in slices. */
+/* The entries are committed and durable here. apply_poll applies them in slices. */
 static void on_apply(struct host *host, const struct raft_effect *effect)
 {
     assert(effect->apply.first == host->committed + 1 && effect->apply.last >= effect->apply.first);

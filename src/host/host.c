@@ -1,4 +1,4 @@
-/* All calls from outside, and host_turn, which does the work of a turn. */
+/* All calls from outside, and host_iterate, which does the work of an event loop iteration. */
 #include "host/internal.h"
 
 #include "base/hash.h"
@@ -71,8 +71,8 @@ static void arm_timer(struct host *host)
 
 /* ---- the disk ---- */
 
-/* Completions reach the core at the end of the turn, so that many of them make one step and one
- * acknowledgement. */
+/* Completions reach the core at the end of the iteration, so that many of them make one step and
+ * one acknowledgement. */
 static void report_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return; /* this write was rolled back with an earlier one */
@@ -84,9 +84,9 @@ static void report_disk(struct host *host, uint64_t sequence)
     host_log(host, LOG_LEVEL_INFO, "the disk has free space again");
 }
 
-/* The core must hear of the refusal before any other event, so that no new write follows one that
+/* The core must hear of the rejection before any other event, so that no new write follows one that
  * was rolled back. Earlier writes that are durable (persist_noted) are reported at the end of the
- * turn as usual. */
+ * iteration as usual. */
 static void refuse_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return;
@@ -95,7 +95,7 @@ static void refuse_disk(struct host *host, uint64_t sequence)
                  "the disk is full: nothing can be stored until space is freed");
         event_send_empty(host, EVENT_DISK_FULL);
     }
-    /* parked requests may have to be refused (submit.c) */
+    /* suspended requests may have to be rejected (submit.c) */
     host->disk_full = host->route_again = true;
     host->persist_done = host->persist_given;
     monitor_write_ended(host);
@@ -251,7 +251,7 @@ void host_refused(struct host *host, const struct raft_id *by, enum error_code c
                   const char *text)
 {
     if (!enter(host)) return;
-    /* a member does not believe a peer that refuses it */
+    /* a member does not believe a peer that rejects it */
     bool uninitialized = host->identity.cluster == 0;
     if (code == ERROR_REMOVED && !uninitialized) host_removed(host, by->text);
     if (code == ERROR_CONFLICT) address_on_conflict(host, text);
@@ -530,45 +530,45 @@ void host_start(struct host *host, const struct raft_durable *durable)
 static void observe(struct host *host)
 {
     core_persisted(host);
-    clocks_turn(host);
-    space_turn(host);
+    clocks_poll(host);
+    space_poll(host);
 }
 
 /* The states are compared first, because a node whose state is wrong must answer no query. */
 static bool run_queries(struct host *host, uint64_t until_us)
 {
-    bool more = compare_turn(host);
+    bool more = compare_poll(host);
     more |= reads_run(host, until_us);
-    return live_turn(host, until_us) || more;
+    return live_poll(host, until_us) || more;
 }
 
 /* Long calls come last, because they take the machine away. `more`: other work is left. */
 static bool maintain(struct host *host, bool more)
 {
-    members_turn(host);
-    more |= snapshot_turn(host);
-    more |= sql_turn(host);
-    return long_turn(host, more) || more;
+    members_poll(host);
+    more |= snapshot_poll(host);
+    more |= sql_poll(host);
+    return long_poll(host, more) || more;
 }
 
 static void finish(struct host *host)
 {
-    stop_turn(host);
+    stop_poll(host);
     submit_send_refusals(host);
     update_ready(host);
-    monitor_turn(host);
-    limits_turn(host);
+    monitor_poll(host);
+    limits_poll(host);
     arm_timer(host);
 }
 
-bool host_turn(struct host *host)
+bool host_iterate(struct host *host)
 {
     if (!enter(host)) return false;
     uint64_t now_us = host_now(host), slice_us = host->requests->apply_slice_us;
     uint64_t until_us = slice_us > 0 ? now_us + slice_us : 0;
     observe(host);
     submit_route(host);
-    bool more = apply_turn(host, until_us);
+    bool more = apply_poll(host, until_us);
     more |= run_queries(host, until_us);
     more = maintain(host, more);
     finish(host);

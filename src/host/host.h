@@ -6,7 +6,8 @@
  * All I/O goes through struct host_ports, which `node` implements on libuv and a log thread, and
  * `sim` on a virtual world. A port function only notes what is to be done and returns; it never
  * calls back into the host. Completions arrive later, as calls from outside. After any calls the
- * owner calls host_turn once: it proposes all waiting commands in one step, asks for all reads in
+ * owner calls host_iterate once: it proposes all waiting commands in one step, asks for all reads
+ * in
  * one round, and applies a slice of entries.
  *
  * The host runs on one thread; only a long call of the machine runs on another (ports.background).
@@ -83,7 +84,7 @@ struct host_snapshot_job {
 };
 
 /* The result of a job. DISK_FULL means that the job was not done: an unfinished snapshot of this
- * node is deleted and its later jobs are refused, and a received one stays as it was. UNAVAILABLE
+ * node is deleted and its later jobs are rejected, and a received one stays as it was. UNAVAILABLE
  * means that too many snapshots are being read, or that there is none at that index. Any other
  * error ends the node. */
 struct host_snapshot_report {
@@ -261,7 +262,7 @@ struct host_options {
     bool has_upload; /* an earlier process has left the SQL tables of a backup on the disk */
     /* keys and values of the state appear only in the log, not in events or host_divergence */
     bool redact_state;
-    size_t apply_slice_us; /* time limit for applying in one turn; 0: none */
+    size_t apply_slice_us; /* time limit for applying in one iteration; 0: none */
     /* Where each setting came from; copied. Null means that every setting that is not the default
      * came from a flag. */
     const struct setting_sources *sources;
@@ -276,9 +277,9 @@ void host_free(struct host *host);
  * (members/bootstrap.c). */
 void host_start(struct host *host, const struct raft_durable *durable);
 
-/* The owner calls this at the end of each turn of its loop. If it returns true, call it again
+/* The owner calls this at the end of each iteration of its loop. If it returns true, call it again
  * without sleeping. */
-bool host_turn(struct host *host);
+bool host_iterate(struct host *host);
 void host_timer(struct host *host);
 
 /* ---- completions of the disk ---- */
@@ -332,10 +333,10 @@ bool host_machine_busy(const struct host *host);
  * until the next call on the host. This changes nothing, and may be called at any time. */
 void host_hello(struct host *host, struct hello *hello);
 /* Checks the hello of a peer, on a connection in either direction. Returns OK if the connection may
- * be used. Otherwise refuse it with `error`, whose text is for the logs of both sides. */
+ * be used. Otherwise reject it with `error`, whose text is for the logs of both sides. */
 enum error_code host_receive_hello(struct host *host, const struct hello *hello,
                                    struct error *error);
-/* A peer refused this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the
+/* A peer rejected this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the
  * cluster, unless it may join: then it keeps asking until the server that had its id is removed. A
  * member ignores WIPED. */
 void host_refused(struct host *host, const struct raft_id *by, enum error_code code,
@@ -352,7 +353,7 @@ void host_receive_state_note(struct host *host, const struct identity *from, str
 void host_receive_clock_request(struct host *host, const struct identity *from);
 /* The connection to that node broke. */
 void host_peer_lost(struct host *host, const struct raft_id *id);
-/* No connection to or from that node is left, and its address refuses a new one: its process seems
+/* No connection to or from that node is left, and its address rejects a new one: its process seems
  * to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
 /* A new connection to it is open. */
@@ -378,7 +379,7 @@ size_t host_client_bytes(const struct host *host);
 
 /* ---- the membership policy ---- */
 /* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/policy.c). The
- * host refuses unsafe actions. `problem` is null unless the policy has failed; then nothing
+ * host rejects unsafe actions. `problem` is null unless the policy has failed; then nothing
  * changes. */
 void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
                          const struct error *problem);
@@ -386,7 +387,7 @@ void host_policy_decided(struct host *host, uint64_t request_id, struct slice ac
 /* Returns whether the tokens of this name are revoked, as far as this node has applied its log. */
 bool host_revoked(const struct host *host, const char *name);
 
-/* Stops gracefully: refuses new requests with SHUTTING_DOWN, answers the waiting ones, finishes all
+/* Stops gracefully: rejects new requests with SHUTTING_DOWN, answers the waiting ones, finishes all
  * writes, then calls ports.stopped. */
 void host_stop(struct host *host);
 /* Announces a stop (members/leaving.c). The node works as before; call host_stop once host_may_stop
@@ -412,10 +413,11 @@ uint64_t host_cluster(const struct host *host);
 /* Returns the address of a member, from its hello or else from the configuration, or "". The text
  * is borrowed. */
 const char *host_member_address(const struct host *host, const char *id);
-/* Returns the address of a process that was refused in the last minute for using this id, or null.
+/* Returns the address of a process that was rejected in the last minute for using this id, or null.
  * It is borrowed. */
 const char *host_duplicate_address(const struct host *host, const char *id);
-/* Returns the address of a node of another cluster that was refused in the last minute, or null. It
+/* Returns the address of a node of another cluster that was rejected in the last minute, or null.
+ * It
  * is borrowed. */
 const char *host_foreign_address(const struct host *host);
 /* Has the connection to this member broken since its last hello? */

@@ -17,6 +17,6 @@
 void effects_carry_out(struct host *host, const struct raft_effects *effects);
 
 /* ---- stop.c ---- */
-void stop_turn(struct host *host);
+void stop_poll(struct host *host);
 
 #endif

@@ -28,7 +28,7 @@ struct machine_entry {
     uint64_t seed;    /* for ctx.random() and math.random */
     uint64_t session; /* 0: none */
     uint64_t sequence;
-    /* disk space is short: what makes the state larger is refused with STATE_FULL */
+    /* disk space is short: what makes the state larger is rejected with STATE_FULL */
     bool no_growth;
     /* for upgrade: the operator allows the new version to drop rows or columns of SQL tables */
     bool may_drop;

@@ -127,7 +127,7 @@ void settings_fit_memory(struct settings *settings, const struct setting_sources
 
 /* Parses a value from the command line, the config file or a request: an integer in the setting's
  * own unit; or with a suffix: B KiB MiB GiB TiB for bytes, ms s min h d for times; `default`; for 0
- * or 1 also true, false, on, off. Ambiguous suffixes (KB, k, m) are refused. */
+ * or 1 also true, false, on, off. Ambiguous suffixes (KB, k, m) are rejected. */
 enum error_code settings_set_text(struct settings *settings, const char *name, const char *text,
                                   struct error *error);
 /* Formats a value in the largest exact unit: "64MiB", "1500ms", "128". Returns out. */
@@ -137,7 +137,7 @@ const char *settings_format(const struct setting_row *row, uint64_t value,
 
 /* ---- rules ---- */
 
-/* Refuses unsafe combinations, with the reason: a heartbeat too slow for the election timeout, for
+/* Rejects unsafe combinations, with the reason: a heartbeat too slow for the election timeout, for
  * example. */
 enum error_code settings_check(const struct settings *settings, struct error *error);
 /* May `before` change to `after` while the cluster is running? USAGE with the reason. Checks only

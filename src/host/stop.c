@@ -1,5 +1,6 @@
 /*
- * Stopping has stages. New requests are refused at once. Pending requests may still be answered for
+ * Stopping has stages. New requests are rejected at once. Pending requests may still be answered
+ * for
  * half of stop_timeout_ms, while this node takes part as usual. Then the core gets no more events,
  * the remaining requests are answered as far as their outcome is known, and the disk finishes its
  * writes.
@@ -52,7 +53,7 @@ static void answer_the_rest(struct host *host)
     reads_abandon(host);
 }
 
-void stop_turn(struct host *host)
+void stop_poll(struct host *host)
 {
     struct stop *stop = &host->stop;
     if (host->dead || stop->stage == STOP_NONE) return;

@@ -114,11 +114,11 @@ static bool turn(void *context)
     struct node *node = context;
     if (node->host == NULL || node->workers == NULL) return false;
     net_run_deferred(node->net);
-    bool more = host_turn(node->host);
+    bool more = host_iterate(node->host);
     /* If the host has more work, it continues in the next iteration, after its messages and writes
      * have been sent. */
     for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++)
-        more = host_turn(node->host);
+        more = host_iterate(node->host);
     if (host_may_stop(node->host) && !node->stopping)
         node_stop(node, "the cluster can do without this node");
     log_thread_set_committed(node->log_thread, host_committed(node->host));

@@ -79,11 +79,11 @@ return {
   ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
   ["host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
 
-  ["host/requests/forward.c forward_or_park remove: !host_runs(host)"] = "an uninitialized node knows no leader, and a draining one has "
+  ["host/requests/forward.c forward_or_suspend remove: !host_runs(host)"] = "an uninitialized node knows no leader, and a draining one has "
     .. "answered everyone",
-  ["host/requests/forward.c forward_or_park remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
+  ["host/requests/forward.c forward_or_suspend remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
 
-  ["host/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
+  ["host/host.c host_iterate remove: !host->dead"] = "one turn more, which a dead host ends at once",
   ["host/host.c host_receive remove: is_self(host, message->to.text)"] = "the core asks the same",
   ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, "
     .. "and its loops end",
@@ -96,7 +96,7 @@ return {
   ["host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
     .. "all servers but the leader are peers",
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
-  ["host/replica/propose.c propose_turn remove: host_runs(host)"] = "a proposal cannot end the node",
+  ["host/replica/propose.c propose_poll remove: host_runs(host)"] = "a proposal cannot end the node",
   ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
   ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
   ["host/requests/reads.c run_query never: !host->app_loaded"] = "both ways here pass one who asks whether "
@@ -117,7 +117,7 @@ return {
     .. "random in 64 bits, "
     .. "would have to be one number",
 
-  ["host/replica/propose.c propose_turn never: !host_runs(host)"] = "who does not run leads nobody, or has refused all commands",
+  ["host/replica/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has refused all commands",
   ["host/replica/propose.c gather remove: before > 0"] = "the core refuses it then, "
     .. "and the answer is the same",
   ["host/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
@@ -134,7 +134,7 @@ return {
   ["host/replica/propose.c batch_refused invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
   ["host/replica/propose.c batch_refused remove: temporary"] = "a leader with a full disk leads no more: "
     .. "the code is OVERLOADED",
-  ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] = "who may not be asked again was parked earlier in this turn",
+  ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
   ["host/requests/reads.c reads_ask remove: !host_runs(host)"] = "queries gather with one who runs; "
     .. "one that stops has told them",
   ["host/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
@@ -162,7 +162,7 @@ return {
   ["host/replica/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
   ['host/replica/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
-  ["host/members/addresses.c addresses_turn remove: !roster->addresses_differ"] = SPEED,
+  ["host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,
   ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
   ["host/members/bootstrap.c choose_state_limit remove: smallest == 0 (2)"] = "the result is 0, which is the default",
   ["host/members/bootstrap.c choose_state_limit bound: limit > MIB"] = EQUAL,
@@ -186,7 +186,7 @@ return {
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
-  ["host/host.c apply_turn bound: host->apply->reported >= host->committed"] = SPEED,
+  ["host/host.c apply_poll bound: host->apply->reported >= host->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,

@@ -130,7 +130,7 @@ describe("the app", function()
     same_everywhere(w)
   end)
 
-  it("is waited for: commands before it are parked, and done when it is there", function()
+  it("is waited for: commands before it are suspended, and done when it is there", function()
     local w <close> = world.new { nodes = 3 }
     for i, node in ipairs(w.nodes) do
       node.options.bundle = i == 2 and "BUNDLE" or ""

@@ -311,7 +311,7 @@ describe("a command that was forwarded to a leader that was lost", function()
   end
 
   it(
-    "is unknown at its deadline where no other leader was found, though it is parked then",
+    "is unknown at its deadline where no other leader was found, though it is suspended then",
     function()
       local w <close> = cluster()
       local request_id =
@@ -322,11 +322,11 @@ describe("a command that was forwarded to a leader that was lost", function()
       w:kill "n1"
       w:kill "n3"
       w:advance(2500)
-      local parked = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
+      local suspended = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
       w:advance(5100)
       assert.are.equal("timeout", w.n2:answer(request_id))
       assert.are.equal("timeout", w.n2:answer(fresh))
-      assert.are.equal("unavailable", w.n2:answer(parked)) -- never sent: certainly not done
+      assert.are.equal("unavailable", w.n2:answer(suspended)) -- never sent: certainly not done
     end
   )
 
@@ -438,16 +438,16 @@ describe("a command that was forwarded to a leader that was lost", function()
     local w <close> = cluster()
     local request_id =
       w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
-    local parked
+    local suspended
     w.n2:turn()
     w:take()
     w:kill "n1"
     w.n2:turn()
-    parked = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 60000 })
+    suspended = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 60000 })
     w.n2.host:stop()
     w.n2:turn()
     assert.are.equal("timeout", w.n2:answer(request_id))
-    assert.are.equal("shutting_down", w.n2:answer(parked))
+    assert.are.equal("shutting_down", w.n2:answer(suspended))
   end)
 end)
 

@@ -108,7 +108,7 @@ describe("idempotency keys", function()
     keys.s = assert(sessions.decode(keys.s:encode()))
     assert.equal(0, keys.s:keys().index_bytes)
     local slices = 0
-    while keys.s:tend() do
+    while keys.s:index_slice() do
       slices = slices + 1
     end
     assert.is_true(slices > 50000 // 400, slices)
@@ -120,7 +120,7 @@ describe("idempotency keys", function()
       keys:wait(1)
       assert.is_true(before > keys:count() and before - keys:count() < 6000)
     end
-    while keys.s:tend() do
+    while keys.s:index_slice() do
     end
     assert.is_true(keys.s:keys().index_bytes < MIB // 7)
     assert.equal(16, keys:retry(50000 - 16, 16))

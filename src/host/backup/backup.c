@@ -55,7 +55,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
     else if (host->halted || (waited && host->applied == host->committed))
         refuse_incomplete(host, waiter, needed);
     else
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
 }
 
 /* Without a leader a linearizable backup waits, like a query. */
@@ -67,7 +67,7 @@ void snapshot_route(struct host *host, struct waiter *waiter)
     } else if (stale) {
         route_stale(host, waiter);
     } else if (raft_id_none(&host->leader)) {
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
     } else {
         reads_add(host, waiter);
     }
@@ -96,7 +96,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
         if (host->applied == snapshots->index) tables_freeze(host);
         if (waiter->deadline_us > host->now_us + FREEZE_US ||
             host->now_us < waiter->arrived_us + FREEZE_US / 8)
-            park(host, waiter, retry_at(host));
+            suspend(host, waiter, retry_at(host));
         else
             answer_error(host, waiter, ERROR_UNAVAILABLE,
                          "the SQL tables are in use by a long read, a backup or another node: try "

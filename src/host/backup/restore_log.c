@@ -20,7 +20,7 @@
  * The commit replaces the app's state, the app with its config, and the idempotency keys with their
  * replies: a request under a key that was done before the backup gets its old reply, because its
  * effect is in the state. All sessions end. Their replies would say nothing about the new state, so
- * a command sent again is refused (session_expired) instead of being done twice. The log with its
+ * a command sent again is rejected (session_expired) instead of being done twice. The log with its
  * index and chain, the members and the settings that "begin" does not name stay. A cluster without
  * an app takes all settings of the backup. The replicated time becomes the later of both. Fences go
  * on above those of both histories (offsets.h).

@@ -1,5 +1,5 @@
-/* How a request ends or goes on waiting: answered now or at the end of the turn, parked, or routed
- * again. */
+/* How a request ends or goes on waiting: answered now or at the end of the iteration, suspended, or
+ * routed again. */
 #include "host/core/core.h"
 
 #include <stdio.h>
@@ -20,11 +20,11 @@ bool is_admin_action(const struct waiter *waiter, const char *action, struct sli
            slice_equal(name, slice_text(action));
 }
 
-void park(struct host *host, struct waiter *waiter, uint64_t wake_us)
+void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 {
     waiter->code = ERROR_UNAVAILABLE;
     waiter->message = "no leader with the app was found in time: it was not done";
-    waiter_move(&host->waiters, waiter, WAITER_PARKED);
+    waiter_move(&host->waiters, waiter, WAITER_SUSPENDED);
     waiter_wake_at(&host->waiters, waiter, wake_us);
 }
 
@@ -65,13 +65,13 @@ void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
     waiter->limit = limit;
 }
 
-/* A refusal is about one attempt only, whether it comes from a host or from the app. */
+/* A rejection is about one attempt only, whether it comes from a host or from the app. */
 static bool is_refusal(const struct reply *reply)
 {
     return error_is_definite(reply->code) && !reply_is_final(reply);
 }
 
-/* If an earlier attempt may have been done, a refusal of the last one is not the outcome. */
+/* If an earlier attempt may have been done, a rejection of the last one is not the outcome. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
 {
     struct reply reply = {code, body};
@@ -116,7 +116,7 @@ void answer_unknown(struct host *host, struct waiter *waiter)
 void answer_superseded(struct host *host, struct waiter *waiter)
 {
     if (waiter_is_deduplicated(waiter) || waiter->fence != 0) {
-        arrive_again(host, waiter); /* It goes to the new leader, or its fence refuses it. */
+        arrive_again(host, waiter); /* It goes to the new leader, or its fence rejects it. */
     } else {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "another leader's entry took its place: it was not done");

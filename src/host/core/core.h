@@ -4,11 +4,12 @@
  *
  * One event goes into the Raft core (host_step), and all its effects are carried out before the
  * next
- * event. Work that the effects cause (answers, retries, applying) is only recorded, and host_turn
+ * event. Work that the effects cause (answers, retries, applying) is only recorded, and
+ * host_iterate
  * does it.
  *
  * Throughout the host, a time named _us is on the monotonic clock, and 0 means "never". A function
- * named _turn is a step of host_turn. If it returns a bool, true means that it has more work at
+ * named _poll is a step of host_iterate. If it returns a bool, true means that it has more work at
  * once.
  */
 #ifndef MOONCLAVE_HOST_CORE_CORE_H
@@ -143,7 +144,7 @@ struct host {
 
     struct waiters waiters;
     uint64_t request_id; /* the last id used for a request to another node */
-    /* the leader, a connection or the app has changed: route parked requests again */
+    /* the leader, a connection or the app has changed: route suspended requests again */
     bool route_again;
     bool ready;
     struct buffer scratch; /* the reply, event, note or payload that is being written */
@@ -283,7 +284,7 @@ bool admin_request_read(const struct waiter *waiter, struct slice *action, struc
  * null. */
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);
 /* The request is routed again by wake_us. */
-void park(struct host *host, struct waiter *waiter, uint64_t wake_us);
+void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us);
 /* until it is applied */
 void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term);
 /* Forgets the last attempt and routes it again. */
@@ -302,16 +303,16 @@ void answer_text(struct host *host, struct waiter *waiter, const char *key, cons
 void answer_unknown(struct host *host, struct waiter *waiter);
 /* Its entry can never be committed. */
 void answer_superseded(struct host *host, struct waiter *waiter);
-/* Refuses at the end of the turn, and so may be used within effects and host_submit. `message` is a
- * literal or null. */
+/* Rejects at the end of the iteration, and so may be used within effects and host_submit. `message`
+ * is a literal or null. */
 void answer_later(struct host *host, struct waiter *waiter, enum error_code code,
                   const char *message);
-/* Refuses likewise, with a message that names the limit's setting and its way out. */
+/* Rejects likewise, with a message that names the limit's setting and its way out. */
 void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit);
 
 /* ---- monitor.c ---- */
-void monitor_turn(struct host *host);
-/* Returns when the monitor needs its next turn. */
+void monitor_poll(struct host *host);
+/* Returns when the monitor needs its next iteration. */
 uint64_t monitor_wakes_us(const struct host *host);
 /* The disk is full, stalls or lacks rows: nothing is applied for now. */
 bool disk_blocked(const struct host *host);

@@ -296,9 +296,9 @@ void monitor_committed(struct host *host, raft_index last)
     }
 }
 
-/* ---- a turn ---- */
+/* ---- an iteration ---- */
 
-void monitor_turn(struct host *host)
+void monitor_poll(struct host *host)
 {
     struct monitor *monitor = &host->monitor;
     if (host->dead) return;

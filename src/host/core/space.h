@@ -44,7 +44,7 @@ struct space {
 };
 
 /* Requests a measurement if one is due. space_wakes_us returns when that will be, or 0. */
-void space_turn(struct host *host);
+void space_poll(struct host *host);
 uint64_t space_wakes_us(const struct host *host);
 /* Takes the result of ports.measure_disk. */
 void space_measured(struct host *host, uint64_t free_bytes);

@@ -11,7 +11,7 @@
 
 enum waiter_state {
     WAITER_ARRIVED,   /* new, or to be routed again */
-    WAITER_PARKED,    /* routed again at wake_us, or when host->route_again is set */
+    WAITER_SUSPENDED, /* routed again at wake_us, or when host->route_again is set */
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
 
     /* A command or an admin request on the leader. */
@@ -51,7 +51,8 @@ struct waiter {
     struct raft_id peer; /* the node that sent it, or the leader that it was sent to (never both) */
     uint64_t request_id;
     uint64_t number;
-    raft_term term;   /* PROPOSED: of its entry; PARKED: in which the leader refused it, 0: none */
+    /* PROPOSED: of its entry; SUSPENDED: in which the leader rejected it, 0: none */
+    raft_term term;
     uint64_t arrival; /* counts the arrivals, to break ties */
     uint64_t arrived_us;
     uint64_t deadline_us;
@@ -80,7 +81,7 @@ struct waiter {
     /* a reference; dropped once it is in the log, unless it may be sent again */
     struct raft_payload body;
     size_t size; /* counted against client_memory_max */
-    /* ANSWERED: the error. PARKED: the error at the deadline. */
+    /* ANSWERED: the error. SUSPENDED: the error at the deadline. */
     enum error_code code;
     const char *message; /* of that error: a literal; null: the help text of the code */
     enum limit limit;    /* ANSWERED: the limit that was reached; LIMITS_COUNT: none */

@@ -32,7 +32,7 @@ void audit_abandon(struct host *host)
                            PAUSE_HEARTBEATS * host->settings.heartbeat_ms * 1000;
 }
 
-bool audit_turn(struct host *host)
+bool audit_poll(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     if (half_applied(host) || machine_busy(host)) return false;

@@ -75,8 +75,8 @@ void undone_note(struct divergence *divergence, const struct raft_entry *entry,
 
 /* ---- comparing with the other members ---- */
 /* Compares, audits or repairs in one event loop iteration. Returns true if more work is left. */
-bool compare_turn(struct host *host);
-/* Returns when compare_turn must run next, or 0 if it needs no timer. */
+bool compare_poll(struct host *host);
+/* Returns when compare_poll must run next, or 0 if it needs no timer. */
 static inline uint64_t compare_wakes_us(const struct divergence *divergence)
 {
     return divergence->wake_us;

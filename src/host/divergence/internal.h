@@ -17,8 +17,8 @@ void divergence_set_consistency(struct host *host, enum host_consistency consist
 void divergence_outvoted(struct host *host, raft_index index, bool exact);
 
 /* ---- audit.c and repair.c: these return true if more work is left ---- */
-bool audit_turn(struct host *host);
-bool repair_turn(struct host *host);
+bool audit_poll(struct host *host);
+bool repair_poll(struct host *host);
 
 /* ---- repair.c ---- */
 /* On the leader, takes a diverged node's request, and begins to read a chunk for it. */

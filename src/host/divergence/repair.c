@@ -137,7 +137,7 @@ void repair_arriving(struct host *host, const char *from)
         repair->again_us = retry_at(host);
 }
 
-bool repair_turn(struct host *host)
+bool repair_poll(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
     assert(state_diverged(host));

@@ -7,9 +7,10 @@
  * Two processes may use the same id, because somebody has started a copy of a data folder. Each
  * process has drawn a random number, so the others can tell them apart. A process at another
  * address than the last one is accepted only after that one is gone: its connection has broken, or
- * it does not answer a request to say hello. While it does, the new process is refused and stops. A
- * process at the same address is normally a restart and is accepted at once. Only if two processes
- * keep alternating there is the later one refused.
+ * it does not answer a request to say hello. While it does, the new process is rejected and stops.
+ * A process at the same address is normally a restart and is accepted at once. Only if two
+ * processes
+ * keep alternating there is the later one rejected.
  */
 #include "host/members/internal.h"
 
@@ -20,7 +21,7 @@
 /* how long this node looks for a copy of itself at its previous address */
 #define PREVIOUS_US      10000000
 #define ALTERNATIONS_MAX 8 /* late hellos of a dead process cause fewer alternations */
-/* how long `health` reports a refused process with the same id */
+/* how long `health` reports a rejected process with the same id */
 #define DUPLICATE_US  60000000
 #define MOVE_TIMEOUTS 30 /* election timeouts that a member has to move to its new address */
 
@@ -219,7 +220,7 @@ enum error_code address_check_own_id(struct host *host, const struct hello *hell
                      host->identity.id, host->address);
 }
 
-/* This process stops, unless it leads others or hears a leader: then the refusing node is out of
+/* This process stops, unless it leads others or hears a leader: then the rejecting node is out of
  * date. */
 void address_on_conflict(struct host *host, const char *text)
 {
@@ -288,7 +289,7 @@ static enum error_code edit_address(struct raft_configuration *wanted, const cha
     return raft_configuration_set_address(wanted, id, "node", address, NULL);
 }
 
-void addresses_turn(struct host *host)
+void addresses_poll(struct host *host)
 {
     struct roster *roster = host->roster;
     if (roster->previous_address[0] != 0 && host->now_us >= roster->previous_until_us) {

@@ -296,7 +296,7 @@ void admin_follow_transfer(struct host *host, struct waiter *waiter)
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "no other server took over in time: the leader is the same");
     } else {
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
         waiter->code = ERROR_TIMEOUT;
         waiter->message = "the leadership transfer has begun, and the new leader is not known yet";
     }
@@ -483,7 +483,7 @@ static void configure(struct task *task, raft_index expected)
     } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) { /* and no change is in progress */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {
-        park(host, task->waiter, retry_at(host));
+        suspend(host, task->waiter, retry_at(host));
     } else {
         answer_error(host, task->waiter, code, texts[change.refusal]);
     }
@@ -503,7 +503,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     if (code == ERROR_OK) {
         configure(task, expected);
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
-        park(host, task->waiter, retry_at(host));
+        suspend(host, task->waiter, retry_at(host));
         task->waiter->message =
             "the server to add did not answer in time: start it with --join, then try again";
     } else {
@@ -538,7 +538,7 @@ void admin_run(struct host *host, struct waiter *waiter)
                  valid ? "there is no such action" : "an action is [name, arguments]");
 }
 
-/* ---- every turn ---- */
+/* ---- every iteration ---- */
 
 const char *server_wants(const struct raft_server *server)
 {

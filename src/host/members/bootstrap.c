@@ -207,7 +207,7 @@ void core_start(struct host *host, const struct raft_durable *durable)
 /* ---- members without a leader ---- */
 
 /* This node and the leader may both have moved, so that only other members know their addresses. A
- * member that does not lead answers any admin request with the leader's address. The leader refuses
+ * member that does not lead answers any admin request with the leader's address. The leader rejects
  * this request, and learns this node's address from its hello. */
 void bootstrap_ask_leader(struct host *host)
 {
@@ -341,7 +341,7 @@ static void try_another(struct bootstrap *bootstrap)
     }
 }
 
-void bootstrap_turn(struct host *host)
+void bootstrap_poll(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     bool due = bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) &&
@@ -400,7 +400,7 @@ static bool follow_leader(struct host *host, struct slice body)
     return true;
 }
 
-/* Temporary refusals are retried. Any other refusal ends the process with its reason. */
+/* Temporary rejections are retried. Any other rejection ends the process with its reason. */
 bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id,
                         const struct reply *reply)
 {
@@ -444,7 +444,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     bool leads = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
     /* this member may have lost contact for good */
     if (!redirected && !leads) try_another(bootstrap);
-    /* the normal way to find the leader, not a refusal */
+    /* the normal way to find the leader, not a rejection */
     if (redirected && reply->code == ERROR_NOT_LEADER)
         host_log(host, LOG_LEVEL_INFO,
                  "the member that was asked does not lead: asking the leader");

@@ -32,7 +32,7 @@ struct roster {
     bool asked_if_member;
     uint64_t hello_again_us; /* when to repeat the hellos if no leader is heard */
     uint64_t silence_check_us;
-    /* of the last node that was refused because it is of another cluster */
+    /* of the last node that was rejected because it is of another cluster */
     char foreign_address[ADDRESS_MAX + 1];
     uint64_t foreign_us; /* when that was */
     bool removed;        /* this node stops because it was removed */
@@ -43,7 +43,7 @@ void members_set(struct host *host, const struct raft_configuration *configurati
 /* Gives the transport its peers, and makes it repeat the hellos. */
 void members_update_peers(struct host *host);
 void members_begin_leading(struct host *host);
-void members_turn(struct host *host);
+void members_poll(struct host *host);
 uint64_t members_wakes_us(const struct host *host);
 /* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be
  * read. */
@@ -96,7 +96,7 @@ void addresses_compare(struct host *host); /* Sets roster->addresses_differ. */
 /* Writes the address as the configuration does, into ADDRESS_MAX + 1 bytes. */
 void address_normalize(const char *address, char *out);
 bool address_is_taken(const struct host *host, const struct member *member);
-/* These two refuse a second process with the id of a member, or with the id of this node. */
+/* These two reject a second process with the id of a member, or with the id of this node. */
 enum error_code address_check_hello(struct host *host, struct member *member,
                                     const struct hello *hello, struct error *error);
 enum error_code address_check_own_id(struct host *host, const struct hello *hello,
@@ -107,11 +107,11 @@ void address_on_disconnect(struct host *host, struct member *member);
 void address_on_conflict(struct host *host, const char *text);
 /* Appends addresses where missing members may be. Returns the new number of peers. */
 size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count);
-void addresses_turn(struct host *host);
+void addresses_poll(struct host *host);
 
 /* ---- leaving.c ---- */
 void leaving_begin(struct host *host);
-void leaving_turn(struct host *host);
+void leaving_poll(struct host *host);
 bool member_is_leaving(const struct host *host, const struct member *member);
 
 /* ---- loss.c ---- */
@@ -160,7 +160,7 @@ struct bootstrap {
     /* ask the same member again, once, because its answer may have been lost */
     bool ask_again, asked_again;
     uint64_t request_id;  /* of the pending request; 0: none */
-    uint64_t refused;     /* hash of the last temporary refusal, which is not logged again */
+    uint64_t refused;     /* hash of the last temporary rejection, which is not logged again */
     struct buffer labels; /* the labels that this node asks for */
     raft_term init_term;  /* the term in which this node proposed INIT; 0: never */
 };
@@ -175,9 +175,9 @@ void bootstrap_stored(struct host *host);
 void core_start(struct host *host, const struct raft_durable *durable);
 void bootstrap_app(struct host *host); /* The leader of a new cluster proposes INIT. */
 void bootstrap_timer(struct host *host);
-/* Returns when bootstrap needs its next turn. */
+/* Returns when bootstrap needs its next iteration. */
 uint64_t bootstrap_wakes_us(const struct host *host);
-void bootstrap_turn(struct host *host);       /* Asks to join when it is time. */
+void bootstrap_poll(struct host *host);       /* Asks to join when it is time. */
 void bootstrap_ask_leader(struct host *host); /* Asks all members for the address of the leader. */
 /* Takes the reply to a request of this file. Returns false if the reply is for another request. */
 bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id,
@@ -227,12 +227,12 @@ struct policy {
     uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
     size_t logged_at;
     struct error problem; /* why the policy failed last time; code OK: it did not */
-    struct error refusal; /* the last refused action and the reason */
+    struct error refusal; /* the last rejected action and the reason */
     struct error done;    /* the last action done */
 };
 
 bool policy_runs(const struct host *host); /* There is a policy, which decides who votes. */
-void policy_turn(struct host *host);
+void policy_poll(struct host *host);
 void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
                       const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);

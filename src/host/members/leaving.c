@@ -117,7 +117,7 @@ void leaving_begin(struct host *host)
 
 /* Leadership is handed over only during the delay, because a node with a high priority gets it back
  * every time. */
-void leaving_turn(struct host *host)
+void leaving_poll(struct host *host)
 {
     struct leaving *leaving = &host->roster->leaving;
     if (leaving->next_us == 0 || host->now_us < leaving->next_us) return;

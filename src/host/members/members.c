@@ -15,7 +15,7 @@
 
 #define SILENT_TIMEOUTS      2 /* election timeouts until a silent member counts as lost */
 #define HELLO_AGAIN_TIMEOUTS 8 /* election timeouts without a leader until a new hello */
-/* how long `health` reports a refused node of another cluster */
+/* how long `health` reports a rejected node of another cluster */
 #define FOREIGN_US 60000000
 
 struct member *member_find(const struct host *host, const char *id)
@@ -479,7 +479,7 @@ static void check_silence(struct host *host)
     }
 }
 
-/* ---- a turn ---- */
+/* ---- an iteration ---- */
 
 void members_begin_leading(struct host *host)
 {
@@ -493,17 +493,17 @@ void members_begin_leading(struct host *host)
     }
 }
 
-void members_turn(struct host *host)
+void members_poll(struct host *host)
 {
-    bootstrap_turn(host);
+    bootstrap_poll(host);
     bootstrap_app(host);
     admin_promote(host);
-    policy_turn(host);
+    policy_poll(host);
     check_own_removal(host);
     repeat_hello(host);
-    addresses_turn(host);
+    addresses_poll(host);
     check_silence(host);
-    leaving_turn(host);
+    leaving_poll(host);
 }
 
 uint64_t members_wakes_us(const struct host *host)

@@ -86,9 +86,9 @@ struct member {
     uint64_t last_boot_id, previous_boot_id; /* the last two processes that sent a hello */
     uint64_t newest_boot_id;                 /* the one of the two that appeared later */
     unsigned alternations;                   /* how often the two have taken turns */
-    /* the address of another process with its id that was refused */
+    /* the address of another process with its id that was rejected */
     char duplicate[ADDRESS_MAX + 1];
-    uint64_t duplicate_us; /* when that process was last refused */
+    uint64_t duplicate_us; /* when that process was last rejected */
 };
 
 /* Returns null if there is no such member. */

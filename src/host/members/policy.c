@@ -5,7 +5,7 @@
  *
  * The answer is not trusted, because the view may be out of date. Every action is checked against
  * the present configuration and peers. The first safe action is done, as an ordinary change of
- * membership or transfer of leadership; the rest is left to the next view. Refused actions are
+ * membership or transfer of leadership; the rest is left to the next view. Rejected actions are
  * logged once with the reason. A policy that fails, or whose answer is malformed, changes nothing.
  *
  * An action that takes a vote away is safe if policy_voters_min voters remain, a majority of them
@@ -83,7 +83,7 @@ static void ask(struct host *host, uint64_t request_id, const struct raft_server
     host->ports.policy(host->ports.context, request_id, buffer_slice(&host->scratch));
 }
 
-void policy_turn(struct host *host)
+void policy_poll(struct host *host)
 {
     struct policy *policy = host->policy;
     if (!policy_runs(host) || host->role != RAFT_LEADER || host->stop.stage != STOP_NONE) {

@@ -1,5 +1,6 @@
 /*
- * Applies committed entries in order, a slice per turn. Entries that are not in the memory of the
+ * Applies committed entries in order, a slice per iteration. Entries that are not in the memory of
+ * the
  * core (after a restart) are read ahead from the disk.
  *
  * A waiting command gets the reply of its own entry, found by index and term. If an entry of
@@ -460,8 +461,8 @@ static void report_replayed(struct host *host, raft_index index)
              "has replayed its log: the entries from index %" PRIu64 " on are new", index);
 }
 
-/* Starts an entry, or continues one that takes many turns. Returns the code of its reply once it is
- * complete. */
+/* Starts an entry, or continues one that takes many iterations. Returns the code of its reply once
+ * it is complete. */
 static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
     if (!host->apply->replayed && entry->index > host->last_at_start)
@@ -479,13 +480,13 @@ enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
     return code;
 }
 
-/* ---- a turn ---- */
+/* ---- an iteration ---- */
 
 /* Fills or shrinks a slice of the index of idempotency keys. Returns true if it did. */
 static bool index_keys(struct host *host)
 {
     unsigned steps = 0;
-    while (steps < INDEX_STEPS && keys_tend(&host->system->sessions.keys))
+    while (steps < INDEX_STEPS && keys_index_slice(&host->system->sessions.keys))
         steps++;
     return steps > 0;
 }
@@ -507,7 +508,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         uint64_t began_us = host->now_us;
         raft_index index = entry->index;
         apply_entry(host, entry);
-        /* at least one slice per turn */
+        /* at least one slice per iteration */
         over = timed ? host_now(host) >= until_us : half_applied(host);
         /* queries and snapshots have waited for this entry */
         if (resumed && !half_applied(host)) over = true;
@@ -537,11 +538,11 @@ static bool apply_or_defer(struct host *host, uint64_t until_us)
     return more;
 }
 
-bool apply_turn(struct host *host, uint64_t until_us)
+bool apply_poll(struct host *host, uint64_t until_us)
 {
     bool more = apply_or_defer(host, until_us);
     propose_give_up(host);
-    host->apply->timers.wake_us = timers_turn(host);
+    host->apply->timers.wake_us = timers_poll(host);
     more |= restore_sweep(host);
     return index_keys(host) || more;
 }

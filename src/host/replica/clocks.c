@@ -143,7 +143,7 @@ void clocks_begin_leading(struct host *host)
         host->members[i].clock = (struct clock_reading){0};
 }
 
-void clocks_turn(struct host *host)
+void clocks_poll(struct host *host)
 {
     clock_follow(host);
     bool due = !host->clock->asked || host->now_us >= host->clock->check_us;

@@ -1,7 +1,7 @@
 /*
  * The action [config, {name: value}] changes settings. The node that is asked changes its own
  * settings at once. Replicated settings are for the leader: it checks and proposes them, and every
- * node checks them again when it applies the entry (replica/settings.c). A refused request changes
+ * node checks them again when it applies the entry (replica/settings.c). A rejected request changes
  * nothing.
  */
 #include "host/replica/internal.h"
@@ -70,7 +70,7 @@ static enum error_code common_scope(const struct settings_change *change, enum s
                          "%s is the cluster's and %s this node's: change them one after the other",
                          own ? first->name : rows[i].name, own ? rows[i].name : first->name);
     }
-    assert(first != NULL); /* An empty change is refused when it is read. */
+    assert(first != NULL); /* An empty change is rejected when it is read. */
     *scope = first->scope;
     return ERROR_OK;
 }

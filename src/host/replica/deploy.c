@@ -7,7 +7,7 @@
  * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
  * any. `drop_data` allows a schema that loses rows or columns of SQL tables.
  *
- * Whether it is valid depends only on what has been applied, so all nodes accept it or all refuse
+ * Whether it is valid depends only on what has been applied, so all nodes accept it or all reject
  * it. The bundle that runs already changes nothing and gets the reply of its first DEPLOY, so a
  * request may be repeated.
  *
@@ -162,7 +162,7 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
     const struct apply *apply = host->apply;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    /* also if the app is refused */
+    /* also if the app is rejected */
     if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index;
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,

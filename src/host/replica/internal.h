@@ -24,7 +24,7 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
 void timers_end(struct host *host);
 /* Sets timers_due_ms after the state or the time has changed. */
 void timers_update(struct host *host);
-uint64_t timers_turn(struct host *host); /* Returns when the timers need their next turn. */
+uint64_t timers_poll(struct host *host); /* Returns when the timers need their next iteration. */
 
 /* ---- apply.c ---- */
 struct apply {
@@ -57,7 +57,7 @@ struct apply {
 #define APPLY_TOKEN (UINT64_C(1) << 63)
 /* Applies committed entries until `until_us` (0: no limit), and does a slice of the work that
  * entries leave behind. Returns true if work is left. */
-bool apply_turn(struct host *host, uint64_t until_us);
+bool apply_poll(struct host *host, uint64_t until_us);
 /* Replays an entry without a core. */
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry);
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
@@ -161,7 +161,7 @@ void skip_passed(struct host *host, raft_index index);
 enum error_code apply_skip(struct host *host, const struct raft_entry *entry);
 
 /* ---- snapshot.c ---- */
-bool snapshot_turn(struct host *host);
+bool snapshot_poll(struct host *host);
 /* Counts the bytes of an applied entry. */
 void snapshot_note(struct host *host, const struct raft_entry *entry);
 void snapshot_reported(struct host *host, const struct host_snapshot_report *report);
@@ -186,7 +186,7 @@ void restore_read(struct host *host, const struct host_snapshot_report *report);
 
 /* ---- clocks.c ---- */
 void clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */
-void clocks_turn(struct host *host);
+void clocks_poll(struct host *host);
 void clocks_on_append(struct host *host, const struct raft_message *message);
 /* Takes an APPEND_RESULT. */
 void clocks_on_result(struct host *host, const struct raft_message *message);

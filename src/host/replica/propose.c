@@ -1,5 +1,5 @@
-/* Proposals: all commands of a turn become one event of the core, stamped with the replicated time
- * and a seed. */
+/* Proposals: all commands of an iteration become one event of the core, stamped with the replicated
+ * time and a seed. */
 #include "host/replica/internal.h"
 
 #include "base/memory.h"
@@ -111,7 +111,7 @@ static void batch_accepted(struct host *host, size_t count)
 }
 
 /* The entries were certainly not appended, so the commands may go to another leader. A command that
- * an earlier attempt may have done cannot be refused, so it is retried. */
+ * an earlier attempt may have done cannot be rejected, so it is retried. */
 static void batch_refused(struct host *host, size_t count, enum error_code code)
 {
     bool transferring = code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE;
@@ -119,7 +119,7 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
     for (size_t i = 0; i < count; i++) {
         struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first;
         if (transferring || (waiter->uncertain && temporary && may_ask_again(host, waiter))) {
-            park(host, waiter, retry_at(host));
+            suspend(host, waiter, retry_at(host));
         } else if (code == ERROR_OVERLOADED) {
             answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
         } else {
@@ -131,7 +131,7 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
 /* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for the
  * SQL tables or for commits.
  *
- * If commits have made no room for half an election timeout, all commands are refused. That is
+ * If commits have made no room for half an election timeout, all commands are rejected. That is
  * sooner than a leader without a majority steps down, so that clients hear of the limit. */
 static bool propose_commands(struct host *host)
 {
@@ -160,7 +160,7 @@ bool propose_awaits_commits(const struct host *host)
     return host->batch->awaits_commits;
 }
 
-void propose_turn(struct host *host)
+void propose_poll(struct host *host)
 {
     if (!host_runs(host)) return;
     struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
@@ -229,7 +229,7 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
         waiter_drop_body(waiter);
         await_entry(host, waiter, host->batch->entries[0].index, host->batch->entries[0].term);
     } else if (code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE) {
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
     } else {
         answer_error(host, waiter, code, NULL);
     }

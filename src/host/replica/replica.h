@@ -34,14 +34,14 @@ enum error_code machine_failed(struct host *host, raft_index index);
 enum error_code apply_unknown(struct host *host, const struct raft_entry *entry);
 
 /* ---- propose.c ---- */
-void propose_turn(struct host *host);
+void propose_poll(struct host *host);
 /* Returns whether the waiting commands do not fit into uncommitted_bytes_max yet. */
 bool propose_awaits_commits(const struct host *host);
 /* Proposes one entry with a copy of `payload`. Returns the Raft core's code, or UNAVAILABLE while
  * this node does not know the time. */
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload);
 /* Proposes the entry of an admin request. The waiter is answered when the entry is applied or
- * refused. */
+ * rejected. */
 void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type,
                  struct slice payload);
 
@@ -71,7 +71,7 @@ bool deploying(const struct host *host);
 /* ---- skip.c ---- */
 /* Returns whether a committed SKIP names this entry. */
 bool skip_due(const struct host *host, raft_index index);
-/* Refuses a request because this node has halted. */
+/* Rejects a request because this node has halted. */
 void skip_refuse(struct host *host, struct waiter *waiter);
 /* Runs the action `skip` on the leader. */
 void skip_ask(struct host *host, struct waiter *waiter, raft_index index);
@@ -82,7 +82,7 @@ void replica_start(struct host *host, const struct raft_durable *durable);
 void restore_begin(struct host *host, const struct raft_snapshot_meta *meta);
 
 /* ---- config.c ---- */
-/* Runs `config` for this node's own settings, and refuses wrong requests. Returns false if the
+/* Runs `config` for this node's own settings, and rejects wrong requests. Returns false if the
  * leader must run it. */
 bool settings_ask(struct host *host, struct waiter *waiter);
 /* These two run the actions `revoke` and `config` on the leader. */

@@ -28,7 +28,7 @@ void rewind_propose(struct host *host, struct waiter *waiter, struct slice argum
     int64_t ahead_ms;
     (void)arguments;
     if (!host_clock_off(host, NULL, &ahead_ms)) { /* this leader is new */
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
     } else if (ahead_ms <= HOST_CLOCK_OFF_MS) {
         answer_number(host, waiter, "back_ms", 0);
     } else {

@@ -7,7 +7,7 @@
  * replicated settings count then, so that all nodes decide alike. Conflicts with settings of a node
  * are checked before: by the node that was asked, and by the leader.
  *
- * A refused change has no effect. An accepted one applies from the next entry on: idle sessions
+ * A rejected change has no effect. An accepted one applies from the next entry on: idle sessions
  * above a lowered limit are evicted when another session needs room, a session drops the replies
  * above its window with its next command, and sessions that are idle for longer than a new
  * session_timeout_ms expire with the next entry. host/sessions/keys.h says what lower settings do

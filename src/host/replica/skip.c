@@ -4,11 +4,11 @@
  * Before each call of the machine the owner is told the index of the entry (ports.applying), so
  * after a crash the next process knows which entry killed the last one. After two crashes in a row
  * at the same entry the node halts before it. It still stores entries, votes, and may lead, but it
- * applies nothing. It refuses commands and all queries except stale ones; a halted follower sends
+ * applies nothing. It rejects commands and all queries except stale ones; a halted follower sends
  * them to the leader.
  *
  * An operator may then skip the entry, if it is a command or a DEPLOY. A SKIP entry has the index
- * of the entry to skip. All nodes then refuse that entry with the same reply and leave the state
+ * of the entry to skip. All nodes then reject that entry with the same reply and leave the state
  * unchanged. Two rules make this safe:
  *
  * - Only a leader that has halted before the entry accepts the request: it has told no client a

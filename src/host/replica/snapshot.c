@@ -4,7 +4,8 @@
  *
  * A snapshot is due when the log since the last one is longer than a minimum and than the last
  * snapshot. So writing snapshots takes no more than writing the log, however large the state is. A
- * snapshot has the state of one moment; its bytes are made in slices, one per turn, while entries
+ * snapshot has the state of one moment; its bytes are made in slices, one per iteration, while
+ * entries
  * are applied, and only a few writes are pending at a time.
  *
  * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than
@@ -23,7 +24,7 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define SLICE_WORK  32768 /* the work of one turn: about 0.2 ms */
+#define SLICE_WORK  32768 /* the work of one iteration: about 0.2 ms */
 #define PIECE_BYTES 65536 /* the size of one write */
 #define AHEAD       4     /* the most writes that may be pending */
 
@@ -281,7 +282,7 @@ static bool write_slice(struct host *host)
     return more && snapshots->given < AHEAD;
 }
 
-bool snapshot_turn(struct host *host)
+bool snapshot_poll(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool idle = check_idle(host);

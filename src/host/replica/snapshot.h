@@ -32,7 +32,7 @@ struct snapshots {
     /* a ring whose oldest sample is at sample_at; index 0: unused */
     struct log_sample samples[LOG_SAMPLES];
     size_t sample_at;
-    uint64_t again_us;        /* when to try again after a refusal */
+    uint64_t again_us;        /* when to try again after a rejection */
     uint64_t asked_us;        /* since when requests are waiting for the next snapshot to begin */
     uint64_t check_us;        /* when to check whether the node has been idle */
     raft_index checked_index; /* the applied index at the last such check */

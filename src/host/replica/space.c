@@ -136,7 +136,7 @@ uint64_t space_wakes_us(const struct host *host)
     return waits ? host->space.measure_us : 0;
 }
 
-void space_turn(struct host *host)
+void space_poll(struct host *host)
 {
     struct space *space = &host->space;
     if (host->now_us < space->measure_us || space->measuring) return;

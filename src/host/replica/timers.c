@@ -3,7 +3,7 @@
  * fire.
  *
  * Everything that is due at the time of an entry fires before that entry, whatever its type. That
- * may take many turns. Meanwhile the entry stays the next one to apply, Raft goes on, no query
+ * may take many iterations. Meanwhile the entry stays the next one to apply, Raft goes on, no query
  * runs, and no snapshot begins. So the outcome depends on the log alone. When no other entry comes,
  * the leader proposes a clock entry: a NOOP with the time.
  */
@@ -124,7 +124,7 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 }
 
 /* A leader that cannot propose now tries again after a heartbeat. */
-uint64_t timers_turn(struct host *host)
+uint64_t timers_poll(struct host *host)
 {
     if (host->role != RAFT_LEADER) return 0;
     uint64_t now_ms = clock_ms(host), due_ms = entry_due_ms(host, now_ms);

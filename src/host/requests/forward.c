@@ -1,14 +1,14 @@
 /*
  * A follower forwards commands and linearizable queries to the leader, with its own request ids.
  *
- * A plain command or an admin request is sent again only after a definite refusal, and only the
+ * A plain command or an admin request is sent again only after a definite rejection, and only the
  * node that has it can tell its outcome. If that node's process has ended, the outcome is reported
  * as unknown at once. If the connection breaks, or the node falls silent and loses its leadership,
  * the node has one more election timeout to answer.
  *
  * A command in a session or under a key is done once even if it is proposed again, and a query has
  * no effect, so these are sent again to the present leader with a new request id. From then on a
- * command is uncertain: a refusal of one attempt is not the answer for all. Nothing is sent again
+ * command is uncertain: a rejection of one attempt is not the answer for all. Nothing is sent again
  * only because a slow link delays the answer.
  */
 #include "host/requests/internal.h"
@@ -71,17 +71,17 @@ static void send_forward(struct host *host, struct waiter *waiter)
     send_request(host, waiter);
 }
 
-/* Forwards the request, or parks it until there is another leader or, after a broken connection,
+/* Forwards the request, or suspends it until there is another leader or, after a broken connection,
  * for a moment. */
-void forward_or_park(struct host *host, struct waiter *waiter)
+void forward_or_suspend(struct host *host, struct waiter *waiter)
 {
     const struct member *leader =
         raft_id_none(&host->leader) ? NULL : member_find(host, host->leader.text);
     bool refused = waiter->term == host->term;
     if (!host_runs(host) || leader == NULL || refused || is_self(host, leader->id.text)) {
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
     } else if (leader->lost_until_us > host->now_us) {
-        park(host, waiter, leader->lost_until_us);
+        suspend(host, waiter, leader->lost_until_us);
     } else {
         send_forward(host, waiter);
     }
@@ -112,11 +112,11 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
     } else if (reply->code == ERROR_UNAVAILABLE && retry_at(host) < waiter->deadline_us) {
         waiter->term = 0;
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
     } else if (lost(reply, waiter) && may_ask_again(host, waiter)) {
         waiter->uncertain = true;
         waiter->term = 0;
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
     } else {
         answer(host, waiter, reply->code, reply->body);
     }

@@ -27,14 +27,14 @@ struct long_queries {
     struct raft_payload body; /* of the plain query that runs; a reference */
     struct error refusal;     /* of the deploy that is checked in its place */
     raft_index floor;         /* the next one waits until this entry is applied */
-    uint64_t rest_until_us;   /* and until this time; 0: it need not */
+    uint64_t yield_until_us;   /* and until this time; 0: it need not */
     bool live_next;           /* a live query goes before a plain one */
 };
 
 struct requests {
     struct peaks peaks;
     size_t apply_slice_us;
-    uint64_t arrivals_us; /* when the first request of this turn arrived; 0: none has yet */
+    uint64_t arrivals_us; /* when the first request of this iteration arrived; 0: none has yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
     struct reads reads;
     struct long_queries long_queries;
@@ -62,7 +62,7 @@ static inline bool machine_saw(const struct host *host, enum machine_seen field)
 }
 
 /* ---- limits.c ---- */
-void limits_turn(struct host *host); /* Records what the calls of this turn have used. */
+void limits_poll(struct host *host); /* Records what the calls of this iteration have used. */
 
 /* ---- reads.c ---- */
 void reads_ask(struct host *host); /* Starts the rounds that reads_add has filled. */
@@ -70,7 +70,7 @@ void reads_ready(struct host *host, const struct raft_effect *effect);
 void reads_failed(struct host *host, const struct raft_effect *effect);
 /* Runs a slice of queries. Returns true if more can run. */
 bool reads_run(struct host *host, uint64_t until_us);
-void reads_abandon(struct host *host); /* Refuses all queries in rounds, because this node stops. */
+void reads_abandon(struct host *host); /* Rejects all queries in rounds, because this node stops. */
 void reads_deinit(struct host *host);
 /* Returns true if the query may run now. Otherwise it has been answered, or waits elsewhere. */
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
@@ -88,7 +88,7 @@ struct waiter *long_find_forwarded(const struct host *host, const struct raft_id
                                    uint64_t request_id);
 /* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work
  * left. */
-bool long_turn(struct host *host, bool more);
+bool long_poll(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);
 
 /* ---- live.c ---- */
@@ -112,7 +112,7 @@ bool live_start_long(struct host *host);
 bool live_long_waits(const struct host *host);
 /* Returns true if a live result runs there, and requests wait for it. */
 bool live_long_wanted(const struct host *host);
-bool live_turn(struct host *host, uint64_t until_us);
+bool live_poll(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
 
 /* ---- submit.c ---- */

@@ -3,11 +3,11 @@
 
 #include "host/replica/replica.h"
 
-void limits_turn(struct host *host)
+void limits_poll(struct host *host)
 {
     if (host->machine.take_peaks == NULL || half_applied(host) || machine_busy(host)) return;
     struct machine_peaks peaks = host->machine.take_peaks(host->machine.context);
-    if (peaks.result_bytes == 0) return; /* No call has succeeded in this turn. */
+    if (peaks.result_bytes == 0) return; /* No call has succeeded in this iteration. */
     limit_peak_add(&host->requests->peaks.steps, peaks.steps, host->now_us);
     limit_peak_add(&host->requests->peaks.query_steps, peaks.query_steps, host->now_us);
     limit_peak_add(&host->requests->peaks.memory, peaks.memory_bytes, host->now_us);

@@ -500,7 +500,7 @@ void live_route(struct host *host, struct waiter *waiter)
     } else {
         /* a repair takes the state back for a moment */
         waiter->consistency = CONSISTENCY_LINEARIZABLE;
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
     }
 }
 
@@ -728,7 +728,7 @@ bool live_long_wanted(const struct host *host)
     return live != NULL && live->running != NULL && live->running->waiters.count > 0;
 }
 
-bool live_turn(struct host *host, uint64_t until_us)
+bool live_poll(struct host *host, uint64_t until_us)
 {
     live_catch_up(host);
     struct live *live = host->requests->live;

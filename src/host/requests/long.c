@@ -126,7 +126,7 @@ void long_query_ended(struct host *host)
     bool others = host->applied < host->committed || reads_wait(host) || snapshot_has_work(host);
     queries->running = 0;
     queries->floor = host->committed;
-    queries->rest_until_us =
+    queries->yield_until_us =
         others ? host->now_us + (host->now_us - host->background.began_us) / YIELD_DIVISOR : 0;
 }
 
@@ -139,7 +139,7 @@ static void start_query(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
     bool applies = !host->halted && repair_lets_apply(host->divergence, host->applied + 1);
-    if (host->now_us < queries->rest_until_us || (applies && host->applied < queries->floor))
+    if (host->now_us < queries->yield_until_us || (applies && host->applied < queries->floor))
         return;
     bool live = queries->live_next && live_start_long(host);
     if (!live && !start_plain(host)) live = live_start_long(host);
@@ -152,7 +152,7 @@ static bool is_wanted(const struct host *host)
     return applying_long(host) || long_running(host) != NULL || live_long_wanted(host);
 }
 
-bool long_turn(struct host *host, bool more)
+bool long_poll(struct host *host, bool more)
 {
     if (machine_busy(host) && !is_wanted(host)) background_interrupt(host);
     if (query_waits(host) && reads_may_run(host) && host->stop.stage < STOP_DRAINING)
@@ -166,7 +166,7 @@ bool long_turn(struct host *host, bool more)
 
 uint64_t long_wakes_us(const struct host *host)
 {
-    uint64_t query_us = host->requests->long_queries.rest_until_us;
+    uint64_t query_us = host->requests->long_queries.yield_until_us;
     return sooner(host->background.yield_until_us,
                   query_us > host->now_us && query_waits(host) ? query_us : 0);
 }

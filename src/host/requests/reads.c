@@ -1,5 +1,6 @@
 /*
- * Queries. All queries of a turn share one READ of the core and one confirmation by a majority.
+ * Queries. All queries of an iteration share one READ of the core and one confirmation by a
+ * majority.
  * Each of them runs when the state has applied the index that the core has given. A stale query
  * runs on the state as it is. Queries that accept the lease of the leader have their own round,
  * which needs no messages while the lease holds.
@@ -110,13 +111,13 @@ void reads_ready(struct host *host, const struct raft_effect *effect)
     histogram_observe(&host->monitor.timings.read_round, host->now_us - round->asked_us);
 }
 
-/* The queries are parked; a change of role routes them again at once. */
+/* The queries are suspended; a change of role routes them again at once. */
 void reads_failed(struct host *host, const struct raft_effect *effect)
 {
     struct round *round = round_find(&host->requests->reads, effect->read.context);
     round->answered = true;
     while (round->waiters.first != NULL)
-        park(host, round->waiters.first, retry_at(host));
+        suspend(host, round->waiters.first, retry_at(host));
 }
 
 void reads_abandon(struct host *host)
@@ -152,9 +153,9 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms
         waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
         waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 2));
     } else if (host->role == RAFT_LEADER || waiter->remote) {
-        park(host, waiter, retry_at(host));
+        suspend(host, waiter, retry_at(host));
     } else {
-        forward_or_park(host, waiter);
+        forward_or_suspend(host, waiter);
     }
 }
 
@@ -162,7 +163,7 @@ bool reads_wait_for_peer(struct host *host, struct waiter *waiter)
 {
     bool waits = waiter->remote && host->ports.peer_is_behind != NULL &&
                  host->ports.peer_is_behind(host->ports.context, &waiter->peer);
-    if (waits) park(host, waiter, host->now_us + PEER_PAUSE_US);
+    if (waits) suspend(host, waiter, host->now_us + PEER_PAUSE_US);
     return waits;
 }
 

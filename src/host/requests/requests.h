@@ -19,7 +19,7 @@ void live_selected(struct host *host, struct live_result *result,
                    const struct select_outcome *outcome);
 
 /* ---- forward.c ---- */
-void forward_or_park(struct host *host, struct waiter *waiter);
+void forward_or_suspend(struct host *host, struct waiter *waiter);
 /* Lets the leader end a FORWARDED SELECT. */
 void forward_withdraw(struct host *host, struct waiter *waiter);
 

@@ -110,7 +110,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
     enum limit limit = exceeded_limit(host, request);
     if (host->requests->arrivals_us == 0)
-        host->requests->arrivals_us = host_now(host); /* the clock is read once per turn */
+        host->requests->arrivals_us = host_now(host); /* the clock is read once per iteration */
     struct waiter *waiter =
         waiter_new(&host->waiters, host->requests->arrivals_us + timeout_ms * 1000);
     waiter->request_id = request_id;
@@ -154,12 +154,12 @@ static uint64_t full_until_us(const struct host *host)
     return since_us + timeouts_us(host, 1);
 }
 
-static void unpark_all(struct host *host)
+static void resume_all(struct host *host)
 {
-    struct waiter_list *parked = &host->waiters.lists[WAITER_PARKED];
+    struct waiter_list *suspended = &host->waiters.lists[WAITER_SUSPENDED];
     host->route_again = false;
-    while (parked->first != NULL)
-        waiter_move(&host->waiters, parked->first, WAITER_ARRIVED);
+    while (suspended->first != NULL)
+        waiter_move(&host->waiters, suspended->first, WAITER_ARRIVED);
     forward_reconsider(host);
 }
 
@@ -170,7 +170,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
     } else if (host->app_loaded) {
         reads_add(host, waiter);
     } else {
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
     }
 }
 
@@ -181,7 +181,7 @@ static void route_leading(struct host *host, struct waiter *waiter)
     } else if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (!host->app_loaded || (waiter->kind != REQUEST_QUERY && !host->time_known)) {
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
     } else if (waiter->kind == REQUEST_QUERY) {
         reads_add(host, waiter);
     } else {
@@ -224,11 +224,11 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
     else if (waiter->remote && host->role != RAFT_LEADER)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     else
-        forward_or_park(host, waiter);
+        forward_or_suspend(host, waiter);
 }
 
-/* Every attempt is routed. A command is proposed in that turn, or waits while this
- * node leads, and is routed again in the first turn in which it does not. So its entry has the
+/* Every attempt is routed. A command is proposed in that iteration, or waits while this
+ * node leads, and is routed again in the first iteration in which it does not. So its entry has the
  * fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
@@ -282,14 +282,14 @@ static void route(struct host *host, struct waiter *waiter)
                !host->halted && !disk_blocked(host)) {
         reads_add(host, waiter);
     } else {
-        forward_or_park(host, waiter);
+        forward_or_suspend(host, waiter);
         bool earlier = host->disk_full && full_until_us(host) < waiter->wake_us;
-        if (earlier && waiter->state == WAITER_PARKED)
+        if (earlier && waiter->state == WAITER_SUSPENDED)
             waiter_wake_at(&host->waiters, waiter, full_until_us(host));
     }
 }
 
-/* ---- deadlines and refusals ---- */
+/* ---- deadlines and rejections ---- */
 
 /* Names the limit that was reached and its value, so that users know what to change. */
 static void send_refusal(struct host *host, struct waiter *waiter)
@@ -352,7 +352,7 @@ static void expire(struct host *host, struct waiter *waiter)
         answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
     else if (state == WAITER_SELECTING || waiter->client_left)
         selects_expire(host, waiter);
-    else if (state == WAITER_PARKED)
+    else if (state == WAITER_SUSPENDED)
         answer_error(host, waiter, waiter->code, waiter->message);
     else
         answer_error(host, waiter, not_begun ? ERROR_UNAVAILABLE : ERROR_TIMEOUT,
@@ -383,10 +383,10 @@ void submit_route(struct host *host)
     struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
     host->requests->arrivals_us = 0;
     wake_due(host);
-    if (host->route_again) unpark_all(host);
+    if (host->route_again) resume_all(host);
     while (arrived->first != NULL && !host->dead)
         route(host, arrived->first);
-    propose_turn(host);
+    propose_poll(host);
     reads_ask(host);
 }
 

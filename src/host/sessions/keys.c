@@ -326,7 +326,7 @@ static void index_block(struct keys *keys)
     }
 }
 
-bool keys_tend(struct keys *keys)
+bool keys_index_slice(struct keys *keys)
 {
     if (keys->indexed < keys->first.position) keys->indexed = keys->first.position;
     if (keys_indexed(keys))
@@ -338,7 +338,7 @@ bool keys_tend(struct keys *keys)
 bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept)
 {
     while (!keys_indexed(keys))
-        keys_tend(keys);
+        keys_index_slice(keys);
     struct key_search search =
         key_index_search(&keys->index, hash_name(keys, name), keys->first.position);
     uint64_t position;

@@ -3,7 +3,7 @@
  * depends only on the entries applied and the replicated settings.
  *
  * A key is kept for at least idempotency_min_ms. After that it is forgotten when the keys fill
- * idempotency_bytes_max, or when it is older than idempotency_max_ms. A new key is refused only if
+ * idempotency_bytes_max, or when it is older than idempotency_max_ms. A new key is rejected only if
  * the keys that are younger than the minimum fill idempotency_bytes_max.
  *
  * A user has only a share: in each period of the minimum, a sixteenth of the room that young keys
@@ -92,7 +92,7 @@ void keys_add(struct keys *keys, const struct settings *settings, const uint8_t 
 /* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index
  * first. */
 bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept);
-/* A new key must be refused. */
+/* A new key must be rejected. */
 bool keys_full(const struct keys *keys, const struct settings *settings);
 /* Likewise. */
 bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer);
@@ -107,7 +107,7 @@ uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *setti
 
 /* Does a slice of the work on the index: filling it after a restore, or shrinking it. Returns false
  * if there was none. */
-bool keys_tend(struct keys *keys);
+bool keys_index_slice(struct keys *keys);
 static inline bool keys_indexed(const struct keys *keys) /* keys_find would be quick */
 {
     return keys->indexed >= keys->end.position;

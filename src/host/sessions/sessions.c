@@ -168,7 +168,7 @@ static void touch(struct sessions *sessions, struct session *session)
                  state_integer((int64_t)session->active_ms));
 }
 
-/* Finds and renews the entry's session. If its owner has no such session, writes the refusal and
+/* Finds and renews the entry's session. If its owner has no such session, writes the rejection and
  * returns null. */
 static struct session *use(struct sessions *sessions, const struct raft_entry *entry,
                            enum error_code *code, struct buffer *reply)
@@ -337,7 +337,7 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code,
                   entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
 }
 
-/* The sequence or key has a kept reply: a retry gets it, and any other command is refused. */
+/* The sequence or key has a kept reply: a retry gets it, and any other command is rejected. */
 static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code,
                    struct buffer *reply)
 {

@@ -6,20 +6,20 @@
  * A SESSION entry opens a session, whose id is the entry's index plus a random offset of the
  * cluster (offsets.h). A command with (session, sequence) is run once: the same sequence again gets
  * the first reply and code. The replies of the newest `session_window` sequences are kept, so a
- * client may have that many commands in flight, in any order. An older sequence is refused
+ * client may have that many commands in flight, in any order. An older sequence is rejected
  * (SEQUENCE_TOO_OLD), because nobody knows whether it was done. A session that is not used for
  * session_timeout_ms of the replicated time expires. Its id is never used again, so later commands
- * with it are refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
+ * with it are rejected (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
  * expires.
  *
  * Sessions and keys belong to the owner in the entry's provenance (raft/provenance.h). For
  * any other owner a session does not exist, and an equal key is another key.
  *
- * Only final replies are kept (reply_is_final). After a refusal that means "try again", the
+ * Only final replies are kept (reply_is_final). After a rejection that means "try again", the
  * sequence or key is as free as before.
  *
  * A command gets a kept reply if it comes from the same request, and either has the same bytes or
- * was made by a handler from the same inputs (script/api/retries.c). Any other command is refused
+ * was made by a handler from the same inputs (script/api/retries.c). Any other command is rejected
  * (IDEMPOTENCY_CONFLICT).
  *
  * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence).
@@ -29,7 +29,7 @@
  * exceed a limit of bytes by its own size. At sessions_max or session_bytes_max the least recently
  * used sessions are evicted, which ends them as if they had expired. A session that was used within
  * SESSION_IDLE_MS is never evicted, so that too many busy clients do not evict each other for ever.
- * The new command or session is then refused (OVERLOADED).
+ * The new command or session is then rejected (OVERLOADED).
  *
  * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor,
  * owner, rank, replies}}, shares}, with an incremental hash and canonical bytes. The list of

@@ -300,7 +300,7 @@ static void adopt(struct host *host)
     tables_submit(host, &(struct tables_job){.kind = TABLES_ADOPT});
 }
 
-void copies_turn(struct host *host)
+void copies_poll(struct host *host)
 {
     struct tables *tables = host->tables;
     struct fetch *fetch = &tables->fetch;

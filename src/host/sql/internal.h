@@ -23,7 +23,7 @@ struct tables {
     raft_index synced;
     uint64_t unused_bytes; /* within the file */
     /* no write that can wait begins before the first, and no job before the second */
-    uint64_t rest_until_us, again_us;
+    uint64_t next_write_us, again_us;
     uint64_t generation;
     /* this other file may exist, and is deleted when it is no longer used */
     bool exists[TABLES_FILES];
@@ -97,17 +97,17 @@ bool copies_admit(struct host *host, const struct raft_message *message);
 void copies_arriving(struct host *host, const char *from);
 void copies_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);
-void copies_turn(struct host *host);
+void copies_poll(struct host *host);
 
 /* ---- selects.c ---- */
 /* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
 bool selects_end_soon(struct host *host, struct waiter *waiter);
 void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
-bool selects_turn(struct host *host);
+bool selects_poll(struct host *host);
 void selects_deinit(struct host *host);
 
 /* ---- tables.c ---- */
-bool sql_turn(struct host *host); /* Starts the SELECTs, copies and writes that are due. */
+bool sql_poll(struct host *host); /* Starts the SELECTs, copies and writes that are due. */
 uint64_t sql_wakes_us(const struct host *host);
 void tables_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);

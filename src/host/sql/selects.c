@@ -202,7 +202,7 @@ void selects_deinit(struct host *host)
 }
 
 /* A copy of the tables may take minutes. Meanwhile the leader can answer. */
-static void turn_away(struct host *host, struct select *select)
+static void send_elsewhere(struct host *host, struct select *select)
 {
     struct waiter *waiter = waiter_of(host, select);
     struct select_outcome outcome = {.code = ERROR_UNAVAILABLE};
@@ -212,7 +212,7 @@ static void turn_away(struct host *host, struct select *select)
         live_selected(host, select->result, &outcome);
     else if (waiter != NULL && host->role != RAFT_LEADER && !waiter->remote &&
              waiter->consistency != CONSISTENCY_STALE)
-        forward_or_park(host, waiter);
+        forward_or_suspend(host, waiter);
     else if (waiter != NULL)
         answer(host, waiter, outcome.code, buffer_slice(&outcome.body));
     buffer_deinit(&outcome.body);
@@ -234,7 +234,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         tables_discard(host, error.text);
     }
     select->started = false;
-    if (!same_file || !host_tables(host).readable) return; /* selects_turn starts it again */
+    if (!same_file || !host_tables(host).readable) return; /* selects_poll starts it again */
     count(host, select, outcome);
     if (select->result != NULL)
         live_selected(host, select->result, outcome);
@@ -245,7 +245,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
 
 /* A query runs again after a deploy, because its statement may no longer fit the tables, and also
  * if the state is no longer trusted. live.c ends the live results in both cases. */
-bool selects_turn(struct host *host)
+bool selects_poll(struct host *host)
 {
     const struct host_tables tables = host_tables(host);
     /* Live queries pass on a rejection in the next iteration of the event loop. */
@@ -259,7 +259,7 @@ bool selects_turn(struct host *host)
             arrive_again(host, waiter);
             selects_cancel(host, select->job.token);
         } else if (tables.lacking) {
-            turn_away(host, select);
+            send_elsewhere(host, select);
         } else if (!select->started && tables.reached < select->index) {
             if (host->tables->wanted < select->index) host->tables->wanted = select->index;
         } else if (!select->started) {

@@ -43,7 +43,7 @@
 #include <inttypes.h>
 
 /* between two writes that nobody waits for, so that batches are large */
-#define REST_US 20000
+#define WRITE_INTERVAL_US 20000
 /* with so many bytes of changes unwritten, a leader proposes nothing */
 #define BEHIND_BYTES   (4u << 20)
 #define BEHIND_SHARE   16 /* or with this share of uncommitted_bytes_max, if that is less */
@@ -258,7 +258,7 @@ static void write_next(struct host *host, uint64_t copy)
         memcpy(&job, tables->queue.data, sizeof job);
     job.sync = tables->to_sync > tables->synced;
     job.copy = copy;
-    tables->rest_until_us = host->now_us + REST_US;
+    tables->next_write_us = host->now_us + WRITE_INTERVAL_US;
     tables->long_us = host->now_us + (timeouts_us(host, 1) / 2 << tables->long_writes);
     tables_submit(host, &job);
 }
@@ -287,7 +287,7 @@ static bool write_is_due(const struct host *host)
     const struct tables *tables = host->tables;
     if (tables->to_sync > tables->synced && tables->to_sync <= host->applied) return true;
     if (tables->first == 0) return false;
-    return has_backlog(tables) || host->now_us >= tables->rest_until_us ||
+    return has_backlog(tables) || host->now_us >= tables->next_write_us ||
            tables->wanted >= tables->first || tables->pending.size >= behind_bytes(host) / 2;
 }
 
@@ -334,13 +334,13 @@ static void note_lack(struct host *host)
             tables->file.index, tables->base);
 }
 
-bool sql_turn(struct host *host)
+bool sql_poll(struct host *host)
 {
     struct tables *tables = host->tables;
     if (tables->exists[TABLES_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
-    bool more = selects_turn(host);
-    copies_turn(host);
+    bool more = selects_poll(host);
+    copies_poll(host);
     bool waited = !tables_let_apply(host), refused = !tables_let_propose(host);
     if (tables->restores && tables->open && !tables->discards &&
         tables->file.index >= tables->restored.index)
@@ -366,8 +366,8 @@ uint64_t sql_wakes_us(const struct host *host)
     const struct tables *tables = host->tables;
     if (!tables->active) return 0;
     uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
-    if (tables->first != 0 && tables->rest_until_us > host->now_us)
-        at_us = sooner(at_us, tables->rest_until_us);
+    if (tables->first != 0 && tables->next_write_us > host->now_us)
+        at_us = sooner(at_us, tables->next_write_us);
     if (host_runs(host) && tables->fetch.again_us > host->now_us)
         at_us = sooner(at_us, tables->fetch.again_us);
     if (tables->long_us > host->now_us) at_us = sooner(at_us, tables->long_us);

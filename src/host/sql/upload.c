@@ -4,7 +4,7 @@
  * a new file, and a piece without bytes ends it. The commit of the restore makes that file the
  * node's. A node that lacks it fetches a copy from the others.
  *
- * A request is parked while the disk works, and is then routed again. So a repeated piece is
+ * A request is suspended while the disk works, and is then routed again. So a repeated piece is
  * harmless.
  */
 #include "host/sql/internal.h"
@@ -30,7 +30,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
         answer_error(host, waiter, ERROR_BAD_REQUEST,
                      "the tables of a backup are sent as {bytes, id, offset}");
     } else if (upload->busy) {
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
     } else if (in_use || id != upload->id || job.offset > upload->size) {
         answer_error(host, waiter, ERROR_CONFLICT,
                      "another restore is under way, or this node has restarted: try again");
@@ -49,7 +49,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
         upload->busy = host->tables->exists[TABLES_OF_BACKUP] = true;
         upload->checked.index = 0;
         tables_submit(host, &job);
-        park(host, waiter, waiter->deadline_us);
+        suspend(host, waiter, waiter->deadline_us);
     }
 }
 

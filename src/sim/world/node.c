@@ -380,7 +380,7 @@ static void end_of_call(struct sim_node *node)
 static void turn(struct sim_node *node)
 {
     node->inside = true;
-    bool more = host_turn(node->host);
+    bool more = host_iterate(node->host);
     if (node->front && !node->dying) more |= node->sim->options.front->turn(node->front);
     end_of_call(node);
     if (!more || !node->host || node->turn_scheduled || node->sim->over) return;
