@@ -62,6 +62,8 @@ static void on_read_log(struct host *host, const struct raft_effect *effect)
 
 static void on_role(struct host *host, const struct raft_effect *effect)
 {
+    assert(effect->role.term >= host->term);
+    assert(effect->role.role != RAFT_LEADER || is_self(host, effect->role.leader.text));
     bool was_leader = host->role == RAFT_LEADER;
     bool new_leader =
         !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term;

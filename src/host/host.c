@@ -553,6 +553,10 @@ static bool maintain(struct host *host, bool more)
 
 static void finish(struct host *host)
 {
+    assert(host->persist_done <= host->persist_given);
+    assert(host->applied <= host->committed);
+    assert(host->apply->reported <= host->applied);
+    assert(!host->restoring || !machine_busy(host));
     stop_poll(host);
     submit_send_refusals(host);
     update_ready(host);

@@ -31,6 +31,7 @@
 #include "host/replica/snapshot.h"
 #include "host/sql/sql.h"
 
+#include <assert.h>
 #include <inttypes.h>
 
 #define RESTORE_TIMEOUT_MS 120000
@@ -353,6 +354,7 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
     if (host->dead) return code;
     if (code != ERROR_OK) return give_up(host, &error);
     staged->offset += bytes.size;
+    assert(staged->offset <= staged->meta.size);
     return apply_done(host, "bytes", staged->offset);
 }
 

@@ -2,6 +2,7 @@
  * routed again. */
 #include "host/core/core.h"
 
+#include <assert.h>
 #include <stdio.h>
 
 bool admin_request_read(const struct waiter *waiter, struct slice *action, struct slice *arguments)
@@ -22,6 +23,7 @@ bool is_admin_action(const struct waiter *waiter, const char *action, struct sli
 
 void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 {
+    assert(waiter->state != WAITER_ANSWERED);
     waiter->code = ERROR_UNAVAILABLE;
     waiter->message = "no leader with the app was found in time: it was not done";
     waiter_move(&host->waiters, waiter, WAITER_SUSPENDED);
@@ -30,6 +32,10 @@ void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 
 void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term)
 {
+    assert(index > host->applied);
+    /* propose_give_up relies on this order */
+    assert(host->waiters.lists[WAITER_PROPOSED].last == NULL ||
+           host->waiters.lists[WAITER_PROPOSED].last->term <= term);
     waiter_move(&host->waiters, waiter, WAITER_PROPOSED);
     waiter->number = index;
     waiter->term = term;
@@ -38,6 +44,7 @@ void await_entry(struct host *host, struct waiter *waiter, raft_index index, raf
 
 void arrive_again(struct host *host, struct waiter *waiter)
 {
+    assert(waiter->state != WAITER_ANSWERED);
     waiter->term = 0;
     waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
@@ -74,6 +81,7 @@ static bool is_refusal(const struct reply *reply)
 /* If an earlier attempt may have been done, a rejection of the last one is not the outcome. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
 {
+    assert(!host->stepping); /* an effect uses answer_later */
     struct reply reply = {code, body};
     if (waiter->uncertain && is_refusal(&reply)) {
         char text[128];

@@ -14,6 +14,7 @@
 #include "host/divergence/divergence.h"
 #include "host/replica/replica.h"
 
+#include <assert.h>
 #include <string.h>
 
 /* The request being carried out. Strings are borrowed from its body. */
@@ -515,6 +516,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
 
 void admin_run(struct host *host, struct waiter *waiter)
 {
+    assert(host_is_leader(host));
     struct task task = {.host = host, .waiter = waiter};
     struct slice name = {0};
     bool valid = admin_request_read(waiter, &name, &task.arguments);
@@ -566,6 +568,7 @@ bool admin_may_edit(struct host *host)
 enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
                            const char *value)
 {
+    assert(host->role == RAFT_LEADER);
     struct raft_configuration wanted = {0};
     raft_configuration_copy(&wanted, host->status.configuration);
     struct raft_configure change = {.expected = host->status.configuration_index,

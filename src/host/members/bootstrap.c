@@ -173,6 +173,7 @@ void bootstrap_deinit(struct host *host)
 
 static void store(struct host *host)
 {
+    assert(host->identity.cluster == 0); /* a node joins one cluster in its life */
     host->bootstrap->stage = BOOTSTRAP_STORING;
     host->bootstrap->cluster = host_cluster_of(buffer_slice(&host->first_configuration));
     host->ports.bootstrap(host->ports.context, buffer_slice(&host->first_configuration),
@@ -191,6 +192,7 @@ void bootstrap_stored(struct host *host)
 
 void core_start(struct host *host, const struct raft_durable *durable)
 {
+    assert(host->raft == NULL);
     const struct raft_settings settings = core_settings(host);
     host->raft = raft_new(host->identity.id, &settings);
     struct raft_event event = {.type = RAFT_EVENT_START};

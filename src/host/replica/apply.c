@@ -241,6 +241,8 @@ enum error_code apply_call(struct host *host, const struct raft_entry *entry,
                                                    const struct raft_entry *entry,
                                                    enum error_code code))
 {
+    assert(!machine_busy(host));
+    assert(!host->restoring);
     struct apply *apply = host->apply;
     uint64_t hash = host->app_loaded ? host->machine.hash(host->machine.context) : 0;
     apply->entry = *entry;
@@ -506,6 +508,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;
+        assert(entry->index == host->applied + 1);
         raft_index index = entry->index;
         apply_entry(host, entry);
         /* at least one slice per iteration */

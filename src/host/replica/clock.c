@@ -20,6 +20,7 @@
  */
 #include "host/replica/internal.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #define CORRECTION 100 /* fraction of the passed time by which a difference is reduced */
@@ -36,6 +37,7 @@ int64_t clock_offset_us(const struct host *host, uint64_t time_ms)
 /* Returns the corrected time that has passed since clock->since_us. */
 static uint64_t passed_us(const struct host *host)
 {
+    assert(host->now_us >= host->clock->since_us);
     const struct clock *clock = host->clock;
     uint64_t passed = host->now_us - clock->since_us, max = (uint64_t)llabs(clock->correction_us);
     uint64_t correction = passed / CORRECTION < max ? passed / CORRECTION : max;
@@ -103,6 +105,8 @@ void clock_note(struct host *host, uint64_t stamp_ms)
 
 void clock_correct(struct host *host)
 {
+    assert(host->role == RAFT_LEADER);
+    assert(host->clock->min_us <= host->clock->max_us); /* any two majorities overlap */
     struct clock *clock = host->clock;
     rebase(host);
     int64_t behind_us = clock->min_us - clock_replicated_us(host);

@@ -7,6 +7,8 @@
 #include "host/divergence/divergence.h"
 #include "host/sql/sql.h"
 
+#include <assert.h>
+
 #define SMALL_COMMAND_BYTES 1024 /* larger commands are rejected while disk space is low */
 
 static struct raft_entry *batch_entry(struct host *host, size_t i)
@@ -80,6 +82,7 @@ static void refuse_for_space(struct host *host)
 
 static enum error_code propose_batch(struct host *host, size_t count)
 {
+    assert(count > 0);
     struct raft_event event = {.type = RAFT_EVENT_PROPOSE};
     uint64_t time_ms = clock_ms(host);
     for (size_t i = 0; i < count; i++) {
@@ -105,6 +108,8 @@ static void batch_accepted(struct host *host, size_t count)
 {
     for (size_t i = 0; i < count; i++) {
         struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first;
+        /* it is the waiter of that entry */
+        assert(waiter->body.blob == host->batch->entries[i].payload.blob);
         if (!waiter_is_deduplicated(waiter)) waiter_drop_body(waiter);
         await_entry(host, waiter, host->batch->entries[i].index, host->batch->entries[i].term);
     }

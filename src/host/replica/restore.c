@@ -135,6 +135,7 @@ static void settle_waiters(struct host *host, raft_index index)
 
 static void restored(struct host *host)
 {
+    assert(host->restore->meta.index <= host->committed);
     struct restore *restore = host->restore;
     host->restoring = false;
     host->applied = host->apply->reported = restore->meta.index;

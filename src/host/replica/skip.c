@@ -31,6 +31,7 @@
 
 #include "base/memory.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -93,6 +94,7 @@ bool skip_due(const struct host *host, raft_index index)
 
 static void halt(struct host *host, const struct raft_entry *entry)
 {
+    assert(entry->index == host->applied + 1);
     struct skips *skips = host->skips;
     if (host->halted) return;
     host->halted = true;

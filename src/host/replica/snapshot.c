@@ -186,6 +186,9 @@ void snapshot_begin_parts(struct host *host)
 
 void snapshot_open(struct host *host)
 {
+    assert(host->snapshots->stage == SNAPSHOT_NONE);
+    assert(!half_applied(host)); /* a snapshot has whole entries only */
+    assert(!host->restoring);
     struct snapshots *snapshots = host->snapshots;
     audit_abandon(host);
     raft_snapshot_prepare(host->raft, host->applied, &snapshots->meta, &snapshots->configuration);
@@ -523,6 +526,8 @@ static void compact_last(struct host *host)
 
 static void taken(struct host *host, uint64_t size)
 {
+    assert(host->snapshots->stage == SNAPSHOT_FINISHING);
+    assert(host->snapshots->log_bytes >= host->snapshots->begun_bytes);
     struct snapshots *snapshots = host->snapshots;
     snapshots->stage = SNAPSHOT_NONE;
     snapshots->meta.size = size;
@@ -556,6 +561,7 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
     if (report->code != ERROR_OK) {
         refused(host, report->code);
     } else if (report->kind == HOST_SNAPSHOT_WRITE) {
+        assert(snapshots->given > 0);
         snapshots->given--;
     } else if (report->kind == HOST_SNAPSHOT_FINISH) {
         taken(host, report->offset);

@@ -12,6 +12,7 @@
 #include "host/backup/backup.h"
 #include "host/divergence/divergence.h"
 
+#include <assert.h>
 #include <inttypes.h>
 
 #define REPORTS_MAX 10 /* failures per second that are logged and become events */
@@ -74,6 +75,7 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
 
 void timers_fire(struct host *host, const struct raft_entry *entry)
 {
+    assert(host->timers_due_ms <= host->system->clock_ms);
     host->apply->timers.hash = host_applied(host).state_hash;
     host->timers_firing = true;
     host->apply->timers.skips = skip_due(host, entry->index);

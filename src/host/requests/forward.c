@@ -15,6 +15,7 @@
 
 #include "host/members/members.h"
 
+#include <assert.h>
 #include <string.h>
 
 #define ATTEMPTS_COUNTED 8
@@ -34,6 +35,8 @@ static uint32_t remaining_ms(const struct host *host, const struct waiter *waite
  * then. Each attempt of a command may cost an entry, so its waiting time doubles. */
 static void send_request(struct host *host, struct waiter *waiter)
 {
+    assert(waiter->state == WAITER_FORWARDED);
+    assert(waiter->body.blob != NULL);
     struct request request = {
         .kind = waiter->kind,
         .consistency = waiter->consistency,
@@ -62,6 +65,8 @@ void forward_withdraw(struct host *host, struct waiter *waiter)
 
 static void send_forward(struct host *host, struct waiter *waiter)
 {
+    assert(!waiter->remote); /* a request travels at most one hop */
+    assert(waiter->fence == 0 || waiter->kind == REQUEST_QUERY);
     waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
     waiter->peer = host->leader;
     waiter->term = host->term;

@@ -14,6 +14,8 @@
 #include "host/divergence/divergence.h"
 #include "host/replica/snapshot.h"
 
+#include <assert.h>
+
 /* ---- plain queries ---- */
 
 struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
@@ -122,6 +124,7 @@ static bool snapshot_has_work(const struct host *host)
 
 void long_query_ended(struct host *host)
 {
+    assert(!machine_busy(host));
     struct long_queries *queries = &host->requests->long_queries;
     bool others = host->applied < host->committed || reads_wait(host) || snapshot_has_work(host);
     queries->running = 0;

@@ -55,6 +55,7 @@ void reads_add(struct host *host, struct waiter *waiter)
         skip_refuse(host, waiter);
     } else {
         if (*round == NULL) *round = round_new(reads);
+        assert(!(*round)->answered); /* a query never joins a round that began before it */
         host->counters.reads++;
         waiter_move_to(&host->waiters, waiter, WAITER_READING, &(*round)->waiters);
     }
@@ -205,6 +206,7 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
 
 static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
+    assert(reads_may_run(host));
     struct buffer *reply = &host->reply;
     struct select_query select;
     if (!reads_admit(host, waiter, min_ms)) return;

@@ -16,6 +16,7 @@
 #include "host/members/members.h"
 #include "host/replica/replica.h"
 
+#include <assert.h>
 #include <inttypes.h>
 
 #define PIECE_BYTES_MIN 4096
@@ -256,6 +257,7 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
 static void received(struct host *host, const struct tables_job *job,
                      const struct tables_report *report)
 {
+    assert(host->tables->fetch.writing > 0);
     struct fetch *fetch = &host->tables->fetch;
     fetch->writing--;
     fetch->moved_us = host->now_us;

@@ -17,6 +17,8 @@
 #include "host/divergence/divergence.h"
 #include "host/requests/requests.h"
 
+#include <assert.h>
+
 /* TCP does not tell a client that has left from one that has only stopped sending */
 #define CLIENT_LEFT_US 1000000
 
@@ -93,6 +95,7 @@ static void count(struct host *host, const struct select *select,
 uint64_t selects_start(struct host *host, const struct select_query *query,
                        struct live_result *result)
 {
+    assert(!half_applied(host));
     struct selects *selects = &host->tables->selects;
     write_select(host, query);
     size_t size = host->scratch.size;
@@ -263,6 +266,7 @@ bool selects_poll(struct host *host)
         } else if (!select->started && tables.reached < select->index) {
             if (host->tables->wanted < select->index) host->tables->wanted = select->index;
         } else if (!select->started) {
+            assert(tables.readable);
             select->started = true;
             select->started_us = host->now_us;
             select->generation = tables.generation;

@@ -55,6 +55,8 @@
 
 void tables_submit(struct host *host, const struct tables_job *job)
 {
+    /* one job at a time changes the file */
+    assert(job->kind > TABLES_RESTORE || !host->tables->busy);
     host->tables->busy |= job->kind <= TABLES_RESTORE;
     host->tables->open &= job->kind > TABLES_RESTORE || job->kind == TABLES_WRITE;
     host->ports.tables(host->ports.context, job);
@@ -441,6 +443,7 @@ static void refused(struct host *host, const struct tables_job *job, const struc
 void tables_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report)
 {
+    assert(host->tables->busy);
     struct tables *tables = host->tables;
     tables->busy = false;
     if (report->error.code != ERROR_OK)
@@ -463,6 +466,7 @@ void tables_reported(struct host *host, const struct tables_job *job,
 void tables_queued(struct host *host, const struct tables_job *job,
                    const struct tables_report *report)
 {
+    assert(host->tables->queuing);
     struct tables *tables = host->tables;
     if (report->error.code != ERROR_OK) {
         refused(host, job, &report->error);
