@@ -114,6 +114,17 @@ describe("the health rules", function()
     assert.equal("", problems(status))
   end)
 
+  it("report a server that has another release of Lua than the leader", function()
+    local status = healthy()
+    status.configuration[2].lua = "5.4.4"
+    assert.equal("", problems(status))
+    status.configuration[2].lua = "5.4.6"
+    assert.matches(
+      "^lua n2: has Lua 5.4.6, n1 has 5.4.4: .*install one release$",
+      problems(status)
+    )
+  end)
+
   it("treat a replicated time as a note unless it is more than a minute ahead", function()
     local status = healthy()
     for off_ms, text in pairs {
