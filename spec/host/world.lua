@@ -114,7 +114,7 @@ local function machine_of(node)
   node.machine = machine
   -- A command or query that begins with "long" runs in the background until the spec calls
   -- host:background_done().
-  local function postponed() return machine.pace == "foreground" or node.host:interrupted() end
+  local function postponed() return machine.runs_in == "foreground" or node.host:interrupted() end
   return {
     configure = not node.options.no_configure and function(settings)
       machine.settings = settings
@@ -161,7 +161,7 @@ local function machine_of(node)
     end,
     restore_feed = function(bytes) return files.machine_feed(machine, bytes) end,
     restore_finish = function(entry, hash) return files.machine_finish(machine, entry, hash) end,
-    pace = function(pace) machine.pace = pace end,
+    set_run_limits = function(where) machine.runs_in = where end,
     -- A bundle with "N steps" runs in the background for N calls of Node:migrate.
     upgrade = function(entry, bundle)
       assert(not machine.staged, "an upgrade begins while a state is staged")
@@ -170,7 +170,7 @@ local function machine_of(node)
       if bundle:match "BROKEN" then
         return "script_error", "fsm.lua:1: it is broken", from, to
       end
-      machine.upgrade = steps and machine.pace == "foreground" and { left = steps } or nil
+      machine.upgrade = steps and machine.runs_in == "foreground" and { left = steps } or nil
       if steps and postponed() then return "timeout", "it is long", from, to end
       if not steps and node.on_upgrade then node.on_upgrade() end
       if bundle:match "EXHAUST" and not node.strong then

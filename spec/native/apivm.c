@@ -134,7 +134,7 @@ static int new_fixture(lua_State *L)
                                     .respond = respond,
                                     .get_report = get_report,
                                     .log = write_log,
-                                    .budget_ms = 50,
+                                    .time_limit_ms = 50,
                                     .memory_max = (size_t)1 << 30};
     fixture->api = api_new(&ports);
     return 1;

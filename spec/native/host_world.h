@@ -549,12 +549,12 @@ static inline enum error_code machine_upgrade(void *context, const struct machin
 }
 
 /* The Lua function gets "foreground" or "background". */
-static inline void machine_pace(void *context, struct machine_pace pace)
+static inline void machine_set_run_limits(void *context, struct machine_run_limits limits)
 {
     struct world *world = context;
-    world->interrupt = pace.interrupt;
-    lua_pushstring(begin(world, MACHINE, "pace"),
-                   pace.interrupt != NULL ? "background" : "foreground");
+    world->interrupt = limits.interrupt;
+    lua_pushstring(begin(world, MACHINE, "set_run_limits"),
+                   limits.interrupt != NULL ? "background" : "foreground");
     call(world, 1, 0);
 }
 
@@ -675,7 +675,7 @@ static const struct machine world_machine = {
     .restore_feed = machine_restore_feed,
     .restore_finish = machine_restore_finish,
     .upgrade = machine_upgrade,
-    .pace = machine_pace,
+    .set_run_limits = machine_set_run_limits,
     .stage_begin = machine_stage_begin,
     .stage_feed = machine_stage_feed,
     .stage_take = machine_stage_take,

@@ -72,69 +72,70 @@ static int machine_fail_allocation(lua_State *L)
 
 /* ---- long calls, as a host makes them ---- */
 
-/* These belong to the machine that was paced last. */
-static struct machine unpaced;
-static struct machine_pace foreground;
+/* These belong to the machine whose run limits were set last. */
+static struct machine unlimited;
+static struct machine_run_limits foreground;
 static atomic_bool interrupt;
 static lua_Integer repeated;
 
 /* Makes a call, and repeats it in the background if it was too long. */
-#define PACED(call) \
-    enum error_code code = unpaced.call; \
+#define RETRYING(call) \
+    enum error_code code = unlimited.call; \
     if (code != ERROR_TIMEOUT) return code; \
     repeated++; \
-    unpaced.pace(fsm, (struct machine_pace){.interrupt = &interrupt}); \
-    code = unpaced.call; \
-    unpaced.pace(fsm, foreground); \
+    unlimited.set_run_limits(fsm, (struct machine_run_limits){.interrupt = &interrupt}); \
+    code = unlimited.call; \
+    unlimited.set_run_limits(fsm, foreground); \
     return code
 
-static enum error_code paced_apply(void *fsm, const struct machine_entry *entry, struct slice body,
-                                   struct buffer *reply)
+static enum error_code retrying_apply(void *fsm, const struct machine_entry *entry,
+                                      struct slice body, struct buffer *reply)
 {
-    PACED(apply(fsm, entry, body, reply));
+    RETRYING(apply(fsm, entry, body, reply));
 }
 
 static enum error_code repeat_query(void *fsm, struct slice body, struct buffer *reply)
 {
-    PACED(query(fsm, body, reply));
+    RETRYING(query(fsm, body, reply));
 }
 
 /* An interrupted query has no reply, and the binding needs one. */
-static enum error_code paced_query(void *fsm, struct slice body, struct buffer *reply)
+static enum error_code retrying_query(void *fsm, struct slice body, struct buffer *reply)
 {
     enum error_code code = repeat_query(fsm, body, reply);
     if (code == ERROR_TIMEOUT) buffer_append_byte(reply, 0xc0);
     return code;
 }
 
-static enum error_code paced_fire(void *fsm, const struct machine_entry *entry, bool skip,
-                                  struct machine_timer *timer, struct buffer *reply)
+static enum error_code retrying_fire(void *fsm, const struct machine_entry *entry, bool skip,
+                                     struct machine_timer *timer, struct buffer *reply)
 {
-    PACED(fire(fsm, entry, skip, timer, reply));
+    RETRYING(fire(fsm, entry, skip, timer, reply));
 }
 
-static enum error_code paced_upgrade(void *fsm, const struct machine_entry *entry,
-                                     struct slice bundle, struct machine_versions *versions,
-                                     struct error *error)
+static enum error_code retrying_upgrade(void *fsm, const struct machine_entry *entry,
+                                        struct slice bundle, struct machine_versions *versions,
+                                        struct error *error)
 {
-    PACED(upgrade(fsm, entry, bundle, versions, error));
+    RETRYING(upgrade(fsm, entry, bundle, versions, error));
 }
 
-/* machine:pace(steps, interrupts, us) -> how many calls were repeated since the last time. From now
- * on, calls get so many steps, and microseconds, in the foreground. With `interrupts`, they are
+/* machine:set_run_limits(steps, interrupts, us) -> how many calls were repeated since the last
+ * time. From now on, calls get so many steps, and microseconds, in the foreground. With
+ * `interrupts`, they are
  * interrupted in the background. */
-static int machine_pace(lua_State *L)
+static int machine_set_run_limits(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     foreground.steps_max = (uint64_t)luaL_checkinteger(L, 2);
     foreground.us_max = (uint64_t)luaL_optinteger(L, 4, 0);
     atomic_store(&interrupt, lua_toboolean(L, 3));
-    if (self->machine.apply != paced_apply) unpaced = self->machine;
-    unpaced.pace(self->fsm, foreground);
-    self->machine.apply = paced_apply;
-    self->machine.query = paced_query;
-    self->machine.fire = paced_fire;
-    self->machine.upgrade = paced_upgrade;
+    if (self->machine.apply != retrying_apply) unlimited = self->machine;
+    unlimited.set_run_limits(self->fsm, foreground);
+    self->machine.apply = retrying_apply;
+    self->machine.query = retrying_query;
+    self->machine.fire = retrying_fire;
+    self->machine.upgrade = retrying_upgrade;
     lua_pushinteger(L, repeated);
     repeated = 0;
     return 1;
@@ -206,7 +207,7 @@ int luaopen_native_machine(lua_State *L)
         {"steps", machine_steps},
         {"has", machine_has},
         {"fail_allocation", machine_fail_allocation},
-        {"pace", machine_pace},
+        {"set_run_limits", machine_set_run_limits},
         {"stage_begin", machine_stage_begin},
         {"stage_feed", machine_stage_feed},
         {"stage_take", machine_stage_take},

@@ -66,7 +66,7 @@ struct machine_peaks {
 };
 
 /* How long a call may run. All zero: until its end. */
-struct machine_pace {
+struct machine_run_limits {
     uint64_t steps_max;           /* in the foreground: about so many VM instructions */
     uint64_t us_max;              /* and about so much time, unless this is 0 */
     const atomic_bool *interrupt; /* in the background: until another thread sets this */
@@ -94,7 +94,7 @@ struct machine {
      * such as the names of the app's commands, takes effect with the next call of this function. A
      * call that is interrupted returns TIMEOUT, too. An interrupted apply or fire may be done in
      * part, so that only restore_begin may follow. */
-    void (*pace)(void *context, struct machine_pace pace);
+    void (*set_run_limits)(void *context, struct machine_run_limits limits);
 
     /* Loads the app's code from a bundle (script/bundle.h) and creates the first state with its
      * init(config); config is one msgpack value. OK, or SCRIPT with the reason: nothing is loaded,

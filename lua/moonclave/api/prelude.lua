@@ -4,7 +4,7 @@
 -- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
 -- luacheck: globals moonclave null sleep print
 local native, WAIT = ...
-local unpark, watch, library = native.unpark, native.watch, native.library
+local unpark, limit_time, library = native.unpark, native.limit_time, native.library
 local registry, loaded = debug.getregistry(), package.loaded
 
 -- The C code finds these by their names (src/script/api/internal.h).
@@ -108,10 +108,10 @@ function coroutine.resume(co, ...)
   return pass(co, resume(co, ...))
 end
 
-function coroutine.create(f) return watch(create(f)) end
+function coroutine.create(f) return limit_time(create(f)) end
 
 function coroutine.wrap(f)
-  local co = watch(create(f))
+  local co = limit_time(create(f))
   return function(...) return raise(pass(co, resume(co, ...))) end
 end
 

@@ -1,7 +1,7 @@
 -- Long commands and queries run in the background, while Raft goes on and other work gets its turn.
 local world = require "host.world"
 
-local function busy(node) return node.machine.pace == "background" end
+local function busy(node) return node.machine.runs_in == "background" end
 
 local function finish(w, ...)
   for _, node in ipairs { ... } do

@@ -33,7 +33,7 @@ describe("a long list", function()
           command_steps_max = 10000,
           state_bytes_max = 1 << 30,
         }
-        machine:pace(10000)
+        machine:set_run_limits(10000)
         for _, code in ipairs {
           "table.remove(l, 1)",
           "table.insert(l, 1, 0)",
@@ -45,7 +45,7 @@ describe("a long list", function()
         } do
           run(machine, ("for i = 1, 20 do %s end"):format(code))
         end
-        assert.equal(0, machine:pace(10000))
+        assert.equal(0, machine:set_run_limits(10000))
         assert.same({ 5000, 20001 }, run(machine, "return { expires(l, 15000), count(l) }"))
       end
     )

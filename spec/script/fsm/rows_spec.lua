@@ -302,11 +302,11 @@ describe("ctx.sql.put", function()
   )
 
   it("writes each row once when the command is repeated in the background", function()
-    local whole, paced, code =
+    local whole, limited, code =
       new(), new(), "for n = 1, 300 do put('entries', { account = 'a', n = n }) end"
-    paced:pace(2500)
-    assert.same({ run(whole, code) }, { run(paced, code) })
-    assert.same({ 1, whole:hash() }, { paced:pace(2500), paced:hash() })
+    limited:set_run_limits(2500)
+    assert.same({ run(whole, code) }, { run(limited, code) })
+    assert.same({ 1, whole:hash() }, { limited:set_run_limits(2500), limited:hash() })
   end)
 end)
 

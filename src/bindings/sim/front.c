@@ -22,8 +22,8 @@
 
 #include <sys/socket.h>
 
-#define HANDLER_BUDGET_MS 5000 /* of processor time, so that an endless loop fails its spec */
-#define QUIET_ROUNDS      3    /* of the loop; a socket's end needs two to arrive */
+#define HANDLER_TIME_LIMIT_MS 5000 /* of processor time, so that an endless loop fails its spec */
+#define QUIET_ROUNDS          3    /* of the loop; a socket's end needs two to arrive */
 
 struct front {
     struct sim_node *node;
@@ -281,7 +281,7 @@ static struct front *front_open(struct sim_node *node)
         .fetch = fetch,
         .tasks = report_tasks,
         .memory_max = options.settings->api_memory_max / 2,
-        .budget_ms = HANDLER_BUDGET_MS,
+        .time_limit_ms = HANDLER_TIME_LIMIT_MS,
         .is_simulated = true,
     };
     front->server = server_new(&options, &(struct server_ports){0});

@@ -21,15 +21,16 @@
 /* for steps that take much longer, as with keys that collide in a table */
 #define FOREGROUND_US 20000
 
-static void set_pace(struct host *host, struct machine_pace pace)
+static void set_run_limits(struct host *host, struct machine_run_limits limits)
 {
-    if (host->machine.pace != NULL && host->ports.background != NULL)
-        host->machine.pace(host->machine.context, pace);
+    if (host->machine.set_run_limits != NULL && host->ports.background != NULL)
+        host->machine.set_run_limits(host->machine.context, limits);
 }
 
 void background_init(struct host *host)
 {
-    set_pace(host, (struct machine_pace){.steps_max = FOREGROUND_STEPS, .us_max = FOREGROUND_US});
+    set_run_limits(
+        host, (struct machine_run_limits){.steps_max = FOREGROUND_STEPS, .us_max = FOREGROUND_US});
 }
 
 static void run(void *job)
@@ -48,7 +49,7 @@ void background_start(struct host *host, const struct machine_call *call,
     background->began_us = host_now(host);
     atomic_store(&background->interrupt, false);
     host->counters.long_calls++;
-    set_pace(host, (struct machine_pace){.interrupt = &background->interrupt});
+    set_run_limits(host, (struct machine_run_limits){.interrupt = &background->interrupt});
     host->ports.background(host->ports.context, run, host);
 }
 

@@ -27,7 +27,7 @@ static void free_if_unused(struct vm *vm)
 static void retire(struct vm *vm)
 {
     vm->retired = true;
-    vm_call(vm, "stop", vm->stop, (struct slice){0}, API_LOAD_BUDGET_MS);
+    vm_call(vm, "stop", vm->stop, (struct slice){0}, API_LOAD_TIME_LIMIT_MS);
     free_if_unused(vm);
 }
 
@@ -122,7 +122,7 @@ static void log_failure(struct exchange *exchange, bool interrupted, const char 
     struct vm *vm = exchange->vm;
     lua_State *L = vm->L;
     const char *text = interrupted
-                           ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->api->ports.budget_ms)
+                           ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->api->ports.time_limit_ms)
                            : vm_error_text(vm, exchange->thread.L);
     const char *what = lua_pushfstring(L, "id %s: %s", log_id, exchange->route->pattern);
     luaL_traceback(L, exchange->thread.L, text, 0);
@@ -198,7 +198,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
     api->running = exchange;
     if (api->ports.runs)
         api->ports.runs(api->ports.context, exchange->id, exchange->route->pattern);
-    vm_enter(vm, api->ports.budget_ms);
+    vm_enter(vm, api->ports.time_limit_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
     if (status == LUA_ERRMEM && api->ports.fault) {
@@ -255,7 +255,7 @@ int exchange_unpark(lua_State *L)
     exchange->parked = false;
     lua_xmove(L, thread, values);
     run(vm->api, exchange, values);
-    vm_enter(vm, vm->api->ports.budget_ms); /* The callback continues with a new budget. */
+    vm_enter(vm, vm->api->ports.time_limit_ms); /* The callback continues with a new time limit. */
     lua_pushboolean(L, true);
     return 1;
 }
@@ -381,7 +381,7 @@ void api_event(struct api *api, struct slice event)
 {
     assert(!api->running);
     if (api->vm != NULL)
-        vm_call(api->vm, "on_event", api->vm->on_event, event, api->ports.budget_ms);
+        vm_call(api->vm, "on_event", api->vm->on_event, event, api->ports.time_limit_ms);
 }
 
 /* ---- the log ---- */

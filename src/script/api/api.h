@@ -38,7 +38,7 @@ struct api_ports {
     void (*log)(void *context, enum log_level level, const char *text);
     size_t memory_max; /* bytes of the Lua state */
     /* A handler is interrupted after this much processor time without a wait; 0: never. */
-    unsigned budget_ms;
+    unsigned time_limit_ms;
 
     /* The other ports may be null. */
 
@@ -109,7 +109,8 @@ void api_cancel(struct api *api, uint64_t exchange);
  * ports.tasks. */
 void api_lead(struct api *api, uint64_t term);
 
-/* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget
+/* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's time
+ * limit
  * and cannot wait. Its errors are logged. */
 void api_event(struct api *api, struct slice event);
 

@@ -14,10 +14,10 @@
 
 #include <stdint.h>
 
-#define API_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
-#define API_HEADERS_MAX    64   /* in a response */
-#define IDLE_THREADS_MAX   64
-#define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
+#define API_LOAD_TIME_LIMIT_MS 2000 /* for loading an app with its start(), and for its stop() */
+#define API_HEADERS_MAX        64   /* in a response */
+#define IDLE_THREADS_MAX       64
+#define VM_INTERRUPTED         "interrupted: it computed for more than %d ms without waiting"
 
 /* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
 #define PARKED "moonclave.parked" /* maps parked threads to their exchanges */
@@ -82,10 +82,10 @@ struct vm {
     struct thread idle[IDLE_THREADS_MAX];
     size_t idle_count;
 
-    /* the budget of the running script */
+    /* the time limit of the running script */
     bool exhausted;             /* its time is up */
     uint64_t started_ns;        /* processor time at the first check; 0: not checked yet */
-    uint64_t budget_ns;         /* 0: no limit */
+    uint64_t time_limit_ns;     /* 0: no limit */
     const char *volatile fault; /* why it is interrupted from outside; null: it is not */
     struct heap heap;           /* limited while scripts run */
 };
@@ -164,9 +164,10 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
 /* Calls api.NAME with one msgpack value, or with nil if the bytes are empty. `function` is its
  * reference, or LUA_REFNIL if the app has no such function. Logs its errors. */
 void vm_call(struct vm *vm, const char *name, int function, struct slice argument,
-             unsigned budget_ms);
+             unsigned time_limit_ms);
 void vm_free(struct vm *vm);
-void vm_enter(struct vm *vm, unsigned budget_ms); /* Starts a budget. Call it before scripts run. */
+/* Starts a time limit. Call it before scripts run. */
+void vm_enter(struct vm *vm, unsigned time_limit_ms);
 void vm_leave(struct vm *vm);
 /* Calls ports.fault with this thread's traceback, and never returns. */
 void vm_fault(lua_State *L, const char *what);

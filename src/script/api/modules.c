@@ -66,7 +66,7 @@ int api_turn(struct api *api, int *descriptor)
     int wait_ms = *descriptor = -1;
     if (vm == NULL || !vm->has_luv) return wait_ms;
     lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->turn);
-    vm_enter(vm, api->ports.budget_ms);
+    vm_enter(vm, api->ports.time_limit_ms);
     if (lua_pcall(vm->L, 0, 2, 0) == LUA_OK && lua_isinteger(vm->L, -1)) {
         wait_ms = (int)lua_tointeger(vm->L, -2);
         *descriptor = (int)lua_tointeger(vm->L, -1);

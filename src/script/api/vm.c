@@ -1,8 +1,8 @@
 /*
- * One loaded app: a Lua state with the standard libraries, within budgets.
+ * One loaded app: a Lua state with the standard libraries, within limits of time and memory.
  *
- * Time: a hook reads the thread's processor time every HOOK_STEPS instructions. When the budget is
- * spent, it yields and the thread is given up, so that a pcall cannot catch it. Where a thread
+ * Time: a hook reads the thread's processor time every HOOK_STEPS instructions. When the time limit
+ * is spent, it yields and the thread is given up, so that a pcall cannot catch it. Where a thread
  * cannot yield (in the comparison of a sort, or while the app loads) it raises an error instead,
  * again at every instruction until it can. Processor time is used because a node that was suspended
  * must not blame the script.
@@ -30,16 +30,16 @@
 
 static const char wait_value; /* vm_wait yields its address. */
 
-/* ---- budgets ---- */
+/* ---- time limits ---- */
 
-void vm_enter(struct vm *vm, unsigned budget_ms)
+void vm_enter(struct vm *vm, unsigned time_limit_ms)
 {
     vm->heap.limited = true;
     vm->exhausted = false;
     vm->fault = NULL;
     vm->api->entered = vm;
     vm->started_ns = 0;
-    vm->budget_ns = (uint64_t)budget_ms * 1000000;
+    vm->time_limit_ns = (uint64_t)time_limit_ms * 1000000;
 }
 
 void vm_leave(struct vm *vm)
@@ -59,21 +59,21 @@ void vm_fault(lua_State *L, const char *what)
 }
 
 /* The first call only notes the time: most handlers end before it, and never read a clock. */
-static void check_budget(lua_State *L, lua_Debug *where)
+static void check_time_limit(lua_State *L, lua_Debug *where)
 {
     (void)where;
     struct vm *vm = vm_of(L);
-    if (!vm->heap.limited || (vm->budget_ns == 0 && vm->fault == NULL)) return;
+    if (!vm->heap.limited || (vm->time_limit_ns == 0 && vm->fault == NULL)) return;
     if (vm->fault != NULL) vm_fault(L, vm->fault);
     uint64_t now_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
     if (vm->started_ns == 0) vm->started_ns = now_ns;
-    if (!vm->exhausted && now_ns - vm->started_ns <= vm->budget_ns) return;
+    if (!vm->exhausted && now_ns - vm->started_ns <= vm->time_limit_ns) return;
     vm->exhausted = true;
-    lua_sethook(L, check_budget, LUA_MASKCOUNT, 1);
+    lua_sethook(L, check_time_limit, LUA_MASKCOUNT, 1);
     if (lua_isyieldable(L))
         lua_yield(L, 0);
     else
-        luaL_error(L, VM_INTERRUPTED, (int)(vm->budget_ns / 1000000));
+        luaL_error(L, VM_INTERRUPTED, (int)(vm->time_limit_ns / 1000000));
 }
 
 void api_interrupt(struct api *api, const char *what)
@@ -81,8 +81,8 @@ void api_interrupt(struct api *api, const char *what)
     struct vm *vm = api->entered;
     if (vm == NULL) return;
     vm->fault = what;
-    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, check_budget, LUA_MASKCOUNT,
-                1);
+    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, check_time_limit,
+                LUA_MASKCOUNT, 1);
 }
 
 size_t api_memory_used(const struct api *api)
@@ -97,7 +97,7 @@ struct thread vm_take_thread(struct vm *vm)
     if (vm->idle_count > 0) return vm->idle[--vm->idle_count];
     struct thread thread = {.L = lua_newthread(vm->L)};
     /* a hook slows every instruction */
-    if (vm->api->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0);
+    if (vm->api->ports.time_limit_ms == 0) lua_sethook(thread.L, NULL, 0, 0);
     thread.reference = luaL_ref(vm->L, LUA_REGISTRYINDEX);
     return thread;
 }
@@ -114,11 +114,11 @@ void vm_give_thread(struct vm *vm, struct thread thread)
 
 /* Closes the thread's to-be-closed variables, which runs functions of the script; except after an
  * interruption, because an error in a hook leaves the thread without hooks and so without a
- * budget. */
+ * time limit. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 {
     if (!interrupted) {
-        vm_enter(vm, vm->api->ports.budget_ms);
+        vm_enter(vm, vm->api->ports.time_limit_ms);
         bool cancelled = lua_status(thread.L) == LUA_YIELD;
         int status = lua_resetthread(thread.L);
         vm_leave(vm);
@@ -170,11 +170,12 @@ static int add(lua_State *L)
     return 0;
 }
 
-/* watch(coroutine) -> coroutine. api_interrupt does not know the script's own coroutines, so they
+/* limit_time(coroutine) -> coroutine. api_interrupt does not know the script's own coroutines, so
+ * they
  * keep the hook. */
-static int watch(lua_State *L)
+static int limit_time(lua_State *L)
 {
-    lua_sethook(lua_tothread(L, 1), check_budget, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(lua_tothread(L, 1), check_time_limit, LUA_MASKCOUNT, HOOK_STEPS);
     return 1;
 }
 
@@ -197,12 +198,12 @@ static void open_libraries(lua_State *L)
 {
     static const luaL_Reg functions[] = {
         {"distance", distance},     {"add", add},
-        {"watch", watch},           {"find", find},
+        {"limit_time", limit_time}, {"find", find},
         {"library", library_chunk}, {"unpark", exchange_unpark},
         {"json", request_json},     {"key", ranges_key},
         {"unkey", ranges_unkey},    {NULL, NULL},
     };
-    static const struct ranges_host no_budget;
+    static const struct ranges_host plain_tables;
     static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
     luaL_openlibs(L);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
@@ -213,7 +214,7 @@ static void open_libraries(lua_State *L)
     library_open_log(L);
     library_push(L, "moonclave/api/prelude.lua");
     lua_newtable(L);
-    lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&plain_tables);
     luaL_setfuncs(L, functions, 1);
     value_add_constructors(L);
     cluster_add_functions(L);
@@ -241,10 +242,10 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     open_libraries(L);
     lua_getfield(L, LUA_REGISTRYINDEX, TO_TEXT);
     lua_insert(L, 1);
-    lua_sethook(L, check_budget, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_sethook(L, check_time_limit, LUA_MASKCOUNT, HOOK_STEPS);
     value_push_bytes(L, config);
     value_push_bytes(L, names);
-    vm_enter(vm, API_LOAD_BUDGET_MS);
+    vm_enter(vm, API_LOAD_TIME_LIMIT_MS);
     int status = lua_pcall(L, 2, 3, 1);
     vm_leave(vm);
     if (status != LUA_OK) {
@@ -260,14 +261,14 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
 }
 
 void vm_call(struct vm *vm, const char *name, int function, struct slice argument,
-             unsigned budget_ms)
+             unsigned time_limit_ms)
 {
     lua_State *L = vm->L;
     if (function == LUA_REFNIL) return;
     lua_getfield(L, LUA_REGISTRYINDEX, TO_TEXT);
     lua_rawgeti(L, LUA_REGISTRYINDEX, function);
     value_push_bytes(L, argument);
-    vm_enter(vm, budget_ms);
+    vm_enter(vm, time_limit_ms);
     int status = lua_pcall(L, 1, 0, -3);
     vm_leave(vm);
     if (status != LUA_OK)

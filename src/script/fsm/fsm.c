@@ -596,7 +596,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
     *machine = (struct machine){
         .context = fsm,
         .configure = machine_configure,
-        .pace = fsm_pace,
+        .set_run_limits = fsm_set_run_limits,
         .apply = machine_apply,
         .query = machine_query,
         .hash = machine_hash,

@@ -99,8 +99,8 @@ void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
 /* Has the system refused memory to the VM? Every call since then answers INTERNAL. */
 bool fsm_exhausted(const struct fsm *fsm);
 
-/* Loads another app in a temporary VM, with the settings and the pace of `fsm`, and appends what
- * fsm_sql gives for it. SCRIPT: it does not load. TIMEOUT: it was interrupted. */
+/* Loads another app in a temporary VM, with the settings and the run limits of `fsm`, and appends
+ * what fsm_sql gives for it. SCRIPT: it does not load. TIMEOUT: it was interrupted. */
 enum error_code fsm_sql_of(const struct fsm *fsm, struct slice bundle, struct buffer *out);
 
 /* Loads the app in a temporary VM and makes its first state from config: `start` does this before

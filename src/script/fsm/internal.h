@@ -225,8 +225,8 @@ enum error_code fsm_console(struct fsm *fsm, struct slice body, struct buffer *r
 enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
                            struct buffer *reply);
 
-/* ---- pace.c ---- */
-void fsm_pace(void *context, struct machine_pace pace);
+/* ---- background.c ---- */
+void fsm_set_run_limits(void *context, struct machine_run_limits limits);
 /* Returns true if a long call would be interrupted. */
 static inline bool fsm_in_foreground(const struct fsm *fsm)
 {

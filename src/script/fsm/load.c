@@ -246,8 +246,8 @@ static void freeze(lua_State *L, int module)
     const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,
                          fsm->modules,       fsm->context,     LUA_RIDX_GLOBALS};
     fsm_freeze_environment(L);
-    frozen_refuse_writers(L, fsm->command_table);
-    frozen_refuse_writers(L, fsm->query_table);
+    frozen_reject_writers(L, fsm->command_table);
+    frozen_reject_writers(L, fsm->query_table);
     lua_newtable(L);
     lua_pushvalue(L, module);
     lua_rawseti(L, -2, 0);

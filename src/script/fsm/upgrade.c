@@ -9,7 +9,7 @@
  * The VM that ran migrate is closed too, and a third one, which has only loaded the same code, is
  * used instead. So the node continues with the same VM as a node that is restored from a snapshot.
  *
- * Both calls are rare and may be long, so they make no attempt in the foreground (pace.c).
+ * Both calls are rare and may be long, so they make no attempt in the foreground (background.c).
  */
 #include "script/fsm/internal.h"
 

@@ -54,7 +54,7 @@ struct sort_key {
 
 /* Raises for a key that has no order. Nodes may meet that key at different times, so all keys are
  * charged. */
-static void refuse_key(lua_State *L, int table)
+static void reject_key(lua_State *L, int table)
 {
     budget_charge(L, 4 * (uint64_t)value_count_keys(L, table));
     luaL_error(L, "the keys of this table have no order that is the same on every node: "
@@ -134,7 +134,7 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, at); lua_rawseti(L, -3, ++count)) {
         lua_copy(L, -2, -1);
-        if (!to_sort_key(L, -1, &key)) refuse_key(L, at);
+        if (!to_sort_key(L, -1, &key)) reject_key(L, at);
         if (count > 0 && compare_keys(&last, &key) > 0) sorted = false;
         last = key;
         uint64_t index =
@@ -202,12 +202,12 @@ int sandbox_next(lua_State *L)
     struct sort_key smallest = {.kind = SORT_NUMBER}, key = smallest, last = smallest;
     bool has_last = !lua_isnil(L, 2), found = false;
     uint64_t count = 0;
-    if (has_last && !to_sort_key(L, 2, &last)) refuse_key(L, 1);
+    if (has_last && !to_sort_key(L, 2, &last)) reject_key(L, 1);
     lua_pushnil(L); /* Index 3 holds the smallest key so far. */
     lua_pushnil(L);
     for (; lua_next(L, 1); count++) {
         lua_pop(L, 1);
-        if (!to_sort_key(L, -1, &key)) refuse_key(L, 1);
+        if (!to_sort_key(L, -1, &key)) reject_key(L, 1);
         if (has_last && compare_keys(&key, &last) <= 0) continue;
         if (found && compare_keys(&key, &smallest) > 0) continue;
         found = true;

@@ -166,7 +166,7 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
     size_t before = block ? old_size : 0;
     bool is_string = !block && old_size == LUA_TSTRING;
     if (is_string && size > budget->block_max) {
-        budget->block_refused = true;
+        budget->block_rejected = true;
         return NULL;
     }
     if (budget->memory_max > 0 && size > before && budget->running &&
@@ -217,7 +217,7 @@ lua_State *budget_new_state(struct budget *budget)
 static enum budget_stop memory_stop(const struct budget *budget)
 {
     if (budget->exhausted) return BUDGET_EXHAUSTED;
-    if (budget->block_refused) return BUDGET_BLOCK;
+    if (budget->block_rejected) return BUDGET_BLOCK;
     return budget->memory_max > 0 ? BUDGET_MEMORY : BUDGET_RUNS;
 }
 
@@ -241,7 +241,7 @@ void budget_begin(struct budget *budget)
     budget->charged = 0;
     budget->memory_before = budget->memory_used;
     budget->stop = BUDGET_RUNS;
-    budget->block_refused = budget->compiling = false;
+    budget->block_rejected = budget->compiling = false;
     lua_sethook(budget->L, budget_tick, LUA_MASKCOUNT, STEPS_PER_TICK);
 }
 

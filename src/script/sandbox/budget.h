@@ -98,7 +98,7 @@ struct budget {
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
-    bool block_refused;      /* The allocator has refused a string above block_max. */
+    bool block_rejected;     /* The allocator has rejected a string above block_max. */
     bool exhausted;          /* The system had no memory. This stays true. */
     uint64_t fail_in;        /* For tests: this allocation fails, counted from now; 0: none does. */
     struct buffer *required; /* If this is not null, bytecode_load appends to it. */

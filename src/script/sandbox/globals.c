@@ -72,7 +72,7 @@ static int first_checked(lua_State *L)
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
-/* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the
+/* utf8.codes rejects a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the
  * stock functions. */
 static int codes_next(lua_State *L)
 {

@@ -56,7 +56,7 @@ bool metatables_has(lua_State *L, int at)
     return has && !frozen_has(L, lua_topointer(L, at));
 }
 
-/* Adds a table to the set, and tags it. The state refuses a table with that tag, because storing
+/* Adds a table to the set, and tags it. The state rejects a table with that tag, because storing
  * empties a table, and its metamethods would silently vanish. */
 static void remember(lua_State *L, int at)
 {

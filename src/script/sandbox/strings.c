@@ -290,7 +290,7 @@ static struct slice quote_subnormal(lua_State *L, int at, struct slice format, s
     return sandbox_check_text(L, 1);
 }
 
-/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl
+/* Rejects what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl
  * prints. `from` points after the percent sign, and `letter` at the conversion. */
 static void check_conversion(lua_State *L, const char *from, const char *letter)
 {
@@ -377,7 +377,7 @@ static int string_packed(lua_State *L)
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
-/* The stock function would make a text of any size before the allocator could refuse the string. */
+/* The stock function would make a text of any size before the allocator could reject the string. */
 static int string_pack(lua_State *L)
 {
     uint64_t bytes = 0, sized = 0;

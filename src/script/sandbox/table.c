@@ -65,7 +65,7 @@ static lua_Integer check_list(lua_State *L, int at)
  * assignments. */
 static void set(lua_State *L, int list, lua_Integer index)
 {
-    if (frozen_target_of(L, list) == TARGET_FROZEN) frozen_refuse(L);
+    if (frozen_target_of(L, list) == TARGET_FROZEN) frozen_reject(L);
     lua_seti(L, list, index);
 }
 

@@ -93,10 +93,10 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry);
 
 /* What the checks know of the state machine of one process, in addition to struct sim_machine. */
 struct extension_machine {
-    unsigned code;            /* the version of the app that it runs (versions_add); 0: none */
-    bool staging;             /* a backup is being received */
-    struct machine_pace pace; /* as the host has set it */
-    struct settings settings; /* the last that the host gave it */
+    unsigned code; /* the version of the app that it runs (versions_add); 0: none */
+    bool staging;  /* a backup is being received */
+    struct machine_run_limits run_limits; /* as the host has set it */
+    struct settings settings;             /* the last that the host gave it */
     uint64_t sum; /* the checksum of the open snapshot's contents, as the host is to see it */
     /* A divergence that divergence.c has injected. */
     uint64_t skew;      /* what the hashes that the host sees are off by */

@@ -19,15 +19,16 @@ static void check_alone(const struct sim_machine *machine, const char *what)
         violate(machine->node->sim, machine->node, "long_alone", "%s during a long call", what);
 }
 
-static void watch_pace(void *context, struct machine_pace pace)
+static void watch_run_limits(void *context, struct machine_run_limits limits)
 {
     struct sim_machine *machine = context;
-    check_alone(machine, "the pace is set");
-    machine->node->extra->machine.pace = pace;
-    pace.us_max = 0; /* real time must not decide a run */
-    if (pace.steps_max > 0)
-        pace.steps_max = 1 + draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
-    if (machine->inner.pace) machine->inner.pace(machine->inner.context, pace);
+    check_alone(machine, "the run limits are set");
+    machine->node->extra->machine.run_limits = limits;
+    limits.us_max = 0; /* real time must not decide a run */
+    if (limits.steps_max > 0)
+        limits.steps_max = 1 + draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
+    if (machine->inner.set_run_limits)
+        machine->inner.set_run_limits(machine->inner.context, limits);
 }
 
 static enum error_code watch_load(void *context, const struct machine_entry *entry,
@@ -75,7 +76,7 @@ static enum error_code watch_upgrade(void *context, const struct machine_entry *
                 version);
     if (code == ERROR_TIMEOUT) return code;
     if (code == ERROR_OK) machine->node->extra->machine.code = version;
-    if (machine->node->extra->machine.pace.interrupt) COUNT(sim, long_deploys);
+    if (machine->node->extra->machine.run_limits.interrupt) COUNT(sim, long_deploys);
     if (node->disk.extra->taking) COUNT(sim, deploys_in_snapshot);
     trace_mix(sim, (uint64_t)version << 32 | code);
     check_loaded(node, entry, version, code, versions, after);
@@ -125,7 +126,7 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     enum error_code code = machine_watch.apply(machine, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
-    if (machine->node->extra->machine.pace.interrupt) COUNT(sim, long_commands);
+    if (machine->node->extra->machine.run_limits.interrupt) COUNT(sim, long_commands);
     uint64_t has = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     uint64_t max = machine->node->extra->machine.settings.state_bytes_max;
     if (max > 0 && has > max && has > had)
@@ -145,7 +146,7 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
         violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
     enum error_code code = machine_watch.query(machine, body, reply);
-    if (code != ERROR_TIMEOUT && machine->node->extra->machine.pace.interrupt)
+    if (code != ERROR_TIMEOUT && machine->node->extra->machine.run_limits.interrupt)
         COUNT(machine->node->sim, long_queries);
     return code;
 }
@@ -280,7 +281,7 @@ void machine_check(const struct sim_machine *machine, struct machine *table)
     table->load = watch_load;
     table->apply = watch_apply;
     table->upgrade = watch_upgrade;
-    table->pace = watch_pace;
+    table->set_run_limits = watch_run_limits;
     table->query = watch_query;
     table->hash = watch_hash;
     table->snapshot_begin = watch_snapshot_begin;

@@ -21,20 +21,21 @@ static uint64_t draw_duration_us(struct sim *sim)
 }
 
 /* A slow command is slow on all nodes, and so is every second deploy. A host that sets no step
- * limit (machine_pace) makes the call on its event loop, which then stands still. */
+ * limit (machine_run_limits) makes the call on its event loop, which then stands still. */
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys)
 {
     struct sim *sim = node->sim;
-    const struct machine_pace *pace = &node->extra->machine.pace;
+    const struct machine_run_limits *limits = &node->extra->machine.run_limits;
     if (node->extra->abandons) return true;
-    if (pace->interrupt) return atomic_load(pace->interrupt) && chance(sim, STREAM_LONG_CALLS, 900);
+    if (limits->interrupt)
+        return atomic_load(limits->interrupt) && chance(sim, STREAM_LONG_CALLS, 900);
     if (sim->extra->drawn.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
     unsigned permille = deploys ? 500 : sim->extra->drawn.long_calls;
     bool slow = entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille
                       : chance(sim, STREAM_LONG_CALLS, permille);
-    if (slow && pace->steps_max == 0)
+    if (slow && limits->steps_max == 0)
         node->paused_until_us = sim->world.now_us + draw_duration_us(sim);
-    return slow && pace->steps_max > 0;
+    return slow && limits->steps_max > 0;
 }
 
 static void schedule(struct sim_node *node)
@@ -78,7 +79,7 @@ void long_calls_on_event(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     if (event->number != node->extra->job_number) return;
-    bool interrupted = atomic_load(node->extra->machine.pace.interrupt);
+    bool interrupted = atomic_load(node->extra->machine.run_limits.interrupt);
     if (!interrupted && sim->world.now_us < node->extra->job_ends_us &&
         sim->phase == PHASE_SAFETY) {
         schedule(node);

@@ -1,7 +1,7 @@
 /*
  * No state outside the state. When the app has loaded, every table, upvalue and iterator that it
- * can reach goes into one set. The guards of bytecode.c and the library's functions refuse to
- * change a member of that set. The tables stay as they are, so reading costs nothing. What a
+ * can reach goes into one set. The guards of bytecode.c and the library's functions reject any
+ * change to a member of that set. The tables stay as they are, so reading costs nothing. What a
  * command makes cannot be stored in them, and ends with the command.
  *
  * There is one exception. Many classes install their metamethods when their first object is made.
@@ -38,7 +38,7 @@ static size_t slot_of_address(const struct frozen_set *set, const void *address)
     return at;
 }
 
-/* ---- refusing ---- */
+/* ---- rejecting ---- */
 
 bool frozen_is_closed(lua_State *L)
 {
@@ -51,7 +51,7 @@ bool frozen_has(lua_State *L, const void *address)
     return set && set->slots[slot_of_address(set, address)];
 }
 
-void frozen_refuse(lua_State *L)
+void frozen_reject(lua_State *L)
 {
     sandbox_raise(
         L, "this table is outside the state and cannot be changed after loading: " FROZEN_ADVICE
@@ -60,7 +60,7 @@ void frozen_refuse(lua_State *L)
 
 void frozen_check_raw(lua_State *L, int at)
 {
-    if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at))) frozen_refuse(L);
+    if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at))) frozen_reject(L);
 }
 
 /* A frozen table that is empty and has a __newindex is a proxy: the assignment never changes it. */
@@ -125,7 +125,7 @@ static bool is_lazy_field(lua_State *L, int class)
 
 void frozen_rawset(lua_State *L, int at)
 {
-    if (!is_lazy_field(L, at)) frozen_refuse(L);
+    if (!is_lazy_field(L, at)) frozen_reject(L);
     const int key = lua_gettop(L) - 1, value = key + 1, old_value = key + 2;
     budget_charge(L, LAZY_STEPS);
     lua_pushvalue(L, key);
@@ -214,7 +214,7 @@ static void freeze_function(lua_State *L, struct walk *walk, int at)
 }
 
 /* Of several errors, this raises the first in sorted order, so that all nodes agree. */
-void frozen_refuse_writers(lua_State *L, int functions)
+void frozen_reject_writers(lua_State *L, int functions)
 {
     lua_pushnil(L);
     int first = lua_gettop(L), upvalue = 0;

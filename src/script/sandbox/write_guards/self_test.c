@@ -16,7 +16,7 @@ static const char writers[] = "local n, t = 0, {} return {"
                               "function() local u = t u[1] = 1 end,"       /* SETI */
                               "function() local u = t u.x = 1 end }";      /* SETFIELD */
 
-/* Calls each function of the list at 1. Raises unless all are refused by a guard, or, for `frozen`
+/* Calls each function of the list at 1. Raises unless all are rejected by a guard, or, for `frozen`
  * false, succeed. */
 static void call_writers(lua_State *L, bool frozen)
 {

@@ -26,14 +26,14 @@ bool write_guards_is_event(lua_CFunction function);
 
 /* Raises if a function assigns directly to an upvalue. `functions` is the registry's reference to a
  * table of them. */
-void frozen_refuse_writers(lua_State *L, int functions);
+void frozen_reject_writers(lua_State *L, int functions);
 /* Pops a value, and freezes all that it can reach. Call it once. */
 void frozen_close(lua_State *L);
 bool frozen_is_closed(lua_State *L);
 /* Is the table, function or upvalue at this address frozen? */
 bool frozen_has(lua_State *L, const void *address);
 void frozen_check_raw(lua_State *L, int at); /* Raises if the value is a frozen table. */
-void frozen_refuse(lua_State *L);            /* Raises the error for a frozen table. */
+void frozen_reject(lua_State *L);            /* Raises the error for a frozen table. */
 /* Returns the most guarded kind of table that an assignment into the value may change, as it
  * follows __newindex. */
 enum frozen_target { TARGET_ORDINARY, TARGET_METATABLE, TARGET_FROZEN };

@@ -17,22 +17,22 @@ return fsm]],
 local function new(steps, settings)
   local machine = fsm.new(settings)
   assert.same({ "ok" }, { machine:load(APP, {}, { time = 1000 }) })
-  if steps then machine:pace(steps) end
+  if steps then machine:set_run_limits(steps) end
   return machine
 end
 
 local WORK = "for _, v in pairs(state.holder.big) do v.n = v.n + math.random(9) end "
 
--- Asserts that `calls` give the same results and state at every pace, and that the first pace
--- repeats a call.
-local function same_at_every_pace(calls, settings)
+-- Asserts that `calls` give the same results and state with every limit of the foreground, and that
+-- the first limit repeats a call.
+local function same_with_every_limit(calls, settings)
   local whole = new(nil, settings)
   local expected = { calls(whole) }
   for i, steps in ipairs { 2500, 1, 20000 } do
     local machine = new(steps, settings)
     assert.same(expected, { calls(machine) })
     assert.same({ whole:hash(), whole:bytes() }, { machine:hash(), machine:bytes() })
-    assert.is_true(machine:pace(steps) > 0 or i > 1, "no call was repeated")
+    assert.is_true(machine:set_run_limits(steps) > 0 or i > 1, "no call was repeated")
   end
 end
 
@@ -55,7 +55,7 @@ describe("a long command has the result of a single call", function()
     ["if it runs out of steps"] = "while true do state.n = state.n + 1 end",
   } do
     it(title, function()
-      same_at_every_pace(
+      same_with_every_limit(
         function(machine) return machine:apply({ time = 1000, seed = 5 }, "RUN", code) end,
         { command_steps_max = 250000 }
       )
@@ -65,7 +65,7 @@ describe("a long command has the result of a single call", function()
   it("in a batch, whose earlier commands are done once", function()
     local add =
       { "RUN", false, 0, "state.n = state.n + 1 return { state.n, math.random(1 << 30) }" }
-    same_at_every_pace(
+    same_with_every_limit(
       function(machine)
         return machine:apply(
           { time = 1000, seed = 5 },
@@ -81,7 +81,7 @@ describe("a long command has the result of a single call", function()
       ("ctx.every(50, 'RUN', %q)"):format(WORK .. "state.n = state.n + 1"),
       "expire(state, 'holder', 1050)",
     } do
-      same_at_every_pace(function(machine)
+      same_with_every_limit(function(machine)
         assert.equal("ok", (machine:apply({ time = 1000 }, "RUN", code)))
         machine:advance { time = 1060, index = 9, seed = 3 }
         return machine:query("RUN", "return { state.n, state.holder == nil }")
@@ -107,16 +107,16 @@ describe("a short call", function()
       { "ok", { n = 1 } },
       { table.unpack({ machine:query("RUN", "return state.holder.big.k1") }, 1, 2) }
     )
-    assert.equal(0, machine:pace(2500))
+    assert.equal(0, machine:set_run_limits(2500))
   end)
 end)
 
 describe("a call whose steps are slow", function()
   it("leaves the foreground after its time", function()
     local machine = new()
-    machine:pace(1 << 40, false, 1)
+    machine:set_run_limits(1 << 40, false, 1)
     assert.equal("ok", (machine:query("RUN", "for _ = 1, 1000000 do end")))
-    assert.equal(1, machine:pace(1))
+    assert.equal(1, machine:set_run_limits(1))
   end)
 end)
 
@@ -124,14 +124,14 @@ describe("a query in the background", function()
   it("ends when it is interrupted, also within a function in C", function()
     local machine =
       new(nil, { command_steps_max = 100000000000, query_steps_max = 100000000000 })
-    machine:pace(2500, true)
+    machine:set_run_limits(2500, true)
     for _, code in ipairs {
       "while true do pcall(function() while true do end end) end",
       "return ('a'):rep(900):find(('a-'):rep(9) .. 'b')",
     } do
       assert.equal("timeout", (machine:query("RUN", code)))
     end
-    machine:pace(2500)
+    machine:set_run_limits(2500)
     assert.equal(0, (select(2, machine:query("RUN", "return state.n"))))
   end)
 end)

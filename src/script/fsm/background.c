@@ -5,7 +5,7 @@
  *
  * The first attempt must leave no trace, so its log lines are held back until it has ended. A call
  * in the background must not touch what the event loop uses, so its messages and a new VM wait
- * until the host has set the pace again.
+ * until the host has set the run limits again.
  */
 #include "script/fsm/internal.h"
 
@@ -13,14 +13,14 @@
 
 #include <string.h>
 
-void fsm_pace(void *context, struct machine_pace pace)
+void fsm_set_run_limits(void *context, struct machine_run_limits limits)
 {
     struct fsm *fsm = context;
     fsm_take_successor(fsm);
     fsm_send_published(fsm, &fsm->unsent);
-    fsm->budget.work_max = pace.steps_max;
-    fsm->budget.work_us_max = pace.us_max;
-    fsm->budget.interrupt = pace.interrupt;
+    fsm->budget.work_max = limits.steps_max;
+    fsm->budget.work_us_max = limits.us_max;
+    fsm->budget.interrupt = limits.interrupt;
 }
 
 /* ---- work in C that no tick sees ---- */
