@@ -1,5 +1,7 @@
 /*
- * What the files of the API VM share. README.md lists them.
+ * What the files of the API VM share. src/script/README.md lists them.
+ *
+ * An exchange is one run of a handler. A task is an exchange without a client.
  *
  * Each api_load makes a new Lua state, so that nothing of an older version is left in a newer one.
  * Handlers finish in the state that they began in, which is closed after the last of them.

@@ -1,4 +1,4 @@
-/* What the files of the state machine share. The README of this folder lists them. */
+/* What the files of the state machine share. src/script/README.md lists them. */
 #ifndef MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 #define MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 

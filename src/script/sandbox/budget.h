@@ -76,17 +76,20 @@ struct budget {
     uint64_t commands;           /* The number of commands that have begun in this VM. */
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;
-    uint64_t share;      /* The steps of the innermost share, or 0. */
+    uint64_t share;      /* The limit of the innermost budget_begin_share, or 0. */
     unsigned stoppables; /* The calls of moonclave.stoppable that are running. */
     /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
     bool stopping;
-    /* If this is not 0, another hook counts the instructions, and calls budget_tick at 1. */
+    /* The instructions until the next tick, while the hook of the profiler or the debugger counts
+     * them (fsm/watch.c). Otherwise 0. */
     int until_tick;
-    uint64_t charged;          /* The steps that were charged since the last tick. */
-    uint64_t worked, work_max; /* The call is interrupted after work_max steps, unless that is 0. */
-    /* With a work_max, it is also interrupted after so much time, unless this is 0. */
+    uint64_t charged; /* The steps that were charged since the last tick. */
+    /* The call is interrupted once it has `worked` more than work_max steps. 0: never. */
+    uint64_t worked, work_max;
+    /* If work_max is set, the call is also interrupted after this much time. 0: no time limit. */
     uint64_t work_us_max;
-    /* The first reading of the clock, and `worked` at the last one. */
+    /* The time when the clock was first read in this call, and the value of `worked` when it was
+     * last read. */
     uint64_t work_began_us, clock_read_at;
     /* The call is interrupted when another thread sets this. May be null. */
     const atomic_bool *interrupt;
@@ -98,10 +101,11 @@ struct budget {
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
-    bool block_rejected;     /* The allocator has rejected a string above block_max. */
-    bool exhausted;          /* The system had no memory. This stays true. */
-    uint64_t fail_in;        /* For tests: this allocation fails, counted from now; 0: none does. */
-    struct buffer *required; /* If this is not null, bytecode_load appends to it. */
+    bool block_rejected; /* The allocator has rejected a string above block_max. */
+    bool exhausted;      /* The system had no memory. This stays true. */
+    uint64_t fail_in;    /* For tests: this allocation fails, counted from now; 0: none does. */
+    /* bytecode_load appends the names of required modules here. May be null. */
+    struct buffer *required;
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */
@@ -125,7 +129,7 @@ void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); 
  * closes the state. */
 lua_State *budget_new_state(struct budget *budget);
 void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
-/* Begins a call, which may have many commands, for work_max. */
+/* Restarts the count for work_max. One call of the machine may run many commands. */
 void budget_begin_work(struct budget *budget);
 /* Frees what a large command has left. budget_begin does that, too. */
 void budget_collect(struct budget *budget);
@@ -150,8 +154,8 @@ void budget_charge_bytes(lua_State *L, uint64_t bytes);
 /* Call it before `size` bytes are added to a text: charges them, and raises if the text would
  * exceed block_max. */
 void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
-/* Call it before work in C that is charged later or never. It raises if so many steps would
- * interrupt the call. */
+/* Announces work in C that is charged later or never. Raises if that many steps would interrupt the
+ * call, so that long work never begins on the event loop. */
 void budget_expect(lua_State *L, uint64_t steps);
 /* Returns the steps that a walk in C may take before it must call budget_expect. */
 uint64_t budget_steps_available(const struct budget *budget);
@@ -163,7 +167,8 @@ int budget_end(lua_State *L, enum budget_stop why);
  * that. The next instruction ticks, so the command ends after all if its stack is still too
  * deep. */
 void budget_forgive_overflow(struct budget *budget);
-/* Call it after every protected call. It raises again the errors that a script must not catch. */
+/* Call it after every protected call. It raises again the errors that a script must not catch: a
+ * spent budget, and moonclave.stop. */
 void budget_rethrow(lua_State *L, int status);
 
 #endif

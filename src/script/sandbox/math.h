@@ -3,7 +3,8 @@
  *
  * Lua's operator `^` calls the C function pow. The program defines that function (math.c), so the
  * linker gives Lua our version. A stock lua5.4 that loads the test kit keeps the pow of its C
- * library.
+ * library, and does not charge for `^`. That is safe, because its simulated nodes share one
+ * processor.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_MATH_H
 #define MOONCLAVE_SCRIPT_SANDBOX_MATH_H
@@ -12,7 +13,8 @@
 
 /* Adds math's transcendental functions to the table on top. */
 void numbers_functions(lua_State *L);
-void numbers_functions_51(lua_State *L); /* Adds those of Lua 5.1, which has more of them. */
+/* Adds the larger set of such functions that Lua 5.1 has. */
+void numbers_functions_51(lua_State *L);
 /* Returns x ^ y, and charges the budget if that is not null. If the budget is spent, the next
  * instruction raises. */
 double numbers_power(struct budget *budget, double x, double y);

@@ -1,10 +1,22 @@
 /*
- * The sandbox: a deterministic Lua within a budget, for state machines and policies. Every `at` is
- * an absolute index.
+ * The sandbox: a deterministic Lua within a budget (budget.h), for state machines and policies. In
+ * all prototypes, `at` is an absolute stack index.
  *
- * The VM's owner may give scripts handles, which stand for its own tables. Every userdata that a
- * script can hold is a handle, and a Lua table can be one too. So code that accesses a table
- * without metamethods must test for that first.
+ * Stock Lua lets a script see things that differ between nodes. The sandbox removes them:
+ *
+ * - `pairs` and `next` visit keys in sorted order, and no text contains an address.
+ * - The length of a table with holes depends only on its contents (sandbox_border).
+ * - Mathematics is correctly rounded, and a NaN has one text and one packed form (math.h).
+ * - In string.pack, `l`, `L`, `T`, `s` and `!` mean 8 bytes, and `=` means little-endian.
+ * - string.format rejects the conversions that C libraries print differently.
+ *
+ * All nodes of a cluster run the same release of Lua. The random programs in
+ * scripts/verify/lua-diff
+ * look for remaining differences between processors and C libraries.
+ *
+ * The VM's owner may give scripts handles, which are Lua values that stand for the owner's tables.
+ * Every userdata that a script can hold is a handle, and a Lua table can be a handle too. So code
+ * that accesses a table without metamethods must call sandbox_is_handle first.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_SANDBOX_H
 #define MOONCLAVE_SCRIPT_SANDBOX_SANDBOX_H
@@ -13,27 +25,29 @@
 #include "script/sandbox/budget.h"
 #include "script/sandbox/write_guards/write_guards.h"
 
-/* How the libraries work on a handle. It is the first value on the stack, unless `at` is given. All
- * may raise. */
+/* The operations on handles that the libraries call. The handle is at index 1, unless the operation
+ * takes an `at`. Each of them may raise an error. */
 struct sandbox_handles {
     lua_CFunction index, newindex, pairs, next;
     lua_Integer (*length)(lua_State *L, int at);
     void (*insert)(lua_State *L, lua_Integer length, lua_Integer position);
-    /* Pushes the element, and returns 1. */
+    /* Removes an element, pushes it, and returns 1. */
     int (*remove)(lua_State *L, lua_Integer length, lua_Integer position);
-    /* `order` lists old positions, from 0. */
+    /* Reorders a list. `order` lists the old position of each element, counted from 0. */
     void (*permute)(lua_State *L, const uint32_t *order, uint32_t count);
     /* Does table.move within the list's 1..n and returns true, or does nothing and returns
      * false. */
     bool (*shift)(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to);
-    bool (*is_lua51_table)(lua_State *L, int at); /* Has a script in Lua 5.1 made this table? */
+    /* Returns true if a script in Lua 5.1 has created the table. */
+    bool (*is_lua51_table)(lua_State *L, int at);
 };
 
 /* A table that is a handle has its number under this address. */
 extern const char sandbox_handle_key;
 
-/* Returns the number of a handle, or 0 for any other value. A userdata consists of its number.
- * Every handle has a metatable, and that test is cheaper than the search for the number. */
+/* Returns the number of a handle, or 0 for any other value. A userdata handle contains only its
+ * number. A table without a metatable cannot be a handle, which saves the lookup for most
+ * tables. */
 static inline uint32_t sandbox_handle_number(lua_State *L, int at)
 {
     int type = lua_type(L, at);
@@ -54,26 +68,28 @@ static inline bool sandbox_is_handle(lua_State *L, int at)
 /* ---- globals.c ---- */
 /* Prepares a new VM, and pushes a table of its functions and libraries. */
 void sandbox_push_globals(lua_State *L);
-/* Adds Lua's own functions of these names to the table on top. A `wrapper`, if not null, gets each
- * as its upvalue. */
+/* Adds Lua's own functions of these names to the table on top. A `wrapper`, if not null, is added
+ * instead of each function, and gets that function as its upvalue. */
 void sandbox_keep(lua_State *L, const char *library, const char *const *names,
                   lua_CFunction wrapper);
 /* For functions like string.byte(s, i, j): raises if there are more than `bytes_max` bytes from i
  * to j. */
 void sandbox_check_slice(lua_State *L, lua_Integer bytes_max);
-/* Makes the metatable on top that of a proxy, which rawget and rawset go through. */
+/* Marks the metatable on top as the metatable of a proxy. Scripts cannot get or replace it, and
+ * their rawget and rawset do not bypass it. */
 void sandbox_seal(lua_State *L);
-bool sandbox_sealed(lua_State *L, int at); /* Is the table such a proxy? */
+/* Returns true if sandbox_seal has marked the metatable of the table. */
+bool sandbox_sealed(lua_State *L, int at);
 
-/* ---- base.c, strings.c, table.c: the functions named *_functions add a library to the table on
- * top ---- */
+/* ---- base.c, strings.c, table.c ---- */
+/* Each of these three adds its library to the table on top. */
 void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
 void sandbox_table_functions(lua_State *L);
 /* Returns a string argument. A number becomes its text. */
 struct slice sandbox_check_text(lua_State *L, int at);
-/* The three parts of xpcall, whose arguments are the stack. Only the second never raises; it
- * returns Lua's status. */
+/* The three phases of xpcall, for functions that need to act between them. The stack holds the
+ * arguments of xpcall. sandbox_xpcall_run never raises, and returns Lua's status. */
 void sandbox_xpcall_prepare(lua_State *L);
 int sandbox_xpcall_run(lua_State *L);
 int sandbox_xpcall_results(lua_State *L, int status);
@@ -93,11 +109,11 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
 /* Returns the length of a Lua table without __len: a border that depends only on its contents.
  * Charges steps. */
 lua_Integer sandbox_border(lua_State *L, int at);
-bool sandbox_has_own_length(lua_State *L, int at); /* Has the value a __len? */
+bool sandbox_has_own_length(lua_State *L, int at); /* Returns true if the value has a __len. */
 
 /* ---- metatables.c ---- */
 int metatables_set(lua_State *L); /* setmetatable */
-/* Has the value served as a metatable? false if it is frozen. */
+/* Returns true if the value has been used as a metatable and is not frozen. */
 bool metatables_has(lua_State *L, int at);
 /* Works like lua_rawset, but a metatable ignores a __mode, and raises for a __call that is not a
  * function. A frozen table goes to frozen_rawset. `at` is an absolute index. */
@@ -105,6 +121,7 @@ void metatables_rawset(lua_State *L, int at);
 /* Pushes a value that passes an assignment on to the table at `at`, with the checks of
  * metatables_rawset. */
 void metatables_push_checker(lua_State *L, int at);
-int metatables_assign(lua_State *L); /* The __newindex of such a value. */
+/* The __newindex of the value that metatables_push_checker pushes. */
+int metatables_assign(lua_State *L);
 
 #endif

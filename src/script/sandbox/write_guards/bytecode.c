@@ -26,8 +26,7 @@
  *
  * Charges: Lua's hook counts every instruction as one step, but four instructions can fill any
  * number of slots: `...`, a large constructor, a closure with many upvalues, and a long run of
- * nils.
- * A call of the same kind charges for them first, so that the steps bound memory (budget.h).
+ * nils. A call of the same kind charges for them first, so that the steps bound memory (budget.h).
  */
 #include "script/sandbox/write_guards/bytecode.h"
 

@@ -18,9 +18,11 @@ static bool are_identical(lua_State *L)
            !signbit(lua_tonumber(L, -1)) == !signbit(lua_tonumber(L, -2));
 }
 
-/* (0, the value that is assigned into): returns the value that must get the assignment.
- * (1, the number of the caller's upvalue + 256 * the register that is assigned to it): returns
- * nothing. Raises if the upvalue is frozen, unless it gets the value that it has. */
+/* Runs before an assignment. Its arguments have one of two forms:
+ *
+ * - 0 and the table that is assigned into. Returns the value that must receive the assignment.
+ * - 1 and a number, which is the index of the caller's upvalue plus 256 times the register with the
+ *   new value. Raises if the upvalue is frozen, unless its value would stay the same. */
 static int guard_event(lua_State *L)
 {
     int type = lua_type(L, 2);
@@ -37,8 +39,9 @@ static int guard_event(lua_State *L)
     return is_same ? 0 : luaL_error(L, FROZEN_VARIABLE, name);
 }
 
-/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or
- * raise. (EVENT_CONCAT, value): returns the operand to use. */
+/* Runs before `#` and `..`. For the arguments EVENT_LENGTH and a value, it returns the length, or
+ * nothing where Lua's own `#` must call __len or raise. For EVENT_CONCAT and a value, it returns
+ * the operand to use. */
 static int operator_event(lua_State *L)
 {
     int type = lua_type(L, 2);
@@ -55,7 +58,8 @@ static int operator_event(lua_State *L)
     return 1;
 }
 
-/* Returns between a half and all of the number of the caller's varargs, or 0 for fewer than 16. */
+/* Returns the number of the caller's varargs, rounded down to a power of two, or 0 if there are
+ * fewer than 16. */
 static uint64_t weigh_varargs(lua_State *L)
 {
     lua_Debug caller;
@@ -66,7 +70,7 @@ static uint64_t weigh_varargs(lua_State *L)
     return count > 16 ? (uint64_t)count / 2 : 0;
 }
 
-/* (enum charge_event, value): charges for the next instruction. */
+/* Charges for the next instruction. Its arguments are an enum charge_event and a value. */
 static int charge_event(lua_State *L)
 {
     bool is_varargs = lua_tointeger(L, 1) == CHARGE_VARARGS;

@@ -1,6 +1,32 @@
 /*
- * No state outside the state: once an app has loaded, all that it has made is frozen, and rewritten
- * code checks every assignment first. The README of this folder says what that relies on in Lua.
+ * The write guards make sure that an app keeps no state outside of the replicated state. Once an
+ * app
+ * has loaded, every table, upvalue and iterator that it has created is frozen (frozen.c). Its code
+ * is rewritten so that each assignment first checks its target (bytecode.c). A command may still
+ * change
+ * the values that it has created itself.
+ *
+ * Lua's public API cannot enforce that, so this folder depends on Lua's internals. It is written
+ * for
+ * Lua 5.4.4 to 5.4.9, and relies on these facts:
+ *
+ * - The format of lua_dump, and the numbers and operands of the opcodes.
+ * - The compiler uses at most 254 registers, and keeps a table in one register while its
+ *   constructor
+ *   runs.
+ * - MMBINI calls any metamethod by its number, and stores the result in register A of the previous
+ *   instruction.
+ * - Lua itself never calls __mode, __gc or __eq of a number.
+ * - `require "name"` loads the function, and then the constant.
+ * - lua_getlocal can read any register of a function that waits for a metamethod.
+ * - The constants NEWINDEX_CHAIN_MAX and BYTECODE_GROWTH_MAX, and the fact in stack.h.
+ *
+ * No code includes Lua's private headers. Outside this folder, the sandbox relies on one more fact:
+ * the functions of `string`, `utf8` and `math` that it wraps have no upvalues, so it calls them as
+ * plain C functions.
+ *
+ * self_test.h checks only that the guards catch writes. For a new release of Lua, read its changes
+ * against this list, and run spec/script/sandbox and scripts/verify/lua-diff with it.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H
 #define MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H
@@ -12,36 +38,37 @@
 
 #define FROZEN_ADVICE \
     "a restart would lose the change. Keep the value in `state`, or in a local of the command. " \
-    "If a library keeps " \
-    "it, make the library's object in the command, or fill its cache by a call at the top of " \
-    "fsm.lua"
+    "If a library keeps it, make the library's object in the command, or fill its cache by a " \
+    "call at the top of fsm.lua"
 #define FROZEN_VARIABLE \
     "'%s' is outside the state and cannot be changed after loading: " FROZEN_ADVICE
 
 void write_guards_open(lua_State *L); /* Gives numbers the metatable that rewritten code needs. */
-/* Adds the event for charges to another metatable of numbers, on top. */
+/* Adds the metamethod that charges steps to the table on top, which is another metatable for
+ * numbers. */
 void write_guards_add_charges(lua_State *L);
-/* Is it called by rewritten code, and so left out of tracebacks? */
+/* Returns true if only rewritten code calls the function. Tracebacks leave such functions out. */
 bool write_guards_is_event(lua_CFunction function);
 
-/* Raises if a function assigns directly to an upvalue. `functions` is the registry's reference to a
- * table of them. */
+/* Raises if one of the given functions assigns directly to an upvalue. `functions` is the
+ * registry's reference to a table of them. */
 void frozen_reject_writers(lua_State *L, int functions);
 /* Pops a value, and freezes all that it can reach. Call it once. */
 void frozen_close(lua_State *L);
 bool frozen_is_closed(lua_State *L);
-/* Is the table, function or upvalue at this address frozen? */
+/* Returns true if the table, function or upvalue at this address is frozen. */
 bool frozen_has(lua_State *L, const void *address);
 void frozen_check_raw(lua_State *L, int at); /* Raises if the value is a frozen table. */
 void frozen_reject(lua_State *L);            /* Raises the error for a frozen table. */
-/* Returns the most guarded kind of table that an assignment into the value may change, as it
- * follows __newindex. */
+/* Follows the __newindex chain of the value at `at`, and returns the most restricted kind of table
+ * that an assignment into the value could change. */
 enum frozen_target { TARGET_ORDINARY, TARGET_METATABLE, TARGET_FROZEN };
 enum frozen_target frozen_target_of(lua_State *L, int at);
 /* Works like lua_rawset on a frozen table, at an absolute index. Raises unless it sets a lazy field
- * of a class. */
+ * of a class, which is a metamethod that the class installs at its first use. */
 void frozen_rawset(lua_State *L, int at);
-/* Restores the classes. Call it after a call that has_lazy_fields. */
+/* Undoes all assignments to lazy fields. Call it after each call that has set
+ * budget.has_lazy_fields. */
 void frozen_end_lazy_fields(lua_State *L);
 /* Returns the position of the running iterator, which must be its third upvalue. Raises if the
  * iterator is frozen. */
