@@ -33,11 +33,11 @@ local once = {
   { "clock_stands", "host/replica/clock", "moves on at full speed" },
   { "clock_jumps", "host/replica/clock", "follows clocks that jump" },
   { "stamped_unheard", "host/replica/clock", "stamps nothing before" },
-  { "store_unsealed", "store/journal", "is refused, with file and offset" },
+  { "store_unsealed", "store/journal", "is rejected, with file and offset, only" },
   { "store_vote_unproven", "store/journal", "does not hide the loss of a vote" },
-  { "store_batch_unadopted", "store/journal", "makes a batch durable that a kill" },
-  { "store_journal_uncut", "store/journal", "is cut by a truncation" },
-  { "store_map_kept", "store/journal", "is cut by a truncation" },
+  { "store_batch_unadopted", "store/journal", "syncs a batch that a killed process left" },
+  { "store_journal_uncut", "store/journal", "is shortened by a truncation, unless a full" },
+  { "store_map_kept", "store/journal", "is shortened by a truncation, unless a full" },
 }
 
 -- Returns the numbers of passed and failed tests (nil if the process died before it could count),
@@ -120,7 +120,7 @@ describe("a disabled check #extra", function()
     function()
       assert_noticed(
         "store/snapshot",
-        "snapshots 29: survives a power cut",
+        "compactions 29: survives a power cut",
         "unsynced_snapshot"
       )
     end

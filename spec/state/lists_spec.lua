@@ -1,5 +1,5 @@
--- Lists that lose and gain elements at both ends and in the middle (src/state/array.c). No caller
--- may see the ring, its holes, or which of the keys it holds.
+-- Tests lists that lose and gain elements at both ends and in the middle (src/state/array.c). A
+-- caller must not be able to observe the ring buffer, its holes, or which keys are stored in it.
 local state = require "native.state"
 local model = require "state.model"
 
@@ -151,7 +151,7 @@ function History:change(list, node)
   assert(list:length() == model.length(node), "the lengths differ")
 end
 
--- Packs the records that are no longer in use, also within a transaction.
+-- Releases the handles, which packs the unused records even within a transaction.
 function History:release()
   for _, handle in ipairs(self.handles) do
     handle:release(true)
@@ -159,7 +159,7 @@ function History:release()
   self.handles, self.kept = {}, nil
 end
 
--- Sometimes the list is out of the tree while it changes.
+-- Runs a random transaction. In some, the list is removed from the tree while it changes.
 function History:transaction()
   local tree, before = self.tree, chance(25) and model.copy(self.world)
   local list, node, is_out = tree:root():get "list", self.world.values.list, chance(10)
@@ -214,46 +214,40 @@ local function play(seed)
 end
 
 describe("a list", function()
-  it(
-    "does what the model does at both ends and with gaps, through rollbacks and snapshots",
-    function()
-      for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 100 do
-        local ok, problem = xpcall(play, debug.traceback, seed)
-        assert(ok, ("seed %d: %s"):format(seed, problem))
-      end
+  it("matches the model through random changes, rollbacks and snapshots", function()
+    for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 100 do
+      local ok, problem = xpcall(play, debug.traceback, seed)
+      assert(ok, ("seed %d: %s"):format(seed, problem))
     end
-  )
+  end)
 
-  it(
-    "knows its keys and its length among thousands of gaps, and while they are filled",
-    function()
-      math.randomseed(1)
-      local node = { values = numbers(6000) }
-      local tree = tree_of(node.values)
-      local list = tree:root()
-      tree:begin()
-      for _, value in ipairs { false, false, false, false, true, true } do
-        for _ = 1, 150 do
-          local first = random(6000)
-          for key = first, first + random(0, 30) do
-            list:put(key, value or nil)
-            node.values[key] = value or nil
-          end
+  it("has the right keys and length while thousands of gaps open and close", function()
+    math.randomseed(1)
+    local node = { values = numbers(6000) }
+    local tree = tree_of(node.values)
+    local list = tree:root()
+    tree:begin()
+    for _, value in ipairs { false, false, false, false, true, true } do
+      for _ = 1, 150 do
+        local first = random(6000)
+        for key = first, first + random(0, 30) do
+          list:put(key, value or nil)
+          node.values[key] = value or nil
         end
-        assert_keys(list, model.keys(node))
-        assert.equal(model.length(node), list:length())
       end
-      for key = 6100, 1, -1 do
-        list:put(key, key)
-      end
-      assert.equal(6100, list:length())
-      assert_alike(tree_of(numbers(6100)), tree)
-      tree:rollback()
-      assert_alike(tree_of(numbers(6000)), tree)
+      assert_keys(list, model.keys(node))
+      assert.equal(model.length(node), list:length())
     end
-  )
+    for key = 6100, 1, -1 do
+      list:put(key, key)
+    end
+    assert.equal(6100, list:length())
+    assert_alike(tree_of(numbers(6100)), tree)
+    tree:rollback()
+    assert_alike(tree_of(numbers(6000)), tree)
+  end)
 
-  it("gives up its array as it is emptied, in any order", function()
+  it("shrinks its array as its elements are removed, in any order", function()
     for _, stride in ipairs { 1, -1, 7, 1237 } do
       local tree = tree_of(numbers(3000))
       local list = tree:root()
@@ -268,7 +262,7 @@ describe("a list", function()
   end)
 
   it(
-    "counts the same work for a gap, and saves as little for a snapshot, whatever its length",
+    "is charged the same for a gap, and saves as little for a snapshot, at any length",
     function()
       for _, length in ipairs { 3, 70000 } do
         local tree = tree_of(numbers(length))
@@ -294,7 +288,7 @@ describe("a list", function()
 
   -- A polynomial modulo 2^64 has the same value for a Thue-Morse sequence and its complement, for
   -- every odd base.
-  it("has another hash in another order", function()
+  it("has a different hash if its elements are in a different order", function()
     local sequence, complement = { true }, { false }
     for i = 1, 2047 do
       sequence[i + 1] = sequence[i // 2 + 1] ~= (i % 2 == 1)
@@ -312,7 +306,7 @@ describe("a list", function()
   end)
 
   it(
-    "has another hash for each place of a value in a table of tables, also if their keys are alike",
+    "of tables has a different hash for each position of a value, even with similar keys",
     function()
       for _, format in ipairs { "%d", "k%02d", "key%05d", "key%013d" } do
         local rows, seen = {}, {}

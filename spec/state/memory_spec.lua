@@ -1,4 +1,4 @@
--- The real memory of the tree, measured in a process of its own.
+-- Measures the real memory use of the state tree, in a separate process.
 local PROGRAM = [[
   local tree, count, stride = require "native.state".new(), 300000, %d
   local function resident() return io.open "/proc/self/status":read "a":match "VmRSS:%%s+(%%d+)" * 1024 end
@@ -20,7 +20,9 @@ describe("an item of the kv example", function()
 
   for order, stride in pairs { descending = -1, scattered = 104729 } do
     it(
-      "takes at most 96 bytes beyond its own, and returns most of them: " .. order .. " keys",
+      "has at most 96 bytes of overhead, and frees most of its memory when deleted: "
+        .. order
+        .. " keys",
       function()
         local pipe = assert(io.popen("lua5.4 -e '" .. PROGRAM:format(stride) .. "'"))
         local full, emptied = pipe:read("n", "n")

@@ -1,5 +1,6 @@
--- The state tree in plain Lua, slow and obvious: what the real one is held against.
--- A node is { values = {key -> scalar or node}, object = its kind }.
+-- A slow and obvious implementation of the state tree in plain Lua, which the specs compare with
+-- the real one. A node is { values = {key -> scalar or node}, object = whether it is an object
+-- rather than an array }.
 local model = {}
 
 function model.node(object) return { values = {}, object = object or false } end
@@ -30,8 +31,8 @@ end
 
 function model.is_object(node) return node.object or #model.keys(node) > model.length(node) end
 
--- An array with other keys than 1..n becomes an object for good when it is built, and at each
--- commit.
+-- Permanently turns arrays with keys other than 1..n into objects, as the tree does when a table is
+-- built and at each commit.
 function model.fix_kinds(node)
   node.object = model.is_object(node)
   for _, value in pairs(node.values) do
@@ -59,7 +60,8 @@ function model.copy(value)
   return copy
 end
 
--- As the Lua table that goes into a tree: nested tables first to last, objects marked.
+-- Converts a node to the Lua table that can be put into a tree. `object` marks a table as an
+-- object.
 function model.plain(node, object)
   local plain = {}
   for key, value in pairs(node.values) do
@@ -69,7 +71,7 @@ function model.plain(node, object)
   return node.object and object(plain) or plain
 end
 
--- Every node below, with its path.
+-- Returns the node and all its descendants, each as { node, path }.
 function model.nodes(node, path, found)
   path, found = path or {}, found or {}
   found[#found + 1] = { node = node, path = path }

@@ -1,5 +1,5 @@
--- A record is packed, a view or an ordinary table (src/state/views.c). No caller may see a
--- difference.
+-- A record is stored in one of three forms: packed, as a record proxy, or as an ordinary table.
+-- These tests check that a caller cannot observe which form it has.
 local state = require "native.state"
 local model = require "state.model"
 
@@ -13,7 +13,7 @@ local function in_transaction(tree, change)
   tree:commit()
 end
 
--- Made of ordinary tables only.
+-- Builds a tree that contains only ordinary tables.
 local function tree_of(plain)
   local tree = state.new()
   in_transaction(tree, function() assert(tree:put_root(plain)) end)
@@ -66,7 +66,8 @@ local function random_name()
     or "f" .. random(1 << 30)
 end
 
--- Mostly a record; or just too large for one, with mixed keys, or with tables in it.
+-- Returns a random node. Most are records; the others are slightly too large for a record, have
+-- mixed keys, or contain tables.
 local function random_node(depth)
   local node, list, nests = model.node(chance(50)), chance(30), depth < 3 and chance(20)
   for i = 1, chance(85) and random(0, 4) or random(14, 17) do
@@ -93,7 +94,8 @@ function History:key_in(node, depth)
   return chance(40) and model.length(node) + 1 or random_name()
 end
 
--- Some table with its node: in the tree, or within one that this transaction has taken out.
+-- Returns a random table and its model node, from the tree or from a table that this transaction
+-- has removed.
 function History:pick_table()
   local from = #self.taken > 0 and chance(20) and pick(self.taken)
   local table, node =
@@ -203,7 +205,7 @@ function History:transaction()
   self.world, self.taken = before or model.fix_kinds(self.world), {}
 end
 
--- One table stays referenced meanwhile.
+-- Packs the tree while one table is still referenced, and checks that this table stays usable.
 function History:pack()
   local kept, node = self:pick_table()
   for _, handle in ipairs(self.handles) do
@@ -237,7 +239,7 @@ function History:snapshot()
   snapshot:finish()
 end
 
--- Returns a digest of the hash and the counts of bytes after every transaction.
+-- Plays a random history. Returns a digest of the hash and the byte counts after every transaction.
 local function play(seed)
   math.randomseed(seed)
   local tree = state.new()
@@ -262,7 +264,7 @@ end
 
 describe("records", function()
   it(
-    "do what the model does in every form, through rollbacks, moves, snapshots and restores",
+    "match the model in every form, through rollbacks, moves, snapshots and restores",
     function()
       local digest = 0
       for seed = 1, math.max(60, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 0) do
@@ -270,8 +272,8 @@ describe("records", function()
         assert(ok, ("seed %d: %s"):format(seed, result))
         if seed <= 60 then digest = digest * 31 + result end
       end
-      -- Nodes compare hashes and refuse commands by these counts, so a change here is a change of
-      -- the format.
+      -- Nodes compare these hashes and reject commands by these counts, so a change of the digest
+      -- is a change of the format.
       assert.equal("-291883243524333482", tostring(digest))
     end
   )
@@ -307,35 +309,32 @@ describe("records", function()
     snapshot:finish()
   end)
 
-  it(
-    "give a field any other value, also twice, and undo that after they were packed again",
-    function()
-      local values = { true, false, state.null, "", "v", table.unpack(NUMBERS) }
-      for _, old in ipairs(values) do
-        for _, new in ipairs(values) do
-          for key, make in pairs {
-            n = function(value) return { a = "x", n = value, z = 1 } end,
-            [2] = function(value) return { "x", value, 1 } end,
-          } do
-            local tree = state.new()
-            in_transaction(tree, function(root) root:put_record("r", make(old)) end)
-            for _, releases in ipairs { true, false } do
-              tree:begin()
-              local record = tree:root():get "r"
-              record:put(key, 1)
-              record:put(key, new)
-              if releases then record:release(true) end
-              assert_alike(tree_of { r = make(new) }, tree)
-              tree:rollback()
-              assert_alike(tree_of { r = make(old) }, tree)
-            end
+  it("roll back two changes of a field to any value, even after being packed again", function()
+    local values = { true, false, state.null, "", "v", table.unpack(NUMBERS) }
+    for _, old in ipairs(values) do
+      for _, new in ipairs(values) do
+        for key, make in pairs {
+          n = function(value) return { a = "x", n = value, z = 1 } end,
+          [2] = function(value) return { "x", value, 1 } end,
+        } do
+          local tree = state.new()
+          in_transaction(tree, function(root) root:put_record("r", make(old)) end)
+          for _, releases in ipairs { true, false } do
+            tree:begin()
+            local record = tree:root():get "r"
+            record:put(key, 1)
+            record:put(key, new)
+            if releases then record:release(true) end
+            assert_alike(tree_of { r = make(new) }, tree)
+            tree:rollback()
+            assert_alike(tree_of { r = make(old) }, tree)
           end
         end
       end
     end
-  )
+  end)
 
-  it("encode short strings as ordinary tables do, wherever a byte is not ASCII", function()
+  it("encode short strings as ordinary tables do, with a non-ASCII byte anywhere", function()
     for size = 0, 33 do
       for at = 1, size + 1 do
         local letters = "abcdefghijklmnopqrstuvwxyz0123456789"
@@ -347,49 +346,43 @@ describe("records", function()
     end
   end)
 
-  it(
-    "are canonical after a restore from other encodings, and refused out of order or too deep",
-    function()
-      local expected = tree_of { { a = 1, b = 0 / 0, c = "x" } }
-      local bytes = "\x91\x83\xd9\1a\xcd\0\1\xa1b\xca\xff\xc0\0\1\xa1c\xc4\1x"
-      assert_alike(expected, restore_into(state.new(), bytes, expected:hash(), #bytes))
-      for wrong, why in pairs {
-        ["\x91\x82\xa1b\1\xa1a\1"] = "out of order",
-        ["\x91\x82\xa1a\1\xa1a\1"] = "out of order",
-        ["\x83\xa1a\x90\xa1c\x90\xa1b\x90"] = "out of order",
-        ["\x82\xa1a\x90\xa1a\x90"] = "out of order",
-        [("\x91"):rep(state.depth_max) .. "\x90"] = "too deep",
-      } do
-        assert.matches(why, select(2, state.restore():feed(wrong)), 1, true)
-      end
+  it("are restored in canonical form, and rejected if out of order or too deep", function()
+    local expected = tree_of { { a = 1, b = 0 / 0, c = "x" } }
+    local bytes = "\x91\x83\xd9\1a\xcd\0\1\xa1b\xca\xff\xc0\0\1\xa1c\xc4\1x"
+    assert_alike(expected, restore_into(state.new(), bytes, expected:hash(), #bytes))
+    for wrong, why in pairs {
+      ["\x91\x82\xa1b\1\xa1a\1"] = "out of order",
+      ["\x91\x82\xa1a\1\xa1a\1"] = "out of order",
+      ["\x83\xa1a\x90\xa1c\x90\xa1b\x90"] = "out of order",
+      ["\x82\xa1a\x90\xa1a\x90"] = "out of order",
+      [("\x91"):rep(state.depth_max) .. "\x90"] = "too deep",
+    } do
+      assert.matches(why, select(2, state.restore():feed(wrong)), 1, true)
     end
-  )
+  end)
 
-  it(
-    "are found in a large table while they change their sizes, each with field names of its own",
-    function()
-      math.randomseed(1)
-      local tree, plain = state.new(), {}
-      for round = 1, 300 do
-        in_transaction(tree, function(root)
-          for _ = 1, 200 do
-            local key = ("key/%08d"):format(random(round * 60))
-            local there = root:get(key)
-            assert((there and there:scan()()) == (plain[key] and next(plain[key])), key)
-            if there then there:release() end
-            plain[key] = chance(80) and { ["f" .. random(1 << 40)] = ("v"):rep(random(500)) }
-              or nil
-            if plain[key] then
-              root:put_record(key, plain[key])
-            else
-              root:put(key, nil)
-            end
+  it("with unique field names are found in a large table while their sizes change", function()
+    math.randomseed(1)
+    local tree, plain = state.new(), {}
+    for round = 1, 300 do
+      in_transaction(tree, function(root)
+        for _ = 1, 200 do
+          local key = ("key/%08d"):format(random(round * 60))
+          local there = root:get(key)
+          assert((there and there:scan()()) == (plain[key] and next(plain[key])), key)
+          if there then there:release() end
+          plain[key] = chance(80) and { ["f" .. random(1 << 40)] = ("v"):rep(random(500)) }
+            or nil
+          if plain[key] then
+            root:put_record(key, plain[key])
+          else
+            root:put(key, nil)
           end
-        end)
-        tree:pack()
-        if round == 150 then restore_into(tree, tree:encode(), tree:hash(), 65536) end
-      end
-      assert_alike(tree_of(plain), tree)
+        end
+      end)
+      tree:pack()
+      if round == 150 then restore_into(tree, tree:encode(), tree:hash(), 65536) end
     end
-  )
+    assert_alike(tree_of(plain), tree)
+  end)
 end)

@@ -1,5 +1,5 @@
--- A snapshot written in steps while the tree changes has the bytes of its beginning; bytes in any
--- pieces become that tree.
+-- Tests that a snapshot which is written in steps, while the tree changes, encodes the tree as it
+-- was when the snapshot began, and that a restore rebuilds that tree from pieces of any size.
 local state = require "native.state"
 local base = require "native.base"
 
@@ -41,7 +41,7 @@ local function random_value(few, depth)
   return ("v"):rep(math.random(0, 40))
 end
 
--- Some table of the tree, and how deep it is.
+-- Returns a random table of the tree.
 local function random_table(tree)
   local at = tree:root()
   for _ = 1, math.random(0, 4) do
@@ -67,7 +67,7 @@ local function shuffle(table)
   table:permute(from)
 end
 
-local removed = {} -- by the transaction that is open, out of the tree
+local removed = {} -- the tables that the open transaction has removed from the tree
 
 local function change(tree, few)
   local table = random_table(tree)
@@ -126,47 +126,44 @@ local function restored(bytes, hash, piece)
 end
 
 describe("a snapshot", function()
-  it(
-    "has the bytes of the tree at its beginning, whatever changes while it is written",
-    function()
-      local saved, max = 0, 0
-      for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 300 do
-        math.randomseed(seed)
-        local few = ({ 5, 30, 200 })[seed % 3 + 1]
-        local tree = state.new()
-        for _ = 1, math.random(30) do
-          transaction(tree, few, 20)
-        end
-        for _ = 1, 2 do
-          local wanted, hash = tree:encode(), tree:hash()
-          local snapshot, pieces, more = tree:snapshot(), {}, true
-          assert.equal(hash, snapshot:hash())
-          while more do
-            local bytes
-            if chance(70) then transaction(tree, few, 12) end
-            bytes, more = snapshot:step(math.random(1, 200))
-            pieces[#pieces + 1] = bytes
-            saved, max = saved + snapshot:saved(), math.max(max, snapshot:saved())
-          end
-          assert.equal(0, snapshot:saved())
-          local found = table.concat(pieces)
-          assert(found == wanted, ("seed %d: %d bytes, not %d"):format(seed, #found, #wanted))
-          snapshot:finish()
-          -- The tree itself is as if nothing had been written.
-          local copy = state.new()
-          copy:begin()
-          assert(copy:decode(tree:encode()))
-          copy:commit()
-          assert.equal(copy:hash(), tree:hash())
-          copy = restored(found, hash, function() return math.random(50) end)
-          assert.equal(wanted, copy:encode())
-        end
+  it("encodes the tree as it was at the start, whatever changes in the meantime", function()
+    local saved, max = 0, 0
+    for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 300 do
+      math.randomseed(seed)
+      local few = ({ 5, 30, 200 })[seed % 3 + 1]
+      local tree = state.new()
+      for _ = 1, math.random(30) do
+        transaction(tree, few, 20)
       end
-      assert(saved > 10000, saved)
+      for _ = 1, 2 do
+        local wanted, hash = tree:encode(), tree:hash()
+        local snapshot, pieces, more = tree:snapshot(), {}, true
+        assert.equal(hash, snapshot:hash())
+        while more do
+          local bytes
+          if chance(70) then transaction(tree, few, 12) end
+          bytes, more = snapshot:step(math.random(1, 200))
+          pieces[#pieces + 1] = bytes
+          saved, max = saved + snapshot:saved(), math.max(max, snapshot:saved())
+        end
+        assert.equal(0, snapshot:saved())
+        local found = table.concat(pieces)
+        assert(found == wanted, ("seed %d: %d bytes, not %d"):format(seed, #found, #wanted))
+        snapshot:finish()
+        -- Writing the snapshot has not affected the tree itself.
+        local copy = state.new()
+        copy:begin()
+        assert(copy:decode(tree:encode()))
+        copy:commit()
+        assert.equal(copy:hash(), tree:hash())
+        copy = restored(found, hash, function() return math.random(50) end)
+        assert.equal(wanted, copy:encode())
+      end
     end
-  )
+    assert(saved > 10000, saved)
+  end)
 
-  it("may be given up at any moment", function()
+  it("can be abandoned at any point", function()
     for seed = 1, 60 do
       math.randomseed(seed)
       local tree = state.new()
@@ -183,12 +180,13 @@ describe("a snapshot", function()
         removed = {}
         change(tree, 30)
       end
-      if seed % 2 == 0 then snapshot:finish() end -- else with the tree, or after it
+      -- Otherwise the garbage collector frees it, before or after the tree.
+      if seed % 2 == 0 then snapshot:finish() end
     end
     collectgarbage()
   end)
 
-  it("writes long strings in pieces, though they change or go in the meantime", function()
+  it("writes long strings in pieces, even if they are replaced or deleted meanwhile", function()
     local good, bad = ("é€x"):rep(40000), ("é€x"):rep(40000) .. "\xff"
     local late = ("y"):rep(65535) .. "é" .. ("y"):rep(65536)
     for _, ending in ipairs {
@@ -229,7 +227,7 @@ describe("a snapshot", function()
     end
   end)
 
-  it("holds a step to its work", function()
+  it("writes little more than the requested number of bytes in one step", function()
     local tree = state.new()
     tree:begin()
     for i = 1, 2000 do
@@ -260,7 +258,7 @@ describe("a restore", function()
         local ok, problem = restore:feed(bytes:sub(at, at + size - 1))
         if not ok then
           why = problem
-          assert.same({ nil, why }, { restore:feed "\xc0" }) -- it stays refused
+          assert.same({ nil, why }, { restore:feed "\xc0" }) -- The error is permanent.
           break
         end
       end
@@ -273,7 +271,7 @@ describe("a restore", function()
     end
   end
 
-  it("takes pieces of any size, and none that is empty amiss", function()
+  it("accepts pieces of any size, including empty ones", function()
     local tree = state.new()
     tree:begin()
     tree:root():put("list", { 1, 2.5, "three", { true, false }, {} })
@@ -284,7 +282,7 @@ describe("a restore", function()
     for size = 1, #bytes + 1 do
       local copy = restored(bytes, tree:hash(), function() return size end)
       assert.equal(bytes, copy:encode())
-      -- and it goes on as the one that was written would
+      -- The restored tree reacts to changes exactly as the original does.
       for _, one in ipairs { copy, tree } do
         one:begin()
         one:root():put(7, 1)
@@ -301,7 +299,7 @@ describe("a restore", function()
     assert(restore:finish(state.new():hash(), state.new()))
   end)
 
-  it("replaces what was there; pointers into that are dead", function()
+  it("replaces the tree's contents, and invalidates handles to the old tables", function()
     local tree, other = state.new(), state.new()
     tree:begin()
     tree:root():put("old", { 1 })
@@ -324,7 +322,7 @@ describe("a restore", function()
     tree:commit()
   end)
 
-  it("refuses what no tree has written", function()
+  it("rejects bytes that are not a valid encoding of a tree", function()
     for what, cases in pairs {
       ["not a tree"] = { "\xc2", "\xc3\xc3", "\xc3\x90\xc3", "\x01", "\xa1x" },
       ["malformed msgpack"] = { "\xc1", "\x91\xc1", "\xd4\1\2", "\x81\xa1a\xc7\0\0" },
@@ -365,7 +363,7 @@ describe("a restore", function()
     end
   end)
 
-  it("says where the tree ends, and leaves what is behind it", function()
+  it("reports how many bytes it used, and does not consume bytes after the tree", function()
     for bytes, own in pairs {
       ["\x90\1"] = 1,
       ["\x91\1\1"] = 2,
@@ -384,7 +382,7 @@ describe("a restore", function()
     end
   end)
 
-  it("shows every damaged bit, and survives anything", function()
+  it("detects every flipped bit, and does not crash on random bytes", function()
     math.randomseed(9)
     local tree = state.new()
     for _ = 1, 8 do

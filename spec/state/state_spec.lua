@@ -35,7 +35,7 @@ local function same_scalar(expected, value)
   return expected == value and math.type(expected) == math.type(value)
 end
 
--- The tree against the model: order, count, length, every value.
+-- Asserts that a table matches its model node in order, count, length and every value.
 local function assert_same(table, node)
   local keys = model.keys(node)
   assert.equal(#keys, table:count())
@@ -59,7 +59,7 @@ local function assert_same(table, node)
 end
 
 describe("the state tree", function()
-  it("keeps every plain value as it was put", function()
+  it("returns every kind of scalar exactly as it was stored", function()
     local tree = state.new()
     local values = {
       true,
@@ -123,7 +123,7 @@ describe("the state tree", function()
     assert.same(backward, keys_of(tree:root(), { reverse = true }))
   end)
 
-  it("counts 1..n without gaps, whatever the history", function()
+  it("gives as a table's length the number of consecutive keys from 1", function()
     local tree = state.new()
     in_transaction(tree, function(root)
       for _, key in ipairs { 3, 2, 5, 4, 10 } do
@@ -142,7 +142,7 @@ describe("the state tree", function()
     end)
   end)
 
-  it("undoes any number of appends, and the changes between them", function()
+  it("rolls back any number of appends, and the changes between them", function()
     local tree = tree_of { list = { 1 }, other = { 1 } }
     local bytes, hash = tree:encode(), tree:hash()
     tree:begin()
@@ -158,7 +158,7 @@ describe("the state tree", function()
     assert.same({ bytes, hash }, { tree:encode(), tree:hash() })
   end)
 
-  it("scans ranges and prefixes, both ways, both ends included", function()
+  it("scans inclusive ranges and prefixes in both directions", function()
     local tree = state.new()
     in_transaction(tree, function(root)
       for i = -2, 4 do
@@ -197,7 +197,7 @@ describe("the state tree", function()
     assert.same({ -2 }, keys_of(root, { to = -2 }))
   end)
 
-  it("lets a table change under a cursor: what is ahead is seen as it then is", function()
+  it("lets a table change during a scan, which sees the changes ahead of it", function()
     local tree = state.new()
     local seen = {}
     in_transaction(tree, function(root)
@@ -220,7 +220,7 @@ describe("the state tree", function()
     assert.same(expected, seen)
   end)
 
-  it("holds a handle to a deleted table to be dead, and those within it", function()
+  it("invalidates the handles of a deleted table and of the tables inside it", function()
     local tree = tree_of { a = { b = { c = 1 } }, d = { 1 } }
     local a = tree:root():get "a"
     local b = a:get "b"
@@ -240,7 +240,7 @@ describe("the state tree", function()
     assert.has_error(function() b:put("c", 1) end)
   end)
 
-  it("does not confuse a table with another put in its place", function()
+  it("does not confuse a table with another that replaces it", function()
     local tree = tree_of { a = { n = 1 } }
     local old = tree:root():get "a"
     in_transaction(tree, function(root) root:put("a", { n = 2 }) end)
@@ -248,7 +248,7 @@ describe("the state tree", function()
     assert.equal(2, tree:root():get("a"):get "n")
   end)
 
-  it("refuses to nest deeper than the limit, where it is assigned", function()
+  it("rejects an assignment that would nest tables deeper than the limit", function()
     local function nest(levels)
       local value = {}
       for _ = 2, levels do
@@ -274,7 +274,7 @@ describe("the state tree", function()
     tree:commit()
   end)
 
-  it("encodes canonically: arrays, maps, kinds of empty tables", function()
+  it("encodes arrays, maps and both kinds of empty table canonically", function()
     local function bytes(plain) return tree_of(plain):encode() end
     assert.equal("\x90", bytes {})
     assert.equal("\x80", bytes(state.object {}))
@@ -286,7 +286,7 @@ describe("the state tree", function()
     assert.equal("\x81\xa1b\xc4\x01\xff", bytes { b = "\255" })
   end)
 
-  it("lets an emptied table keep the kind it had", function()
+  it("remembers whether an emptied table was an array or a map", function()
     local tree = tree_of { map = { a = 1 }, list = { 1 } }
     in_transaction(tree, function(root)
       root:get("map"):put("a", nil)
@@ -300,22 +300,19 @@ describe("the state tree", function()
     assert.equal(tree:hash(), again:hash())
   end)
 
-  it(
-    "turns an array into an object for good only if a commit finds other keys than 1..n in it",
-    function()
-      local tree = tree_of { 1, 2 }
-      in_transaction(tree, function(root)
-        root:put(1, nil)
-        root:put(1, 1)
-      end)
-      assert.equal("\x92\1\2", tree:encode())
-      in_transaction(tree, function(root) root:put(1, nil) end)
-      in_transaction(tree, function(root) root:put(1, 1) end)
-      assert.equal("\x82\1\1\2\2", tree:encode())
-    end
-  )
+  it("turns an array into an object only if it has keys other than 1..n at a commit", function()
+    local tree = tree_of { 1, 2 }
+    in_transaction(tree, function(root)
+      root:put(1, nil)
+      root:put(1, 1)
+    end)
+    assert.equal("\x92\1\2", tree:encode())
+    in_transaction(tree, function(root) root:put(1, nil) end)
+    in_transaction(tree, function(root) root:put(1, 1) end)
+    assert.equal("\x82\1\1\2\2", tree:encode())
+  end)
 
-  it("gives a rolled back empty table its kind again", function()
+  it("restores the kind of an empty table in a rollback", function()
     local tree = tree_of { map = {} }
     local hash, bytes = tree:hash(), tree:encode()
     tree:begin()
@@ -325,7 +322,7 @@ describe("the state tree", function()
     assert.equal(hash, tree:hash())
   end)
 
-  it("hashes what is there: different trees differ, equal trees are equal", function()
+  it("has different hashes for different contents, and one hash for every NaN", function()
     local seen = {}
     local different = {
       {},
@@ -363,7 +360,7 @@ describe("the state tree", function()
     assert.equal(tree_of({ 0 / 0 }):hash(), tree_of({ -(0 / 0) }):hash())
   end)
 
-  it("counts work as bytes written, the same for the same change", function()
+  it("counts the bytes that each transaction writes", function()
     local tree = state.new()
     tree:begin()
     tree:root():put("key", "value")
@@ -376,8 +373,8 @@ describe("the state tree", function()
     tree:commit()
   end)
 
-  -- Frozen: every node decides by these numbers whether the state may grow.
-  it("weighs what it holds: these numbers", function()
+  -- These numbers are frozen, because every node uses them to decide whether the state may grow.
+  it("computes the size of its contents by a frozen formula", function()
     local function weight(plain) return (tree_of(plain):bytes()) end
     local many, few = {}, {}
     for i = 1, 33 do
@@ -408,7 +405,7 @@ describe("the state tree", function()
     end
   end)
 
-  it("counts what a transaction adds, whatever it takes away", function()
+  it("counts the bytes that a transaction adds, even if it removes them again", function()
     local tree = tree_of { list = {} }
     tree:begin()
     for _ = 1, 10 do
@@ -424,7 +421,7 @@ describe("the state tree", function()
     tree:commit()
   end)
 
-  it("permutes a list and its tables keep their identity", function()
+  it("preserves the identity of a list's tables when the list is permuted", function()
     local tree = tree_of { list = { { n = 1 }, { n = 2 }, { n = 3 }, "x" } }
     local hash = tree:hash()
     local second = tree:root():get("list"):get(2)
@@ -447,7 +444,7 @@ describe("the state tree", function()
     )
   end)
 
-  it("refuses bytes that are not a plain table", function()
+  it("rejects bytes that do not encode a plain table", function()
     local tree = state.new()
     tree:begin()
     for bytes, reason in pairs {
@@ -469,7 +466,7 @@ describe("the state tree", function()
   end)
 end)
 
-describe("against the model", function()
+describe("the state tree, under random changes,", function()
   local function random_key(few)
     local kind = math.random(4)
     if kind == 1 then return math.random(-3, 12) end
@@ -500,8 +497,8 @@ describe("against the model", function()
     return scalars[math.random(#scalars)]()
   end
 
-  -- taken: what this transaction has taken out of the tree, each { table, node }. Some is changed,
-  -- some goes back.
+  -- Changes one of the removed tables, or puts it back into the tree. `taken` lists the tables that
+  -- this transaction has removed, each as { table, node }.
   local function take_or_return(tree, target, table, taken, few)
     local at = math.random(#taken)
     local out, key = taken[at], random_key(few)
@@ -588,7 +585,7 @@ describe("against the model", function()
     assert.equal(tree:encode(), restored:encode())
   end
 
-  it("does what the model does, through commits and rollbacks", function()
+  it("matches the model through commits and rollbacks", function()
     for seed = 1, 40 do
       math.randomseed(seed)
       local few = ({ 5, 30, 300 })[seed % 3 + 1]
@@ -616,7 +613,7 @@ describe("against the model", function()
     end
   end)
 
-  it("stays in order while a large table grows and shrinks", function()
+  it("keeps its keys in order while a large table grows and shrinks", function()
     for seed, shape in ipairs { "user/account/%06d", "%06d", "%d" } do
       math.randomseed(seed)
       local tree, world = state.new(), model.node(true)
@@ -644,73 +641,67 @@ describe("against the model", function()
     end
   end)
 
-  it(
-    "finds every string of a large table at every moment of its growth, removed ones never",
-    function()
-      math.randomseed(5)
-      local tree, there, names = state.new(), {}, {}
+  it("finds every present key, and no removed key, while a large table grows", function()
+    math.randomseed(5)
+    local tree, there, names = state.new(), {}, {}
+    tree:begin()
+    local root = tree:root()
+    for i = 1, 20000 do
+      local name = "key " .. i
+      root:put(name, i)
+      there[name], names[#names + 1] = i, name
+      if i % 3 == 0 then -- This also removes keys that the incremental resize has not moved yet.
+        local at = math.random(#names)
+        local gone = names[at]
+        names[at], names[#names] = names[#names], nil
+        root:put(gone, nil)
+        there[gone] = nil
+        if root:get(gone) ~= nil then error(gone .. " is still there") end
+        if math.random(4) == 1 then
+          root:put(gone, -i)
+          there[gone], names[#names + 1] = -i, gone
+        end
+      end
+      for _ = 1, 2 do
+        local name_now = "key " .. math.random(i)
+        if root:get(name_now) ~= there[name_now] then
+          error(name_now .. " is not as it was put")
+        end
+      end
+    end
+    for i = 1, 20000 do
+      assert.equal(there["key " .. i], root:get("key " .. i))
+    end
+    tree:commit()
+  end)
+
+  it("knows the rank of every key of a large table, also after rollback and restore", function()
+    math.randomseed(3)
+    local tree, node = state.new(), { values = {} }
+    for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
+      local kept = round % 3 ~= 0
       tree:begin()
       local root = tree:root()
-      for i = 1, 20000 do
-        local name = "key " .. i
-        root:put(name, i)
-        there[name], names[#names + 1] = i, name
-        if i % 3 == 0 then -- also among those that growth has not come to yet
-          local at = math.random(#names)
-          local gone = names[at]
-          names[at], names[#names] = names[#names], nil
-          root:put(gone, nil)
-          there[gone] = nil
-          if root:get(gone) ~= nil then error(gone .. " is still there") end
-          if math.random(4) == 1 then
-            root:put(gone, -i)
-            there[gone], names[#names + 1] = -i, gone
-          end
-        end
-        for _ = 1, 2 do
-          local name_now = "key " .. math.random(i)
-          if root:get(name_now) ~= there[name_now] then
-            error(name_now .. " is not as it was put")
-          end
-        end
+      for _ = 1, 20000 do
+        local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
+        local key = math.random(2) == 1 and n or "k" .. n
+        root:put(key, value)
+        if kept then node.values[key] = value end
       end
-      for i = 1, 20000 do
-        assert.equal(there["key " .. i], root:get("key " .. i))
+      if kept then
+        tree:commit()
+      else
+        tree:rollback()
       end
-      tree:commit()
+      assert_same(root, node)
+      local restore = state.restore()
+      assert(restore:feed(root:encode()))
+      assert(restore:finish(tree:hash(), tree))
+      assert_same(tree:root(), node)
     end
-  )
+  end)
 
-  it(
-    "knows every position in trees of three levels, also after a rollback and a restore",
-    function()
-      math.randomseed(3)
-      local tree, node = state.new(), { values = {} }
-      for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
-        local kept = round % 3 ~= 0
-        tree:begin()
-        local root = tree:root()
-        for _ = 1, 20000 do
-          local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
-          local key = math.random(2) == 1 and n or "k" .. n
-          root:put(key, value)
-          if kept then node.values[key] = value end
-        end
-        if kept then
-          tree:commit()
-        else
-          tree:rollback()
-        end
-        assert_same(root, node)
-        local restore = state.restore()
-        assert(restore:feed(root:encode()))
-        assert(restore:finish(tree:hash(), tree))
-        assert_same(tree:root(), node)
-      end
-    end
-  )
-
-  it("has the same hash whatever the order of the changes", function()
+  it("has the same hash regardless of the order of the changes", function()
     local keys = {}
     for i = 1, 500 do
       keys[i] = i % 2 == 0 and i or "k" .. i

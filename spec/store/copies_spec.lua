@@ -1,12 +1,12 @@
--- Files of one time among files of another: cut, emptied, deleted, or put back from an older copy.
--- The store refuses, or has all that it has said. What it cannot tell is a folder whose files all
--- went back together.
+-- Tests data folders in which some files were truncated, emptied, deleted, or replaced by an older
+-- copy. The store must either fail to open or have everything that it acknowledged. It cannot
+-- detect a folder in which all files were replaced by older copies together.
 local support = require "store.support"
 
 local SNAPSHOT = support.FOLDER .. "/snapshot-0"
 
--- The files after a kill and after a graceful stop, twice: the older ones, and the present ones
--- with what they hold.
+-- Runs a store twice, and captures its files after a kill and after a graceful stop in each run.
+-- Returns the files of the first run, those of the second, and the state after the second.
 local function two_runs()
   local disk = support.disk(3)
   local s, state = assert(support.open(disk)), support.uninitialized()
@@ -51,11 +51,12 @@ local function two_runs()
   return old, now, state
 end
 
-describe("a folder in which one file", function()
+describe("a data folder", function()
   local old, now, state = two_runs()
   local disk = support.disk(1)
 
-  -- What becomes of these files where `change` gives some of them other bytes, or none (nil).
+  -- Opens a store after `change` has replaced the contents of the named files (nil deletes a file).
+  -- Returns true if the store opens with the whole state, and false if it reports corruption.
   local function try(image, names, change, context)
     local changed = {}
     for name, bytes in pairs(image) do
@@ -68,8 +69,9 @@ describe("a folder in which one file", function()
     local s, code, text = support.open(disk)
     if not s then
       assert.are.equal("corrupt", code, context .. ": " .. tostring(text))
-      assert.is_truthy(text:find(support.FOLDER, 1, true), text) -- where
-      assert.is_truthy(text:find("move", 1, true), text) -- and what to do
+      -- The error says where the problem is,
+      assert.is_truthy(text:find(support.FOLDER, 1, true), text)
+      assert.is_truthy(text:find("move", 1, true), text) -- and what to do.
       return false
     end
     local found = assert(support.found(s))
@@ -83,8 +85,8 @@ describe("a folder in which one file", function()
     ["is cut to a tenth"] = function(_, bytes) return bytes:sub(1, #bytes // 10) end,
     ["is emptied"] = function() return "" end,
     ["is deleted"] = function() return nil end,
-    ["is that of a killed node's older copy"] = function(name) return old.killed[name] end,
-    ["is that of a stopped node's older copy"] = function(name) return old.stopped[name] end,
+    ["is an older copy from a killed node"] = function(name) return old.killed[name] end,
+    ["is an older copy from a stopped node"] = function(name) return old.stopped[name] end,
   }
   local groups = {
     { support.DATABASE },
@@ -97,7 +99,7 @@ describe("a folder in which one file", function()
   }
 
   for what, change in pairs(changes) do
-    it(what .. " is refused, or has everything", function()
+    it("is rejected or complete if a file " .. what, function()
       for ending, image in pairs(now) do
         for _, names in ipairs(groups) do
           try(image, names, change, what .. ", " .. ending .. ": " .. table.concat(names, " "))
@@ -107,14 +109,14 @@ describe("a folder in which one file", function()
     end)
   end
 
-  it("is the WAL of a node that has stopped needs nothing of it", function()
+  it("needs no WAL after a clean stop, but is rejected with an older WAL", function()
     assert.are.equal("", now.stopped[support.WAL])
     assert.is_true(try(now.stopped, { support.WAL }, changes["is deleted"], "deleted"))
     assert.is_false(
       try(
         now.stopped,
         { support.WAL },
-        changes["is that of a killed node's older copy"],
+        changes["is an older copy from a killed node"],
         "an older one"
       )
     )

@@ -1,9 +1,11 @@
--- The disk that loses what was not synced: a crash at every call in turn.
+-- Tests the store on a simulated disk that loses unsynced writes, by injecting a crash, an I/O
+-- error or a full disk at every file system call, one call per run.
 local expect = require "support.expect"
 local support = require "store.support"
 local both = support.both(describe, setup, teardown)
 
--- Plays the story with a fault at each call in turn; `after` looks at what is there then.
+-- Plays the story once for each file system call, with a fault at that call, and calls `after` to
+-- check the result. Returns the number of runs.
 local function at_every_call(kind, seed, after)
   local story = support.story()
   local call = 0
@@ -28,19 +30,18 @@ both("a power cut at every write, sync, truncate and delete call", function()
       assert(again, context .. ": " .. tostring(code) .. " " .. tostring(text))
       local found = support.assert_one_of(again, context, support.states(story, done))
 
-      -- What was found is reported as durable: the next power cut must not take it.
+      -- The store reports the recovered state as durable, so a second power cut must not lose it.
       disk:power_cut("all")
       again:close()
       local third = assert(support.open(disk))
       support.assert_one_of(third, context .. ", second cut", found)
 
-      -- And it goes on.
+      -- The store must also accept new writes.
       local writes = {
-        { hard_state = { term = 9, vote = "n1" }, entries = support.entries(
-          found,
-          9,
-          { 10, 600 }
-        ) },
+        {
+          hard_state = { term = 9, vote = "n1" },
+          entries = support.entries(found, 9, { 10, 600 }),
+        },
       }
       assert(third:persist(writes))
       disk:power_cut("all")
@@ -52,20 +53,17 @@ both("a power cut at every write, sync, truncate and delete call", function()
   end
 
   it(
-    "loses nothing that was acknowledged when every unsynced write is lost",
+    "loses nothing that was acknowledged if all unsynced writes are lost",
     function() assert.is_true(at_every_call("crash", 1, check "all") > 100) end
   )
 
-  it(
-    "loses nothing that was acknowledged when any sectors of the unsynced writes survive #extra",
-    function()
-      for seed = 2, 9 do
-        assert.is_true(at_every_call("crash", seed, check "some") > 100)
-      end
+  it("loses nothing that was acknowledged if random unsynced sectors survive #extra", function()
+    for seed = 2, 9 do
+      assert.is_true(at_every_call("crash", seed, check "some") > 100)
     end
-  )
+  end)
 
-  it("loses nothing when only the process dies, and makes durable what it finds", function()
+  it("loses nothing if only the process dies, and recovery syncs what it finds", function()
     at_every_call("crash", 10, function(disk, story, done, s, _, context)
       disk:kill()
       if s then s:close() end
@@ -80,7 +78,7 @@ both("a power cut at every write, sync, truncate and delete call", function()
     end)
   end)
 
-  it("survives a second crash at every call of the recovery #extra", function()
+  it("loses nothing if the recovery also crashes, at any of its calls #extra", function()
     local story = support.story()
     for call = 5, 6 * #story, 7 do
       local recovery = 0
@@ -128,8 +126,8 @@ both("an I/O error at every call", function()
     return function(disk, story, done, s, code, context)
       if s and code then
         assert.are.equal("io_error", code, context)
-        -- It stops: every further call gives the same answer and touches the disk no more, closing
-        -- included.
+        -- The store has stopped. Every later call returns the same error, and no call, not even
+        -- close, touches the disk.
         local calls, _, syncs = disk:counts()
         for _, try in ipairs {
           function() return s:persist { { hard_state = { term = 99, vote = "" } } } end,
@@ -165,18 +163,18 @@ both("an I/O error at every call", function()
   end
 
   it(
-    "stops the store; a restart on the same page cache has all that was acknowledged #extra",
+    "stops the store, and a restart without a power cut has all acknowledged writes #extra",
     function() assert.is_true(at_every_call("error", 20, check "kill") > 100) end
   )
 
-  it("stops the store; after a power cut all that was acknowledged is there", function()
+  it("stops the store, and all acknowledged writes survive a power cut", function()
     at_every_call("error", 21, check "all")
     for seed = 22, 25 do
       at_every_call("error", seed, check "some")
     end
   end)
 
-  it("at every read too #extra", function()
+  it("is reported and loses nothing if the failing call is a read #extra", function()
     local story = support.story()
     local read = 0
     repeat
@@ -198,8 +196,8 @@ both("an I/O error at every call", function()
   end)
 end)
 
-describe("an I/O error after the commit is durable", function()
-  -- A store with a long WAL; what is acknowledged; how many calls `act` makes on it.
+describe("after a commit is durable,", function()
+  -- Returns a disk, a store whose WAL is due for a checkpoint, and the acknowledged state.
   local function prepared(seed)
     local disk = support.disk(seed)
     local s = assert(support.open(disk, { checkpoint_pages = 12 }))
@@ -221,7 +219,7 @@ describe("an I/O error after the commit is durable", function()
     again:close()
   end
 
-  it("in a checkpoint is reported by the maintenance, and the commits stay", function()
+  it("an I/O error in a checkpoint is reported by maintenance and loses nothing", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:maintain())
@@ -241,7 +239,7 @@ describe("an I/O error after the commit is durable", function()
   end)
 
   it(
-    "in a persist that had to checkpoint is reported by the next call, and the commit stays",
+    "an I/O error in a forced checkpoint is reported by the next call and loses nothing",
     function()
       local function persist_much(s, state)
         local write = { entries = support.entries(state, 1, { 24000 }) }
@@ -273,7 +271,7 @@ describe("an I/O error after the commit is durable", function()
     end
   )
 
-  it("in the watermark is reported at once, and the commit stays", function()
+  it("an I/O error in the watermark is reported at once and loses nothing", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:persist { { hard_state = { term = 2, vote = "n1" } } })
@@ -281,14 +279,14 @@ describe("an I/O error after the commit is durable", function()
     s:close()
     local state
     disk, s, state = prepared(2)
-    disk:fail("error", calls) -- the watermark comes last
+    disk:fail("error", calls) -- The watermark is written last.
     local write = { hard_state = { term = 2, vote = "n1" } }
     local text = expect.failure("io_error", s:persist { write })
     assert.is_truthy(text:find(support.WATERMARK, 1, true))
     check_durable(disk, s, support.after(state, { write }), "watermark")
   end)
 
-  it("and a full disk in a checkpoint is not an error: the WAL waits", function()
+  it("a full disk only postpones the checkpoint, and is not an error", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:maintain())
@@ -309,7 +307,7 @@ describe("an I/O error after the commit is durable", function()
 end)
 
 both("a full disk at every write", function()
-  it("refuses, has done nothing of it, and goes on when there is space", function()
+  it("rejects the write, which succeeds when it is retried with free space", function()
     local story = support.story()
     local call, refused = 0, 0
     repeat
@@ -331,7 +329,7 @@ both("a full disk at every write", function()
     assert.is_true(refused > 30)
   end)
 
-  it("has done nothing of what it refused, even when the process dies right after", function()
+  it("leaves no trace of the rejected write, even if the process dies at once", function()
     local story = support.story()
     for _, ending in ipairs { "kill", "all", "some" } do
       local call, refused = 0, 0
@@ -359,38 +357,35 @@ both("a full disk at every write", function()
     end
   end)
 
-  it(
-    "stays up on a disk that is full for long, and finds nothing torn when space returns",
-    function()
-      local disk = support.disk(5)
-      local s = assert(support.open(disk))
-      local state, refusals = support.uninitialized(), 0
-      disk:quota(40000)
-      for round = 1, 300 do
-        local writes = { { entries = support.entries(state, 1, { 100 + round % 7 * 90 }) } }
-        local ok, code = s:persist(writes)
-        if ok then
-          state = support.after(state, writes)
-        else
-          assert.are.equal("disk_full", code)
-          refusals = refusals + 1
-          if refusals % 20 == 0 then disk:quota(40000 + refusals * 600) end
-        end
-        assert(s:maintain())
-        if round % 50 == 0 then
-          if round % 100 == 0 then
-            disk:power_cut("some")
-          else
-            disk:kill()
-          end
-          s:close()
-          s = assert(support.open(disk))
-          support.assert_one_of(s, "round " .. round, state)
-        end
+  it("neither stops nor corrupts the store if the disk stays full for a long time", function()
+    local disk = support.disk(5)
+    local s = assert(support.open(disk))
+    local state, refusals = support.uninitialized(), 0
+    disk:quota(40000)
+    for round = 1, 300 do
+      local writes = { { entries = support.entries(state, 1, { 100 + round % 7 * 90 }) } }
+      local ok, code = s:persist(writes)
+      if ok then
+        state = support.after(state, writes)
+      else
+        assert.are.equal("disk_full", code)
+        refusals = refusals + 1
+        if refusals % 20 == 0 then disk:quota(40000 + refusals * 600) end
       end
-      assert.is_true(refusals > 50)
-      assert.is_true(#state.log > 100)
-      s:close()
+      assert(s:maintain())
+      if round % 50 == 0 then
+        if round % 100 == 0 then
+          disk:power_cut("some")
+        else
+          disk:kill()
+        end
+        s:close()
+        s = assert(support.open(disk))
+        support.assert_one_of(s, "round " .. round, state)
+      end
     end
-  )
+    assert.is_true(refusals > 50)
+    assert.is_true(#state.log > 100)
+    s:close()
+  end)
 end)

@@ -1,10 +1,10 @@
--- A disk that lies: damage is found before anything is believed, and nothing acknowledged is ever
--- silently gone.
+-- Tests the store with corrupted files. Damage must be detected before any data is used, and
+-- acknowledged data must never be lost silently.
 local expect = require "support.expect"
 local support = require "store.support"
 
--- The frames of a WAL: where each is, whether it ends a commit, whether it is of the header's
--- generation.
+-- Returns the frames of a WAL. Each has its byte range, whether it ends a commit, and whether it
+-- belongs to the generation in the WAL's header.
 local function frames_of(wal)
   local page_size = string.unpack(">I4", wal, 9)
   local salts = wal:sub(17, 24)
@@ -23,9 +23,8 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- A disk whose WAL holds some commits of the newest generation and, after them, frames of an older
--- one. Returns its image, the states after each acknowledged commit, and where the newest
--- generation ends.
+-- Builds a WAL that holds several commits of the newest generation, followed by frames of an older
+-- one. Returns the disk's image and the state after each of these commits.
 local function recycled_wal()
   local disk = support.disk(7)
   local s = assert(support.open(disk, { checkpoint_pages = 30 }))
@@ -57,7 +56,7 @@ local function recycled_wal()
   return disk:image(), states
 end
 
--- Opens a disk of these files, and gives the state it holds or the error.
+-- Opens a store on the files of `image`. Returns its state, or nil, an error code and a message.
 local function open_image(disk, image)
   disk:restore(image)
   local s, code, text = support.open(disk)
@@ -82,17 +81,14 @@ describe("a damaged WAL", function()
   end
   local last = states[#states]
 
-  it(
-    "is one of several commits with an older generation after it (the case that is tested here)",
-    function()
-      assert.are.equal(#states, #commits)
-      assert.is_true(newest < #frames)
-      assert.is_nil(support.difference(open_image(support.disk(1), image), last))
-    end
-  )
+  it("is tested on a valid fixture: several commits, then older frames", function()
+    assert.are.equal(#states, #commits)
+    assert.is_true(newest < #frames)
+    assert.is_nil(support.difference(open_image(support.disk(1), image), last))
+  end)
 
   it(
-    "is refused for a flip of any byte of what was acknowledged, and for no other #extra",
+    "is rejected if an acknowledged byte is flipped, and opens if another one is #extra",
     function()
       local disk = support.disk(1)
       local refused, intact = 0, 0
@@ -120,28 +116,25 @@ describe("a damaged WAL", function()
     end
   )
 
-  it("names the frame that is damaged", function()
+  it("is reported with the offset of the damaged frame", function()
     local _, code, text =
       open_image(support.disk(1), with(image, support.WAL, flip(wal, frames[3].at + 100, 1)))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find("offset " .. frames[3].at .. ":", 1, true), text)
   end)
 
-  it(
-    "is refused without a watermark too, even in its last transaction, which may be a vote",
-    function()
-      local disk = support.disk(1)
-      local unmarked = with(image, support.WATERMARK, nil)
-      for at = 0, frames[newest].stop - 1 do
-        for bit = 0, 7 do
-          local _, code = open_image(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
-          assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
-        end
+  it("is rejected without a watermark too, even in its last transaction", function()
+    local disk = support.disk(1)
+    local unmarked = with(image, support.WATERMARK, nil)
+    for at = 0, frames[newest].stop - 1 do
+      for bit = 0, 7 do
+        local _, code = open_image(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
+        assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
       end
     end
-  )
+  end)
 
-  it("is refused for any hole or cut in what was acknowledged", function()
+  it("is rejected if acknowledged data is zeroed or cut off", function()
     local disk = support.disk(1)
     local edge = frames[newest].stop
     for at = 0, edge - 1, 61 do
@@ -152,7 +145,7 @@ describe("a damaged WAL", function()
           local found, code = open_image(disk, with(image, support.WAL, hole))
           local context = string.format("%d zeros at %d", size, at)
           if found then
-            -- The zeros fell on zeros within what was acknowledged.
+            -- The store may open only if the acknowledged bytes that were zeroed were already zero.
             assert.are.equal(wal:sub(1, edge), hole:sub(1, edge), context)
           else
             assert.are.equal("corrupt", code, context)
@@ -164,7 +157,7 @@ describe("a damaged WAL", function()
     end
   end)
 
-  it("is refused when it is missing, or older than what was acknowledged", function()
+  it("is rejected if it or its database is missing, or if it is outdated", function()
     local disk = support.disk(3)
     local _, code, text = open_image(disk, with(image, support.WAL, nil))
     assert.are.equal("corrupt", code)
@@ -184,7 +177,7 @@ describe("a damaged WAL", function()
     assert.is_truthy(text:find("older", 1, true))
   end)
 
-  it("with a damaged watermark is believed as far as its own checksums go", function()
+  it("is not reported if only the watermark is damaged", function()
     local disk = support.disk(1)
     local watermark = image[support.WATERMARK]
     for at = 0, #watermark - 1 do
@@ -197,7 +190,8 @@ describe("a damaged WAL", function()
 end)
 
 describe("a damaged database file", function()
-  -- Everything is in the database file after a clean close; the WAL may then go.
+  -- Returns an image without a WAL, and its state. After a clean close, the database file holds
+  -- everything.
   local function checkpointed()
     local disk = support.disk(11)
     local done, s = support.play(disk, support.story())
@@ -213,53 +207,57 @@ describe("a damaged database file", function()
     return image, state
   end
 
-  it("is refused, or has everything and goes on, for a flip of any byte #extra", function()
-    local image, state = checkpointed()
-    local bytes = image[support.DATABASE]
-    local disk = support.disk(1)
-    local refused, intact = {}, 0
-    local writes = {
-      {
-        hard_state = { term = 8, vote = "n1" },
-        entries = support.entries(state, 8, { 2500, 600, 1 }),
-      },
-    }
-    local after = support.after(state, writes)
-    for at = 0, #bytes - 1 do
-      disk:restore(with(image, support.DATABASE, flip(bytes, at, 1 << at % 8)))
-      local context = "byte " .. at
-      local s, code, text = support.open(disk)
-      if s then
-        support.assert_one_of(s, context, state)
-        local ok, why, what = s:persist(writes)
-        assert(ok, context .. ": " .. tostring(why) .. " " .. tostring(what))
-        s:close()
-        s, code, text = support.open(disk)
-        assert(s, context .. ", later: " .. tostring(code) .. " " .. tostring(text))
-        support.assert_one_of(s, context, after)
-        s:close()
-        intact = intact + 1
-      else
-        assert.is_true(
-          code == "corrupt" or code == "version",
-          context .. ": " .. code .. " " .. text
-        )
-        assert.is_truthy(text:find(support.DATABASE, 1, true), text)
-        assert.is_nil(text:find("\n", 1, true), text)
-        refused[code] = (refused[code] or 0) + 1
+  it(
+    "is either rejected, or complete and writable, whichever byte is flipped #extra",
+    function()
+      local image, state = checkpointed()
+      local bytes = image[support.DATABASE]
+      local disk = support.disk(1)
+      local refused, intact = {}, 0
+      local writes = {
+        {
+          hard_state = { term = 8, vote = "n1" },
+          entries = support.entries(state, 8, { 2500, 600, 1 }),
+        },
+      }
+      local after = support.after(state, writes)
+      for at = 0, #bytes - 1 do
+        disk:restore(with(image, support.DATABASE, flip(bytes, at, 1 << at % 8)))
+        local context = "byte " .. at
+        local s, code, text = support.open(disk)
+        if s then
+          support.assert_one_of(s, context, state)
+          local ok, why, what = s:persist(writes)
+          assert(ok, context .. ": " .. tostring(why) .. " " .. tostring(what))
+          s:close()
+          s, code, text = support.open(disk)
+          assert(s, context .. ", later: " .. tostring(code) .. " " .. tostring(text))
+          support.assert_one_of(s, context, after)
+          s:close()
+          intact = intact + 1
+        else
+          assert.is_true(
+            code == "corrupt" or code == "version",
+            context .. ": " .. code .. " " .. text
+          )
+          assert.is_truthy(text:find(support.DATABASE, 1, true), text)
+          assert.is_nil(text:find("\n", 1, true), text)
+          refused[code] = (refused[code] or 0) + 1
+        end
       end
+      assert.is_true(refused.corrupt > 1000 and intact > 100)
+      -- Damage to an entry's version byte, or to the file's format level or magic number, looks
+      -- like
+      -- a file of another version.
+      assert.is_true(refused.version < refused.corrupt / 10)
     end
-    assert.is_true(refused.corrupt > 1000 and intact > 100)
-    -- An entry's version byte, the file's format and its magic say "another version", which damage
-    -- may imitate.
-    assert.is_true(refused.version < refused.corrupt / 10)
-  end)
+  )
 
-  it("names the entry", function()
+  it("is reported with the index of the damaged entry", function()
     local image, state = checkpointed()
     local chain = string.pack("<i8", state.log[3].chain)
     local bytes, at = image[support.DATABASE], 0
-    while true do -- copies in pages that are free by now too
+    while true do -- This includes stale copies in free pages.
       at = bytes:find(chain, at + 1, true)
       if not at then break end
       bytes = flip(bytes, at, 4)
@@ -269,11 +267,11 @@ describe("a damaged database file", function()
     assert.is_truthy(text:find("entry 3", 1, true), text)
   end)
 
-  it("is found when an entry is read later, and the store stops", function()
+  it("stops the store if the damage is found by a later read", function()
     local disk = support.disk(4)
     local s = assert(support.open(disk))
     local state = support.uninitialized()
-    for _ = 1, 100 do -- 4 MB: more than SQLite keeps in memory
+    for _ = 1, 100 do -- 4 MB, which is more than SQLite caches
       local writes = { { entries = support.entries(state, 1, { 40000 }) } }
       assert(s:persist(writes))
       state = support.after(state, writes)

@@ -1,12 +1,11 @@
--- An inspection sees what a start would: a folder is sound where the store opens it, and nowhere
--- else.
+-- Tests that an inspection reports a data folder as intact exactly when the store can open it.
 local support = require "store.support"
 local store = require "native.store"
 local cluster = require "support.cluster"
 
 local FILES = { "moonclave.db", "moonclave.db-wal", "acknowledged", "snapshot-0" }
 
--- The files of a lossy disk's folder after a story, killed or stopped.
+-- Plays the story on a simulated disk, kills or closes the store, and returns its files.
 local function image_of(killed)
   local disk = support.disk(11)
   local done, s = support.play(disk, support.story())
@@ -30,8 +29,9 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- Puts the files there, inspects, and opens: both must agree. A damaged watermark alone does not
--- prevent a start.
+-- Writes the files to the folder, inspects it, and then opens it. Both must agree, and the
+-- inspection must change nothing. A damaged watermark alone does not prevent a start. Returns true
+-- if the folder is intact.
 local function compare(folder, files, context)
   local function put()
     os.remove(folder .. "/lock")
@@ -42,9 +42,9 @@ local function compare(folder, files, context)
   end
   put()
   local found, code, text = store.inspect(folder)
-  local sound = found ~= nil
+  local intact = found ~= nil
   for _, finding in ipairs(found or {}) do
-    sound = sound and finding.part == "watermark"
+    intact = intact and finding.part == "watermark"
   end
   for _, name in ipairs(FILES) do
     local now = cluster.read_file(folder .. "/" .. name)
@@ -54,20 +54,20 @@ local function compare(folder, files, context)
   if s then s:close() end
   assert.are.equal(
     s ~= nil,
-    sound,
+    intact,
     ("%s: inspected: %s; opened: %s %s"):format(
       context,
-      found and found[1] and found[1].text or tostring(text or code or "sound"),
+      found and found[1] and found[1].text or tostring(text or code or "intact"),
       tostring(why or "well"),
       tostring(what)
     )
   )
-  return sound
+  return intact
 end
 
-describe("a folder that is inspected", function()
+describe("an inspection of a data folder", function()
   for _, killed in ipairs { false, true } do
-    it("is judged as a start would, after a " .. (killed and "kill" or "clean stop"), function()
+    it("agrees with a real start after a " .. (killed and "kill" or "clean stop"), function()
       local top = cluster.folder()
       local folder = top .. "/n1"
       assert(os.execute("mkdir " .. folder))

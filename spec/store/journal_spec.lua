@@ -1,6 +1,6 @@
--- The journal: what goes into it, how it stays small, and that damage is never taken for a torn
--- write. Crashes, errors and full disks at every call: crash_spec.lua, random_spec.lua,
--- snapshot_spec.lua.
+-- Tests what goes into the journal, how it stays small, and that damage is never mistaken for a
+-- torn write. Crashes, I/O errors and full disks at every call are tested in crash_spec.lua,
+-- random_spec.lua and snapshot_spec.lua.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local store = require "native.store"
@@ -21,7 +21,7 @@ local function append(s, state, sizes)
   until s:is_maintained()
 end
 
--- A running store after so many batches.
+-- Appends `batches` batches to a new store. Returns the disk, the open store and its state.
 local function filled(batches, sizes, changes)
   local disk, state = support.disk(1), support.uninitialized()
   local s = assert(open(disk, changes))
@@ -47,7 +47,7 @@ end
 
 local with = support.with
 
--- The last index of a store on these files; or nil and why it is refused.
+-- Opens a store on these files and returns its last index, or nil, an error code and a message.
 local function last_of(image)
   local disk = support.disk(2)
   disk:restore(image)
@@ -60,7 +60,7 @@ local function last_of(image)
 end
 
 describe("the journal", function()
-  it("is not made for a few appends, and begins small", function()
+  it("is not created for the first few appends, and starts with small files", function()
     local disk, s, state = filled(31, { 100 }, { page_size = 4096, journal_after_bytes = 0 })
     assert.are.equal(0, (files_of(disk)))
     for _ = 1, 30 do
@@ -71,7 +71,7 @@ describe("the journal", function()
     s:close()
   end)
 
-  it("prepares its next file at the pace of the appends, and in time", function()
+  it("preallocates its next file gradually, and finishes before it is needed", function()
     local disk, s, state = filled(
       1,
       { 300 },
@@ -88,7 +88,7 @@ describe("the journal", function()
     s:close()
   end)
 
-  it("takes a batch with one sync, in sectors of its own, and in these bytes", function()
+  it("writes a batch with one sync, in its own sectors, in the frozen format", function()
     local disk, s, state = filled(2, { 10 })
     local before, _, _, syncs = disk:image(), disk:counts()
     append(s, state, { 400, 20 })
@@ -113,7 +113,7 @@ describe("the journal", function()
     s:close()
   end)
 
-  it("makes a batch durable that a kill has left unsynced, before it counts", function()
+  it("syncs a batch that a killed process left unsynced before using it", function()
     local disk, s, state = filled(2, { 10 })
     disk:fail("crash", 2)
     expect.failure("io_error", s:persist { { entries = support.entries(state, 1, { 10 }) } })
@@ -126,7 +126,7 @@ describe("the journal", function()
     assert.are.equal(3, last_of(disk:image()))
   end)
 
-  it("is cut by a truncation, unless a full disk refuses that", function()
+  it("is shortened by a truncation, unless a full disk rejects the truncation", function()
     local disk, s = filled(3, { 10, 10 })
     disk:fail("full", 1)
     expect.failure("disk_full", s:persist { { truncate_from = 6 } })
@@ -137,7 +137,7 @@ describe("the journal", function()
     assert.are.equal(5, last_of(disk:image()))
   end)
 
-  it("gives up its spare file when the database has no space", function()
+  it("deletes its spare file when the database runs out of space", function()
     local disk, s = filled(3, { 10, 10 })
     assert.are.equal(2, (files_of(disk)))
     disk:fail("full", 1)
@@ -146,7 +146,7 @@ describe("the journal", function()
     s:close()
   end)
 
-  it("refuses an entry that does not continue the log", function()
+  it("rejects an entry that does not continue the log", function()
     local _, s, state = filled(2, { 10 })
     local entries = support.entries(state, 1, { 10 })
     entries[1].chain = 1
@@ -157,31 +157,26 @@ describe("the journal", function()
     s:close()
   end)
 
-  it(
-    "keeps entries out of the database while snapshots overtake them, and uses its files again",
-    function()
-      local disk, s, state = filled(
-        1,
-        { 300 },
-        { segment_bytes = 16384, journal_after_bytes = 1 }
-      )
-      for _ = 1, 20 do
-        for _ = 1, 50 do
-          append(s, state, { 300, 300, 300 })
-        end
-        local last = state.log[#state.log]
-        assert(
-          s:adopt { index = last.index, term = 1, chain = last.chain, configuration = "c" }
-        )
-        assert(s:compact(last.index - 20))
-        assert.are.equal(20, #assert(s:read(last.index - 19, last.index)))
+  it("reuses its files, and copies no entries, while snapshots keep the log short", function()
+    local disk, s, state = filled(
+      1,
+      { 300 },
+      { segment_bytes = 16384, journal_after_bytes = 1 }
+    )
+    for _ = 1, 20 do
+      for _ = 1, 50 do
+        append(s, state, { 300, 300, 300 })
       end
-      assert.are.equal(1, s:counters().inserted)
-      assert.are.equal(#state.log - 20, s:counters().trimmed)
-      assert.is_true(files_of(disk) <= 10)
-      s:close()
+      local last = state.log[#state.log]
+      assert(s:adopt { index = last.index, term = 1, chain = last.chain, configuration = "c" })
+      assert(s:compact(last.index - 20))
+      assert.are.equal(20, #assert(s:read(last.index - 19, last.index)))
     end
-  )
+    assert.are.equal(1, s:counters().inserted)
+    assert.are.equal(#state.log - 20, s:counters().trimmed)
+    assert.is_true(files_of(disk) <= 10)
+    s:close()
+  end)
 
   for why, case in pairs {
     ["it is mostly padding"] = { 1, 9 },
@@ -203,7 +198,7 @@ describe("the journal", function()
     end)
   end
 
-  it("is emptied by a clean stop if it is short, and stays if it is long", function()
+  it("is emptied by a clean stop if it is short, and kept if it is long", function()
     for batches, wanted in pairs { [4] = 0, [12] = 3 } do
       local disk, s = filled(batches, { 50 })
       s:close()
@@ -212,7 +207,7 @@ describe("the journal", function()
     end
   end)
 
-  it("does not hide the loss of a vote that appends have followed", function()
+  it("does not hide the loss of a vote that was followed by appends", function()
     local disk, s, state = filled(2, { 10 }, with(support.JOURNAL, "checkpoint_pages", 100))
     assert(s:persist { { hard_state = { term = 2, vote = "n2" } } })
     append(s, state, { 10 })
@@ -227,7 +222,8 @@ describe("the journal", function()
 end)
 
 describe("a damaged journal", function()
-  -- Entry 1 is a row, 2 to 5 fill a closed segment, 6 to 8 are in the open one.
+  -- Entry 1 is a row of the database, entries 2 to 5 fill a closed segment, and entries 6 to 8 are
+  -- in the open segment.
   local disk, s, state = filled(0)
   local images = {}
   for i = 1, 8 do
@@ -238,27 +234,24 @@ describe("a damaged journal", function()
   s:close()
   local image = images[8]
 
-  it(
-    "is refused, with file and offset, for a flip of any acknowledged byte, and for no other",
-    function()
-      for name, used in pairs { [CLOSED] = SEGMENT, [OPEN] = 1536 } do
-        for at = 0, SEGMENT - 1 do
-          local last, code, text = last_of(with(image, name, flip(image[name], at)))
-          if at < used then
-            assert.are.equal("corrupt", code, name .. " " .. at)
-            assert(
-              text:find(name, 1, true) and text:find("offset " .. at - at % 512 .. ":", 1, true),
-              text
-            )
-          else
-            assert.are.equal(8, last, text)
-          end
+  it("is rejected, with file and offset, only if an acknowledged byte is flipped", function()
+    for name, used in pairs { [CLOSED] = SEGMENT, [OPEN] = 1536 } do
+      for at = 0, SEGMENT - 1 do
+        local last, code, text = last_of(with(image, name, flip(image[name], at)))
+        if at < used then
+          assert.are.equal("corrupt", code, name .. " " .. at)
+          assert(
+            text:find(name, 1, true) and text:find("offset " .. at - at % 512 .. ":", 1, true),
+            text
+          )
+        else
+          assert.are.equal(8, last, text)
         end
       end
     end
-  )
+  end)
 
-  it("is refused without a watermark too, except in its last batch", function()
+  it("is rejected without a watermark too, except in its last batch", function()
     for at = 0, 1535 do
       local last, code =
         last_of(with(with(image, support.WATERMARK, nil), OPEN, flip(image[OPEN], at)))
@@ -266,7 +259,7 @@ describe("a damaged journal", function()
     end
   end)
 
-  it("is refused when a file is missing, cut, older or another one", function()
+  it("is rejected if a file is missing, truncated, outdated or swapped", function()
     for name, older in pairs { [CLOSED] = images[4], [OPEN] = images[7] } do
       for _, content in ipairs {
         false,
@@ -289,7 +282,7 @@ describe("a damaged journal", function()
     end
   end)
 
-  it("is found when an entry is read later, and the store stops", function()
+  it("stops the store if the damage is found by a later read", function()
     local its_disk, running = filled(8, { 200 })
     its_disk:write(CLOSED, flip(its_disk:image()[CLOSED], 700))
     assert.matches(
@@ -302,7 +295,7 @@ describe("a damaged journal", function()
     running:close()
   end)
 
-  it("is judged by an inspection as by a start, which names each entry", function()
+  it("is reported by an inspection, which names each damaged entry", function()
     cluster.in_folder(function(folder)
       local function inspect(files)
         for name, bytes in pairs(files) do
@@ -333,15 +326,13 @@ end)
 
 describe("a journal on a real disk", function()
   local function open_in(folder)
-    return assert(
-      store.open {
-        folder = folder,
-        id = "n1",
-        incarnation = 1,
-        segment_bytes = 65536,
-        journal_after_bytes = 1,
-      }
-    )
+    return assert(store.open {
+      folder = folder,
+      id = "n1",
+      incarnation = 1,
+      segment_bytes = 65536,
+      journal_after_bytes = 1,
+    })
   end
 
   for what, harm in pairs {
@@ -368,7 +359,7 @@ describe("a journal on a real disk", function()
     end)
   end
 
-  it("goes on if a closed segment has lost only its unused end", function()
+  it("keeps working if a closed segment has lost only its unused end", function()
     cluster.in_folder(function(folder)
       local s, state = open_in(folder), support.uninitialized()
       for _ = 1, 2 do
@@ -387,7 +378,7 @@ describe("a journal on a real disk", function()
     end)
   end)
 
-  it("writes large batches once, without zeros before them", function()
+  it("writes large batches once, without first filling the file with zeros", function()
     local function written()
       return tonumber(cluster.read_file("/proc/self/io"):match "wchar: (%d+)")
     end
@@ -413,7 +404,7 @@ describe("a journal on a real disk", function()
     end)
   end)
 
-  it("is for its owner alone, and is read again", function()
+  it("has files that only their owner can access, and is read after a restart", function()
     cluster.in_folder(function(folder)
       local s, state = open_in(folder), support.uninitialized()
       for _ = 1, 20 do

@@ -1,5 +1,5 @@
--- A power loss, and then damage. A store refuses to open, has everything, or says that it has
--- dropped entries.
+-- Tests damage that follows a power loss. The store must either fail to open, have all its data, or
+-- report that it has dropped entries.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local store = require "native.store"
@@ -24,7 +24,7 @@ local function append(s, state, term, sizes)
   until s:is_maintained()
 end
 
--- The files after `act(s, state)` in term 3, and a power loss.
+-- Calls `act(s, state)` on a store in term 3, cuts the power, and returns the files and the state.
 local function after_power_loss(act)
   local disk, state = support.disk(1), support.uninitialized()
   local s = assert(support.open(disk, OPTIONS))
@@ -35,7 +35,8 @@ local function after_power_loss(act)
   return disk:image(), state
 end
 
--- Entry 1 is a row. The batches are entry 2, entry 3, and at offsets 1024 to 2047 entries 4 and 5.
+-- Appends entry 1, which becomes a row of the database, and three batches in the journal: entry 2,
+-- entry 3, and entries 4 and 5 (at offsets 1024 to 2047).
 local function batches(s, state)
   for _ = 1, 3 do
     append(s, state, 1, { 10 })
@@ -45,8 +46,9 @@ end
 
 local disk = support.disk(2)
 
--- Opens these files, calls `act(s)`, and cuts the power. Returns { last index, dropped term,
--- dropped index } as found, and the files afterwards; or nil, code and text.
+-- Opens a store on these files, calls `act(s)`, and cuts the power. Returns { last index, dropped
+-- term, dropped index } as of the opening, and the files afterwards. Returns nil, an error code and
+-- a message if the store does not open.
 local function start(image, act)
   disk:restore(image)
   local s, code, text = support.open(disk, OPTIONS)
@@ -66,21 +68,21 @@ describe("after a power loss, batches that the synced watermark covers", functio
     assert(s:sync_watermark())
   end)
 
-  it("are refused for a flip of any byte: head, entries or padding", function()
+  it("are rejected if any byte of a header, an entry or the padding is flipped", function()
     assert.are.same({ 5, 0, 0 }, (start(image)))
     for at = 0, 2047 do
       expect.failure("corrupt", start(with(image, SEGMENT, flip(image[SEGMENT], at))))
     end
   end)
 
-  it("are refused if their segment is zeroed, cut or deleted", function()
+  it("are rejected if their segment is zeroed, truncated or deleted", function()
     assert.matches("was acknowledged", expect.failure("corrupt", start(zeroed(image))))
     expect.failure("corrupt", start(with(image, SEGMENT, image[SEGMENT]:sub(1, 1024))))
     expect.failure("corrupt", start(with(image, SEGMENT, nil)))
   end)
 
   it(
-    "are refused if the seal is lost too",
+    "are rejected if their segment is zeroed and the seal is also lost",
     function()
       expect.failure(
         "corrupt",
@@ -89,7 +91,7 @@ describe("after a power loss, batches that the synced watermark covers", functio
     end
   )
 
-  it("cost one sync of the watermark, and none while nothing changes", function()
+  it("need only one sync of the watermark, however often it is requested", function()
     local its_disk, state = support.disk(1), support.uninitialized()
     local s = assert(support.open(its_disk, OPTIONS))
     batches(s, state)
@@ -111,20 +113,20 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
   local damaged = with(image, SEGMENT, flip(image[SEGMENT], 1500))
   local function left() return support.after(state, { { truncate_from = 4 } }) end
 
-  it("counts if it is whole", function() assert.are.same({ 5, 0, 0 }, (start(image))) end)
+  it("is kept if it is intact", function() assert.are.same({ 5, 0, 0 }, (start(image))) end)
 
-  it("is dropped and reported for a flip of any byte: head, entries or padding", function()
+  it("is dropped and reported if any of its bytes is flipped", function()
     for at = 1024, 2047 do
       assert.are.same({ 3, 2, 5 }, start(with(image, SEGMENT, flip(image[SEGMENT], at))), at)
     end
   end)
 
   it(
-    "does not hide that the whole segment is zeroed",
+    "does not hide that the whole segment was zeroed",
     function() expect.failure("corrupt", start(zeroed(image))) end
   )
 
-  it("is reported by every start, until the log has all its entries again", function()
+  it("is reported as dropped by every start until its entries are replaced", function()
     local now = left()
     local _, files = start(damaged, function(s) append(s, now, 2, { 300 }) end)
     for _, act in ipairs {
@@ -139,17 +141,14 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
     assert.are.same({ 5, 0, 0 }, (start(files)))
   end)
 
-  it(
-    "is no longer reported after an entry of a later term, but still after more of an earlier term",
-    function()
-      local _, files = start(damaged, function(s) append(s, left(), 3, { 1 }) end)
-      assert.are.same({ 4, 0, 0 }, (start(files)))
-      _, files = start(damaged, function(s) append(s, left(), 1, { 1, 1, 1 }) end)
-      assert.are.same({ 6, 2, 5 }, (start(files)))
-    end
-  )
+  it("is reported as dropped until an entry of a later term is appended", function()
+    local _, files = start(damaged, function(s) append(s, left(), 3, { 1 }) end)
+    assert.are.same({ 4, 0, 0 }, (start(files)))
+    _, files = start(damaged, function(s) append(s, left(), 1, { 1, 1, 1 }) end)
+    assert.are.same({ 6, 2, 5 }, (start(files)))
+  end)
 
-  it("is not forgotten by a start that crashes at any call", function()
+  it("is still reported as dropped after a start that crashes at any call", function()
     local call = 0
     repeat
       call = call + 1
@@ -164,7 +163,7 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
     assert.is_true(call > 5)
   end)
 
-  it("is named by an inspection, also after a start", function()
+  it("is reported as dropped by an inspection, before and after a start", function()
     local _, later = start(damaged, function(s) append(s, left(), 2, { 300 }) end)
     for text, files in pairs { ["entries 4 to 5"] = damaged, ["ended with entry 5"] = later } do
       cluster.in_folder(function(folder)
@@ -194,7 +193,7 @@ describe("after a power loss, the WAL's last transaction", function()
       assert(s:install((assert(s:snapshot_finish(meta)))))
     end,
   } do
-    it("is refused if it is damaged or cut off: " .. what, function()
+    it("is rejected if it is damaged or cut off, when it holds " .. what, function()
       local image = after_power_loss(act)
       local wal = image[support.WAL]
       assert(start(image))

@@ -1,5 +1,4 @@
--- Long random runs on bad disks: everything that can go wrong, in any order, many times over on the
--- same files.
+-- Runs the store for a long time on the same files, with every kind of disk fault in random order.
 local support = require "store.support"
 local both = support.both(describe, setup, teardown)
 
@@ -30,7 +29,8 @@ local function live(seed)
   local random = math.random
   local disk = support.disk(seed)
   local s
-  local sure, maybe = support.uninitialized(), nil -- what is there; or, if not, what else may be
+  -- The acknowledged state, and the state if a failed write did take effect.
+  local sure, maybe = support.uninitialized(), nil
   local seen = { crash = 0, error = 0, full = 0, read_error = 0, power_cut = 0, kill = 0 }
 
   local function die(power_may_go)
@@ -102,7 +102,7 @@ local function live(seed)
 end
 
 both("a store that runs long on a bad disk", function()
-  it("always has what it acknowledged, and never takes a torn write for damage", function()
+  it("keeps all acknowledged writes, and never mistakes a torn write for damage", function()
     local total = {}
     for seed = 1, SEEDS do
       for name, count in pairs(live(seed)) do

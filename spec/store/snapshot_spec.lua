@@ -1,5 +1,5 @@
--- Snapshots' files, the switch to one, and the log after it: crashes between any two steps, damage,
--- a full disk.
+-- Tests snapshot files, the switch to a new snapshot, and the compaction of the log, with crashes
+-- between any two steps, damaged files and a full disk.
 local expect = require "support.expect"
 local merged = require "support.merged"
 local support = require "store.support"
@@ -73,7 +73,8 @@ local function append(model, term, sizes)
   return entries
 end
 
--- Steps as { act = function(s) -> ok, code, text; model = what holds once it is acknowledged }.
+-- Returns a list of steps. In each, `act(s)` returns ok, code and text, and `model` is what the
+-- store must hold once the step is acknowledged.
 local function make_story()
   local steps, model = {}, new_model()
   local function step(act, change)
@@ -148,7 +149,7 @@ local function make_story()
   compact(2)
   maintain()
   persist(1, { 10, 10, 10 })
-  take(BLOCK * 2) -- ends with a block
+  take(BLOCK * 2) -- ends at a block boundary
   compact(7)
   maintain()
   persist(1, { 600, 5 })
@@ -158,14 +159,15 @@ local function make_story()
   take(0) -- of an empty state
   persist(9, { 1 })
   compact(22)
-  receive(23, 300) -- ends where the log does, and replaces it
+  receive(23, 300) -- ends at the log's last index, and replaces the log
   maintain()
   persist(9, { 1, 2, 3 })
   maintain()
   return steps
 end
 
--- What a store holds, read back in full; nil, code, text when it may not be read.
+-- Reads everything that a store holds and returns it as a model, or nil, an error code and a
+-- message.
 local function found_in(s)
   local durable = s:durable()
   local model = { base = durable.base.index, last = durable.last_index, log = {} }
@@ -256,8 +258,8 @@ local function at_every_call(kind, seed, after)
   return call
 end
 
-support.both(describe, setup, teardown)("a story of snapshots", function()
-  it("is told as it should be", function()
+support.both(describe, setup, teardown)("a series of snapshots and compactions", function()
+  it("ends in the expected state when there are no faults", function()
     local disk, story = support.disk(1), make_story()
     local s = assert(open(disk))
     for number, step in ipairs(story) do
@@ -265,7 +267,7 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
       assert(ok, ("step %d: %s %s"):format(number, tostring(code), tostring(text)))
     end
     assert.is_true(s:is_maintained())
-    assert.equal(12, s:counters().trimmed) -- 1 to 9, and 21 to 23: every row that was there
+    assert.equal(12, s:counters().trimmed) -- entries 1 to 9 and 21 to 23: every compacted row
     s:close()
     s = assert(open(disk))
     assert_one_of(s, "reopened", story[#story].model)
@@ -273,7 +275,7 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
     s:close()
   end)
 
-  it("29: survives a power cut at every call, and what it finds is durable", function()
+  it("29: survives a power cut at every call, and the recovered state is durable", function()
     local function check(loss)
       return function(disk, story, done, s, context)
         disk:power_cut(loss)
@@ -281,7 +283,7 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
         local again, code, text = open(disk)
         assert(again, ("%s: %s %s"):format(context, tostring(code), tostring(text)))
         local found = assert_one_of(again, context, states(story, done))
-        assert(snapshot_files(disk) <= 2, context) -- its own, and one that comes in
+        assert(snapshot_files(disk) <= 2, context) -- the current one and an incoming one
         disk:power_cut "all"
         again:close()
         local third = assert(open(disk))
@@ -309,26 +311,23 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
     end)
   end)
 
-  it(
-    "stops at an I/O error at every call, and has all that was acknowledged after it",
-    function()
-      at_every_call("error", 8, function(disk, story, done, s, context, code)
-        if s and code then
-          assert.equal("io_error", code, context)
-          s:close()
-        elseif s then
-          s:close()
-        end
-        disk:power_cut "some"
-        local again, why, text = open(disk)
-        assert(again, ("%s: %s %s"):format(context, tostring(why), tostring(text)))
-        assert_one_of(again, context, states(story, done))
-        again:close()
-      end)
-    end
-  )
+  it("stops at an I/O error at any call, and keeps all acknowledged writes", function()
+    at_every_call("error", 8, function(disk, story, done, s, context, code)
+      if s and code then
+        assert.equal("io_error", code, context)
+        s:close()
+      elseif s then
+        s:close()
+      end
+      disk:power_cut "some"
+      local again, why, text = open(disk)
+      assert(again, ("%s: %s %s"):format(context, tostring(why), tostring(text)))
+      assert_one_of(again, context, states(story, done))
+      again:close()
+    end)
+  end)
 
-  it("has done nothing of what a full disk refused, at any call", function()
+  it("leaves no trace of a step that a full disk rejected, at any call", function()
     local story, call, refused = make_story(), 0, 0
     repeat
       call = call + 1
@@ -355,7 +354,7 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
   end)
 end)
 
-describe("a snapshot taken", function()
+describe("a local snapshot", function()
   local function with_log(disk, count)
     local s, model, sizes = assert(open(disk)), new_model(), {}
     for i = 1, count do
@@ -375,7 +374,7 @@ describe("a snapshot taken", function()
     return full, bytes
   end
 
-  it("has frozen bytes", function()
+  it("is written in the frozen file format", function()
     local disk = support.disk(1)
     local s, model = with_log(disk, 3)
     model.log[3] = { term = 1, chain = s:durable().last_chain }
@@ -393,7 +392,7 @@ describe("a snapshot taken", function()
     s:close()
   end)
 
-  it("is read from any offset, in any size, and is gone once forgotten", function()
+  it("can be read at any offset and in any size until it is forgotten", function()
     local disk = support.disk(2)
     local s, model = with_log(disk, 9)
     local _, bytes = take(s, model, 5, 300)
@@ -403,14 +402,14 @@ describe("a snapshot taken", function()
       end
     end
     take(s, model, 9, 10)
-    assert.equal(bytes, s:snapshot_read(5, 0)) -- it may be on its way to someone
+    assert.equal(bytes, s:snapshot_read(5, 0)) -- It may still be in transfer to a follower.
     assert(s:snapshots_forget(9))
     expect.failure("not_found", s:snapshot_read(5, 0))
     assert.equal(10, #s:snapshot_read(9, 0))
     s:close()
   end)
 
-  it("finds no space when many are kept, and does when one is forgotten", function()
+  it("cannot begin while eight are kept, but can once the old ones are forgotten", function()
     local disk = support.disk(3)
     local s, model = with_log(disk, 20)
     for index = 1, 8 do
@@ -426,7 +425,7 @@ describe("a snapshot taken", function()
     assert.equal(1, snapshot_files(disk))
   end)
 
-  it("that the log could not name is discarded, and no other", function()
+  it("can be discarded before it is adopted, without affecting the current one", function()
     local disk = support.disk(4)
     local s, model = with_log(disk, 20)
     local _, bytes = take(s, model, 4, 100)
@@ -439,26 +438,23 @@ describe("a snapshot taken", function()
     assert.equal(1, snapshot_files(disk))
     expect.failure("not_found", s:snapshot_read(9, 0))
     assert.equal(bytes, s:snapshot_read(4, 0))
-    assert(s:snapshot_discard(9)) -- harmless where there is none
+    assert(s:snapshot_discard(9)) -- Discarding a missing snapshot is harmless.
     take(s, model, 9, 10)
     s:close()
   end)
 
-  it(
-    "is given up on a full disk, its file deleted, and taken again when there is space",
-    function()
-      local disk = support.disk(4)
-      local s, model = with_log(disk, 5)
-      disk:fail("full", 3)
-      assert(s:snapshot_begin(meta_of(model, 5)))
-      expect.failure("disk_full", s:snapshot_write(bytes_of(5, 1000)))
-      assert.equal(0, snapshot_files(disk))
-      take(s, model, 5, 1000)
-      s:close()
-    end
-  )
+  it("is deleted if the disk fills up, and succeeds when there is space again", function()
+    local disk = support.disk(4)
+    local s, model = with_log(disk, 5)
+    disk:fail("full", 3)
+    assert(s:snapshot_begin(meta_of(model, 5)))
+    expect.failure("disk_full", s:snapshot_write(bytes_of(5, 1000)))
+    assert.equal(0, snapshot_files(disk))
+    take(s, model, 5, 1000)
+    s:close()
+  end)
 
-  it("shows every damaged bit, at open or where it is read", function()
+  it("is rejected, at open or when read, if any bit is flipped", function()
     local disk = support.disk(5)
     local s, model = with_log(disk, 5)
     local _, bytes = take(s, model, 5, 150)
@@ -489,7 +485,7 @@ describe("a snapshot taken", function()
     assert.equal(#image[name] * 8, refused_at_open + refused_at_reading)
   end)
 
-  it("of a lower or higher format level is refused at open", function()
+  it("is rejected at open if its format level is lower or higher", function()
     local disk = support.disk(6)
     local s, model = with_log(disk, 5)
     take(s, model, 5, 150)
@@ -507,7 +503,7 @@ describe("a snapshot taken", function()
     end
   end)
 
-  it("that is missing, or cut short, is refused at open", function()
+  it("is rejected at open if its file is missing or truncated", function()
     local disk = support.disk(6)
     local s, model = with_log(disk, 5)
     take(s, model, 5, 150)
@@ -529,11 +525,11 @@ describe("a snapshot taken", function()
   end)
 end)
 
-describe("a snapshot that comes in", function()
+describe("an incoming snapshot", function()
   local meta = meta_of({ log = { [50] = { term = 3, chain = 77 } } }, 50, 1000)
   local bytes = bytes_of(50, 1000)
 
-  it("goes on after a crash at every call, from what is whole", function()
+  it("resumes from its last complete block after a crash at any call", function()
     local resumed = 0
     for call = 1, 60 do
       local disk = support.disk(call)
@@ -562,7 +558,7 @@ describe("a snapshot that comes in", function()
       disk:power_cut "all"
       s:close()
       s = assert(open(disk))
-      assert.equal(1000, s:incoming_begin(meta)) -- not yet this node's own
+      assert.equal(1000, s:incoming_begin(meta)) -- It is complete, but not yet installed.
       assert(s:incoming_finish())
       assert(s:install(meta))
       disk:power_cut "all"
@@ -575,9 +571,9 @@ describe("a snapshot that comes in", function()
     assert(resumed > 20, resumed)
   end)
 
-  it("drops what does not continue it, and says what is there", function()
+  it("ignores a chunk that does not continue it, and returns the size so far", function()
     local s = assert(open(support.disk(1)))
-    assert.equal(0, s:incoming_write(0, "x")) -- nothing has begun
+    assert.equal(0, s:incoming_write(0, "x")) -- No transfer has begun.
     assert.equal(0, s:incoming_begin(meta))
     assert.equal(0, s:incoming_write(5, "x"))
     assert.equal(70, s:incoming_write(0, bytes:sub(1, 70)))
@@ -587,7 +583,7 @@ describe("a snapshot that comes in", function()
     s:close()
   end)
 
-  it("gives way to another, and is not taken for it", function()
+  it("is replaced, not resumed, by a snapshot with different metadata", function()
     local disk = support.disk(2)
     local s = assert(open(disk))
     for name, value in pairs {
@@ -611,7 +607,7 @@ describe("a snapshot that comes in", function()
     s:close()
   end)
 
-  it("that came in whole, and was not installed, is still whole", function()
+  it("is not transferred again if it is complete but not yet installed", function()
     local disk = support.disk(4)
     local s = assert(open(disk))
     assert(s:incoming_begin(meta))
@@ -625,7 +621,7 @@ describe("a snapshot that comes in", function()
     s:close()
   end)
 
-  it("stays as far as it came on a full disk", function()
+  it("keeps the blocks that it has received when the disk fills up", function()
     local disk = support.disk(3)
     local s = assert(open(disk))
     assert(s:incoming_begin(meta))
@@ -644,7 +640,7 @@ describe("a snapshot that comes in", function()
 end)
 
 describe("the log after a snapshot", function()
-  it("is trimmed in slices while it goes on, and reads as if it were gone at once", function()
+  it("is trimmed in slices between appends, but hides compacted entries at once", function()
     local disk = support.disk(1)
     local s, model =
       assert(open(disk, { page_size = 4096, checkpoint_pages = 200 })), new_model()
@@ -665,7 +661,7 @@ describe("the log after a snapshot", function()
     assert.equal(2701, s:read(2701, 2701)[1].index)
     local slices = 0
     while not s:is_maintained() do
-      if slices == 2 then -- a restart in the middle goes on
+      if slices == 2 then -- Trimming continues after a restart.
         disk:power_cut "all"
         s:close()
         s = assert(open(disk, { page_size = 4096, checkpoint_pages = 200 }))
@@ -682,7 +678,7 @@ describe("the log after a snapshot", function()
     s:close()
   end)
 
-  it("gives the pages of a long log back to the file system", function()
+  it("returns the pages of compacted entries to the file system", function()
     local disk = support.disk(1)
     local s, model =
       assert(open(disk, { page_size = 4096, checkpoint_pages = 20 })), new_model()
@@ -704,7 +700,7 @@ describe("the log after a snapshot", function()
     s:close()
   end)
 
-  it("keeps the database and its WAL at one size under endless load", function()
+  it("keeps the database and its WAL at a constant size under continuous load", function()
     local disk = support.disk(2)
     local s, model =
       assert(open(disk, { page_size = 4096, checkpoint_pages = 50 })), new_model()
@@ -736,7 +732,7 @@ describe("the log after a snapshot", function()
     s:close()
   end)
 
-  it("may be truncated down to the snapshot, not below it", function()
+  it("can be truncated down to the snapshot's index, but not below it", function()
     local disk = support.disk(3)
     local s, model = assert(open(disk)), new_model()
     assert(s:persist { { entries = append(model, 1, { 5, 5, 5, 5, 5 }) } })
@@ -754,7 +750,7 @@ describe("the log after a snapshot", function()
     s:close()
   end)
 
-  it("must hold the entry that the snapshot ends with", function()
+  it("is rejected at open if its entry at the snapshot's index does not match", function()
     local disk = support.disk(4)
     local s, model = assert(open(disk)), new_model()
     assert(s:persist { { entries = append(model, 1, { 5, 5, 5 }) } })
@@ -768,7 +764,7 @@ describe("the log after a snapshot", function()
     assert.matches("not the one that the snapshot ends with", text, 1, true)
   end)
 
-  it("has a base with frozen bytes", function()
+  it("stores its base in the frozen format", function()
     local row = store.meta_bytes("base", { index = 5, term = 2, chain = -1 })
     local body = "\1\0" .. string.pack("<I8I8i8", 5, 2, -1)
     assert.equal(body .. string.pack("<i8", base.hash(body, 4)), row)

@@ -1,12 +1,12 @@
--- What a store is for: what was persisted is there again, in one file, for one process, for one
--- node.
+-- Tests the basic contract of the store: persisted data is there after a restart, and a data folder
+-- belongs to one node and to one process at a time.
 local expect = require "support.expect"
 local hex = require("support.bytes").hex
 local shell = require "support.shell"
 local store = require "native.store"
 local support = require "store.support"
 
--- A fresh folder of the real file system, removed afterwards.
+-- Calls `body` with an unused path in the real file system, and removes the path afterwards.
 local function in_fresh_folder(body)
   local folder = os.tmpname()
   os.remove(folder)
@@ -18,9 +18,9 @@ end
 local function read_file(name) return shell.read(name) end
 
 describe("a store on the real disk", function()
-  it("makes its folder, and has everything again after closing", function()
+  it("creates its folder, and has all its data after it is reopened", function()
     in_fresh_folder(function(folder)
-      local data = folder .. "/a" -- the folder around it is missing too
+      local data = folder .. "/a" -- The parent folder is missing too.
       local options = { folder = data, id = "n1", incarnation = 99 }
       local s = assert(store.open(options))
       assert.are.same({ id = "n1", incarnation = 99, cluster = 0 }, s:identity())
@@ -55,7 +55,7 @@ describe("a store on the real disk", function()
     end)
   end)
 
-  it("plays the whole story and ends where it should", function()
+  it("has the expected state after a series of writes, truncations and restarts", function()
     in_fresh_folder(function(folder)
       local story = support.story()
       local done, s, _, text = support.play(nil, story, nil, nil, { folder = folder })
@@ -67,37 +67,34 @@ describe("a store on the real disk", function()
     end)
   end)
 
-  it(
-    "is one process's: a second open is told so, and a third works once the first is closed",
-    function()
-      in_fresh_folder(function(folder)
-        local options = { folder = folder, id = "n1", incarnation = 1 }
-        local s = assert(store.open(options))
-        local _, code, text = store.open(options)
-        assert.are.equal("unavailable", code)
-        assert.is_truthy(text:find(folder, 1, true) and text:find("in use", 1, true))
+  it("cannot be opened a second time, by any process, until it is closed", function()
+    in_fresh_folder(function(folder)
+      local options = { folder = folder, id = "n1", incarnation = 1 }
+      local s = assert(store.open(options))
+      local _, code, text = store.open(options)
+      assert.are.equal("unavailable", code)
+      assert.is_truthy(text:find(folder, 1, true) and text:find("in use", 1, true))
 
-        local script = folder .. "/second.lua"
-        local file = assert(io.open(script, "w"))
-        file:write("local store = require 'native.store'\n")
-        file:write(
-          string.format(
-            "print((select(2, store.open{folder = %q, id = 'n1', incarnation = 1})))\n",
-            folder
-          )
+      local script = folder .. "/second.lua"
+      local file = assert(io.open(script, "w"))
+      file:write("local store = require 'native.store'\n")
+      file:write(
+        string.format(
+          "print((select(2, store.open{folder = %q, id = 'n1', incarnation = 1})))\n",
+          folder
         )
-        file:close()
-        local process = assert(io.popen("lua5.4 " .. script .. " 2>&1"))
-        assert.are.equal("unavailable\n", process:read("a"))
-        process:close()
+      )
+      file:close()
+      local process = assert(io.popen("lua5.4 " .. script .. " 2>&1"))
+      assert.are.equal("unavailable\n", process:read("a"))
+      process:close()
 
-        s:close()
-        assert(store.open(options)):close()
-      end)
-    end
-  )
+      s:close()
+      assert(store.open(options)):close()
+    end)
+  end)
 
-  it("leaves everything in the database file when it is closed: its WAL may go", function()
+  it("moves everything into the database file when closed, and then needs no WAL", function()
     in_fresh_folder(function(folder)
       local options = { folder = folder, id = "n1", incarnation = 1 }
       local s = assert(store.open(options))
@@ -111,7 +108,7 @@ describe("a store on the real disk", function()
     end)
   end)
 
-  it("says that a folder cannot be made, in one line", function()
+  it("reports in one line that its folder cannot be created", function()
     in_fresh_folder(function(folder)
       local file = assert(io.open(folder, "w"))
       file:close()
@@ -125,7 +122,7 @@ describe("a store on the real disk", function()
     end)
   end)
 
-  it("is a small file of the kind that the format says", function()
+  it("has a database header with the documented page size, mode and format", function()
     in_fresh_folder(function(folder)
       local s = assert(store.open { folder = folder, id = "n1", incarnation = 1 })
       s:close()
@@ -139,7 +136,7 @@ describe("a store on the real disk", function()
   end)
 end)
 
-describe("a store refuses", function()
+describe("a store rejects", function()
   local function closed_image()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
@@ -156,7 +153,7 @@ describe("a store refuses", function()
     return image
   end
 
-  it("the folder of another node, and names both and the folder", function()
+  it("the folder of another node, and names both nodes and the folder", function()
     local disk = closed_image()
     local _, code, text = support.open(disk, { id = "n2" })
     assert.are.equal("id_mismatch", code)
@@ -208,7 +205,7 @@ describe("a store refuses", function()
     assert.is_truthy(text:find(support.DATABASE, 1, true), text)
   end)
 
-  it("to make a store for nobody", function()
+  it("a request to create it without a node id, and writes no files", function()
     local disk = support.disk(1)
     local _, code = store.open { folder = "/nobody", disk = disk }
     assert.are.equal("not_found", code)
@@ -216,7 +213,7 @@ describe("a store refuses", function()
     assert.are.same({}, files)
   end)
 
-  it("entries that do not continue the log, and everything after them", function()
+  it("entries that do not continue the log, and all later writes", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local entries = support.entries(support.uninitialized(), 1, { 1, 2, 3 })
@@ -232,7 +229,7 @@ describe("a store refuses", function()
 end)
 
 describe("a store", function()
-  it("carries out many writes in one commit", function()
+  it("persists many writes in one commit", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local writes, state = {}, support.uninitialized()
@@ -262,7 +259,7 @@ describe("a store", function()
     s:close()
   end)
 
-  it("syncs the WAL and the watermark once for a commit, and not at all for reading", function()
+  it("syncs the WAL and the watermark once per commit, and never for a read", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk, { checkpoint_pages = 1000 }))
     local state = support.uninitialized()
@@ -283,7 +280,7 @@ describe("a store", function()
     s:close()
   end)
 
-  it("takes a write of nothing, first and after a checkpoint", function()
+  it("accepts an empty write, both when it is new and after a checkpoint", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     assert(s:persist { {} })
@@ -300,33 +297,30 @@ describe("a store", function()
     s:close()
   end)
 
-  it(
-    "reads what is asked: at least one entry, at most so many bytes, none that is not there",
-    function()
-      local s = assert(support.open(support.disk(1)))
-      local entries = support.entries(support.uninitialized(), 1, { 28, 28, 28, 28, 428 })
-      assert(s:persist { { entries = entries } })
-      local function indices(...)
-        local found = {}
-        for i, entry in ipairs(assert(s:read(...))) do
-          found[i] = entry.index
-        end
-        return table.concat(found, " ")
+  it("reads the existing entries of a range up to a byte limit, but at least one", function()
+    local s = assert(support.open(support.disk(1)))
+    local entries = support.entries(support.uninitialized(), 1, { 28, 28, 28, 28, 428 })
+    assert(s:persist { { entries = entries } })
+    local function indices(...)
+      local found = {}
+      for i, entry in ipairs(assert(s:read(...))) do
+        found[i] = entry.index
       end
-      assert.are.equal("1 2 3 4 5", indices(1, 5))
-      assert.are.equal("2 3", indices(2, 3))
-      assert.are.equal("1 2", indices(1, 5, 299)) -- 100 bytes each
-      assert.are.equal("1 2 3", indices(1, 5, 300))
-      assert.are.equal("5", indices(5, 5, 1))
-      assert.are.equal("4 5", indices(4, 100))
-      assert.are.equal("", indices(6, 9))
-      assert.are.equal("", indices(0, 3))
-      assert.are.equal("", indices(3, 2))
-      s:close()
+      return table.concat(found, " ")
     end
-  )
+    assert.are.equal("1 2 3 4 5", indices(1, 5))
+    assert.are.equal("2 3", indices(2, 3))
+    assert.are.equal("1 2", indices(1, 5, 299)) -- 100 bytes each
+    assert.are.equal("1 2 3", indices(1, 5, 300))
+    assert.are.equal("5", indices(5, 5, 1))
+    assert.are.equal("4 5", indices(4, 100))
+    assert.are.equal("", indices(6, 9))
+    assert.are.equal("", indices(0, 3))
+    assert.are.equal("", indices(3, 2))
+    s:close()
+  end)
 
-  it("gives the core every configuration and every run of terms", function()
+  it("gives Raft every configuration and the first index of every term", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local state = support.uninitialized()
@@ -351,7 +345,7 @@ describe("a store", function()
     s:close()
   end)
 
-  it("recycles its WAL: a thousand commits leave it short, maintained or not", function()
+  it("keeps its WAL short over 1,000 commits, with or without maintenance", function()
     for _, maintain in ipairs { true, false } do
       local disk = support.disk(1)
       local s = assert(support.open(disk))
@@ -370,8 +364,8 @@ describe("a store", function()
   end)
 end)
 
-describe("a WAL that one great commit has stretched", function()
-  it("is cut back when it is filled again", function()
+describe("a WAL that has grown because of one large commit", function()
+  it("shrinks at the first commit after a checkpoint", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local state = support.uninitialized()
@@ -392,8 +386,8 @@ describe("a WAL that one great commit has stretched", function()
   end)
 end)
 
-describe("the bytes of the watermark and of meta rows", function()
-  it("are these for a watermark that says nothing yet", function()
+describe("the byte format", function()
+  it("of an initial watermark is frozen", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local function watermark(stopped, checksum)
@@ -410,7 +404,7 @@ describe("the bytes of the watermark and of meta rows", function()
     assert.are.equal(watermark("01", "bc3eecfe9d3a7912"), hex(disk:image()[support.WATERMARK]))
   end)
 
-  it("are these for an identity", function()
+  it("of the identity row is frozen", function()
     local identity =
       { id = "n1", incarnation = 0x1122334455667788, cluster = 0x0102030405060708 }
     local bytes = store.meta_bytes("identity", identity)
@@ -418,7 +412,7 @@ describe("the bytes of the watermark and of meta rows", function()
     assert.are.equal("18c44bf840c33918", hex(bytes:sub(-8)))
   end)
 
-  it("are these for a hard state", function()
+  it("of the hard state row is frozen, and the row survives a restart", function()
     local bytes =
       store.meta_bytes("hard_state", { term = 258, vote = "n2", promise_us = 1000000 })
     assert.are.equal("01026e32020100000000000040420f0000000000", hex(bytes:sub(1, -9)))

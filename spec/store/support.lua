@@ -1,9 +1,9 @@
--- What the store's specs share: a story of writes, what the disk must hold after each, and a check
--- that it does.
+-- Helpers for the specs of the store: a story (a series of writes), the state that the disk must
+-- hold after each step, and checks of that state.
 --
--- A step is {name, write} where write is what store:persist takes, or "maintain", "reopen",
--- {"bootstrap"}. A state is what must be there: term, vote, cluster, and the log as a list of
--- entries.
+-- A story is a list of { step, state }. A step has one of the fields `writes` (the argument of
+-- store:persist), `maintain`, `reopen` and `bootstrap`. A state has the term, the vote, the
+-- cluster, and the log as a list of entries.
 local store = require "native.store"
 local formats = require "native.formats"
 
@@ -15,7 +15,7 @@ M.WAL = M.FOLDER .. "/moonclave.db-wal"
 M.WATERMARK = M.FOLDER .. "/acknowledged"
 M.CONFIGURATION_BYTES = string.rep("c", 300)
 
--- A journal from the first append on, in segments of four batches.
+-- Options that use the journal from the first append on, with segments of four batches.
 M.JOURNAL = { segment_bytes = 2048, journal_after_bytes = 1 }
 local journal = false
 
@@ -31,7 +31,8 @@ function M.both(describe, setup, teardown)
   end
 end
 
--- Pages of 512 bytes and a checkpoint at every eighth: the edges come all the time.
+-- Opens a store with 512-byte pages and a checkpoint every eight pages, so that boundary cases
+-- occur often. `changes` overrides options.
 function M.open(disk, changes)
   local options = {
     folder = M.FOLDER,
@@ -61,7 +62,7 @@ local function copy(state)
   }
 end
 
--- Entries that continue the state's log: one for each size.
+-- Returns entries that continue the state's log, one for each payload size in `sizes`.
 function M.entries(state, term, sizes, kind)
   local entries, chain, index =
     {}, state.log[#state.log] and state.log[#state.log].chain or 0, #state.log
@@ -84,7 +85,7 @@ function M.entries(state, term, sizes, kind)
   return entries
 end
 
--- The state after some writes.
+-- Returns a copy of the state with the writes applied.
 function M.after(state, writes)
   local new = copy(state)
   for _, write in ipairs(writes) do
@@ -103,8 +104,8 @@ function M.after(state, writes)
   return new
 end
 
--- Elections, single entries, groups, big entries over many pages, truncations, votes without
--- entries.
+-- Returns a story with elections, single entries, groups of writes, entries that span many pages,
+-- truncations, and votes without entries.
 function M.story()
   local steps, state = {}, M.uninitialized()
   local function add(step, new)
@@ -149,8 +150,8 @@ function M.story()
   end
   persist { hard_state = { term = 4, vote = "n3" }, entries = M.entries(state, 3, { 9 }) }
   if not journal then return steps end
-  -- Batches of several sectors, so much padding that entries are moved, files used again, a stop
-  -- with a long journal.
+  -- These steps exercise the journal: batches of several sectors, so much padding that entries move
+  -- to the database, reused files, and a stop with a long journal.
   for i = 1, 16 do
     persist { entries = M.entries(state, 4, i % 5 == 0 and { 600, 500 } or { 1 }) }
     if i % 2 == 0 then
@@ -163,9 +164,9 @@ function M.story()
   return steps
 end
 
--- Plays a story on a disk. on_refused(s) decides what happens when a disk is full: true tries the
--- step again. Returns how many steps were acknowledged, the store (null when it does not open) and
--- the error.
+-- Plays a story on a disk. When the disk is full, the step is retried if on_refused(s) returns
+-- true. Returns the number of acknowledged steps, the store (nil if it did not open), and the code
+-- and message of the error, if any.
 function M.play(disk, story, on_refused, from, changes)
   local s, code, text = M.open(disk, changes)
   while not s and code == "disk_full" and on_refused and on_refused() do
@@ -202,7 +203,7 @@ function M.play(disk, story, on_refused, from, changes)
   return #story, s
 end
 
--- What a store holds, as a state.
+-- Reads the store's state. Returns nil, an error code and a message if that fails.
 function M.found(s)
   local durable = s:durable()
   local entries, code, text = s:read(1, math.maxinteger)
@@ -233,7 +234,7 @@ function M.found(s)
   return state
 end
 
--- nil when two states are equal; else what differs.
+-- Returns a description of the first difference between two states, or nil if they are equal.
 function M.difference(found, wanted)
   for _, field in ipairs { "term", "vote", "cluster" } do
     if found[field] ~= wanted[field] then
@@ -250,7 +251,7 @@ function M.difference(found, wanted)
   end
 end
 
--- Is the state one of those? Asserts, with all differences in the message.
+-- Asserts that the store holds one of the given states, and returns the state that it holds.
 function M.assert_one_of(s, context, ...)
   local found, code, text = M.found(s)
   if not found then error(context .. ": " .. code .. ": " .. text, 2) end
@@ -263,8 +264,8 @@ function M.assert_one_of(s, context, ...)
   error(context .. ": " .. table.concat(differences, "; or "), 2)
 end
 
--- The states that may be there when `done` steps were acknowledged: the last one acknowledged, or
--- the next one.
+-- Returns the two states that are valid when `done` steps were acknowledged: the state after the
+-- last acknowledged step, and the state after the next one.
 function M.states(story, done)
   local sure = done > 0 and story[done].state or M.uninitialized()
   return sure, story[done + 1] and story[done + 1].state or sure
@@ -272,7 +273,8 @@ end
 
 M.disk = store.disk
 
--- A copy of a disk's image in which one file has other content; nil: it is missing.
+-- Returns a copy of a disk image in which one file has different content, or is missing if
+-- `content` is nil.
 function M.with(image, name, content)
   local changed = {}
   for file, bytes in pairs(image) do
