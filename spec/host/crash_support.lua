@@ -1,14 +1,14 @@
--- What the specs of entries that a node dies of share.
+-- Helpers for the specs of log entries that crash a node.
 local M = {}
 
--- The process ends, if it has not, and begins again on the same disk.
+-- Ends the node's process, if it still runs, and starts a new one on the same disk.
 function M.again(w, node, changes)
   node:restart(changes)
   w:connect_all()
   w:advance(300)
 end
 
--- A node that has died is started again, until nobody dies any more.
+-- Restarts every node that has crashed, until no node crashes any more.
 function M.die_twice(w)
   for _ = 1, 20 do
     local died = false
@@ -25,7 +25,7 @@ function M.die_twice(w)
     end
     if not died then return end
   end
-  error "they die on"
+  error "the nodes keep crashing"
 end
 
 return M

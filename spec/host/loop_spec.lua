@@ -1,10 +1,11 @@
--- The turn of the host: its timer, idle turns, and when a node is ready.
+-- Tests an iteration of the host's event loop: its timer, idle iterations, and when a node is
+-- ready.
 local world = require "host.world"
 
 local cluster, lone = world.cluster, world.lone
 
-describe("an idle turn", function()
-  it("gives the core nothing to do", function()
+describe("an idle event loop iteration", function()
+  it("does not step the Raft core", function()
     local w <close> = lone()
     w.n1:submit "x"
     w:settle()
@@ -15,7 +16,7 @@ describe("an idle turn", function()
     assert.equal(steps, w.n1:counters().steps)
   end)
 
-  it("resets no timer", function()
+  it("does not reset the timer", function()
     local w <close> = cluster()
     w.n2.timer = "untouched"
     w.n2.host:turn()
@@ -23,8 +24,8 @@ describe("an idle turn", function()
   end)
 end)
 
-describe("a follower with the app", function()
-  it("does not try to bring it where its leader has none", function()
+describe("a follower that was started with an app", function()
+  it("does not try to deploy it when its leader has none", function()
     local w <close> = world.new { nodes = 3 }
     w.n1.options.bundle = ""
     w:bootstrap()
@@ -39,7 +40,7 @@ describe("a follower with the app", function()
 end)
 
 describe("a node that is ready", function()
-  it("stays so while it has more to apply", function()
+  it("stays ready while it has more entries to apply", function()
     local w <close> = lone { apply_slice_us = 10 }
     assert.is_true(w.n1.host:ready())
     w.n1.on_apply = function() w.now = w.now + 10 end
@@ -53,11 +54,12 @@ describe("a node that is ready", function()
   end)
 end)
 
-describe("a timer", function()
-  it("that is not the core's is not given to it", function()
+describe("the host's timer", function()
+  it("does not step the Raft core when the core has no timeout pending", function()
     local w <close> = lone()
     w.now = w.now + 10000000
-    w.n1.host:timer() -- from before it led: alone, the core wants none any more
+    -- This timeout is from before the election. A lone leader needs no further ones.
+    w.n1.host:timer()
     local steps = w.n1:counters().steps
     w.now = w.now + 10000000
     w.n1.host:timer()
@@ -65,7 +67,7 @@ describe("a timer", function()
     assert.equal(steps, w.n1:counters().steps)
   end)
 
-  it("ends what waits at its deadline to the microsecond", function()
+  it("ends a waiting request at its deadline, to the microsecond", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local t = w.n1:submit("x", { timeout_ms = 10 })
@@ -79,8 +81,8 @@ describe("a timer", function()
   end)
 end)
 
-describe("a turn", function()
-  it("is not over while those who waited for the app are still to be looked at", function()
+describe("an event loop iteration", function()
+  it("reports more work when the app has just loaded and requests wait for it", function()
     local w <close> = world.new { nodes = 1 }
     w.n1:start()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
@@ -96,20 +98,17 @@ describe("a turn", function()
     assert.equal("ok done 1 x", w.n1:answer(t))
   end)
 
-  it(
-    "tells what was refused before it what it was refused for, however late it comes",
-    function()
-      local w <close> = lone()
-      local t = w.n1:submit(("x"):rep(20000000), { timeout_ms = 1 })
-      w.now = w.now + 1000000
-      w.n1:turn()
-      assert.equal("too_large", w.n1:answer(t))
-    end
-  )
+  it("answers a rejected request with the original error, even after its deadline", function()
+    local w <close> = lone()
+    local t = w.n1:submit(("x"):rep(20000000), { timeout_ms = 1 })
+    w.now = w.now + 1000000
+    w.n1:turn()
+    assert.equal("too_large", w.n1:answer(t))
+  end)
 end)
 
-describe("a timer that is a client's", function()
-  it("leaves the core alone", function()
+describe("a timer that fires for a client's deadline", function()
+  it("does not step the Raft core", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     w.n1:submit("x", { timeout_ms = 1 })
@@ -123,11 +122,12 @@ describe("a timer that is a client's", function()
 end)
 
 describe("a node is ready", function()
-  it("only while it is a member as far as it knows", function()
+  it("only while it is a member of its own latest configuration", function()
     local w <close> = cluster()
     assert.is_true(w.n1.host:ready())
     w:isolate "n1"
-    w.n1:admin("remove", { id = "n1" }) -- nobody hears of it, and it leads on
+    -- No other node receives the change, so n1 remains the leader.
+    w.n1:admin("remove", { id = "n1" })
     w.n1:turn()
     assert.same(
       { true, false, false },
@@ -135,64 +135,58 @@ describe("a node is ready", function()
     )
   end)
 
-  it(
-    "when it has applied what was committed as it first knew the leader and the app",
-    function()
-      local w <close> = world.lone()
-      for i = 1, 5 do
-        w.n1:submit("c" .. i)
-      end
-      w:settle()
-      w.n1:crash()
-      w.n1.on_apply = function() w.now = w.now + 10 end
-      w.n1.on_load = w.n1.on_apply
-      w.n1:start { apply_slice_us = 10 }
-      local ready_at
-      for _ = 1, 100 do
-        w.n1.host:turn()
-        w.n1:flush()
-        w.n1:read_log()
-        if w.n1.host:ready() then ready_at = ready_at or #w.n1.machine.commands end
-      end
-      assert.equal(5, ready_at)
+  it("once it has applied everything that was committed when it found the leader", function()
+    local w <close> = world.lone()
+    for i = 1, 5 do
+      w.n1:submit("c" .. i)
     end
-  )
+    w:settle()
+    w.n1:crash()
+    w.n1.on_apply = function() w.now = w.now + 10 end
+    w.n1.on_load = w.n1.on_apply
+    w.n1:start { apply_slice_us = 10 }
+    local ready_at
+    for _ = 1, 100 do
+      w.n1.host:turn()
+      w.n1:flush()
+      w.n1:read_log()
+      if w.n1.host:ready() then ready_at = ready_at or #w.n1.machine.commands end
+    end
+    assert.equal(5, ready_at)
+  end)
 
-  it(
-    "again when it has applied what it missed, though it hears of leader and commands in one turn",
-    function()
-      local w <close> = world.new { nodes = 3 }
-      w.n3.options.apply_slice_us = 10
-      w:bootstrap()
-      w:elect "n1"
-      w:advance(150)
-      w.n3.on_apply = function() w.now = w.now + 10 end
-      w:isolate "n3"
-      while w.n3.leader ~= "" do
-        w.n3:fire_timer()
-        w.n3:turn()
-      end
-      assert.is_false(w.n3.host:ready())
-      for i = 1, 5 do
-        w.n1:submit("c" .. i)
-      end
-      w:settle()
-      w:heal "n3"
-      repeat
-        w.n1:fire_timer()
-        w.n1:turn()
-        w:deliver_all()
-        w.n2:turn()
-      until #w.n3.writes > 0
-      w:deliver_all()
-      w.n3:flush()
-      for applied = 1, 5 do
-        w.n3.host:turn()
-        assert.same(
-          { "n1", applied, applied == 5 },
-          { w.n3.leader, #w.n3.machine.commands, w.n3.host:ready() }
-        )
-      end
+  it("again only after catching up, even if leader and entries arrive together", function()
+    local w <close> = world.new { nodes = 3 }
+    w.n3.options.apply_slice_us = 10
+    w:bootstrap()
+    w:elect "n1"
+    w:advance(150)
+    w.n3.on_apply = function() w.now = w.now + 10 end
+    w:isolate "n3"
+    while w.n3.leader ~= "" do
+      w.n3:fire_timer()
+      w.n3:turn()
     end
-  )
+    assert.is_false(w.n3.host:ready())
+    for i = 1, 5 do
+      w.n1:submit("c" .. i)
+    end
+    w:settle()
+    w:heal "n3"
+    repeat
+      w.n1:fire_timer()
+      w.n1:turn()
+      w:deliver_all()
+      w.n2:turn()
+    until #w.n3.writes > 0
+    w:deliver_all()
+    w.n3:flush()
+    for applied = 1, 5 do
+      w.n3.host:turn()
+      assert.same(
+        { "n1", applied, applied == 5 },
+        { w.n3.leader, #w.n3.machine.commands, w.n3.host:ready() }
+      )
+    end
+  end)
 end)

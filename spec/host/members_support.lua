@@ -1,7 +1,8 @@
--- What the specs of members share.
+-- Helpers for the specs of cluster membership.
 local M = {}
 
--- An uninitialized node that is not in anybody's list; `options` as of world:add.
+-- Starts an uninitialized node that is in no other node's list of peers. `options` are those of
+-- world:add.
 function M.newcomer(w, id, options)
   options = options or {}
   options.address = "127.0.0.1:" .. 5000 + tonumber(id:match "%d+")
@@ -9,7 +10,7 @@ function M.newcomer(w, id, options)
   return w:add(id, options):start()
 end
 
--- A newcomer that has connected and has had the time to be admitted.
+-- Starts a new node, connects it, and waits long enough for it to be admitted.
 function M.join(w, id, options)
   local node = M.newcomer(w, id, options)
   w:connect_all()
@@ -19,7 +20,7 @@ function M.join(w, id, options)
   return node
 end
 
--- "n1 voter, n2 learner": as this node knows it.
+-- Returns the members and their roles as this node knows them, such as "n1 voter, n2 learner".
 function M.roles(node)
   local list = {}
   for _, member in ipairs(node.host:members()) do
@@ -28,7 +29,7 @@ function M.roles(node)
   return table.concat(list, ", ")
 end
 
--- What is answered, which may take a while.
+-- Advances time until the request is answered, and returns the reply's code and body.
 function M.done(w, node, request_id)
   for _ = 1, 100 do
     if node:reply_to(request_id) then return node:reply_to(request_id) end

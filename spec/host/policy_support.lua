@@ -1,8 +1,9 @@
--- What the specs of the membership policy share.
+-- Helpers for the specs of the membership policy.
 local M = {}
 
--- One node's timer fires until it leads; it has had no turn since, and nothing of its term is on
--- its way. `meanwhile`, if given, is called each time that it has asked for votes.
+-- Fires one node's timer until it is the leader, and returns before it has run another event loop
+-- iteration or sent anything in its term. `meanwhile`, if given, is called after each request for
+-- votes.
 function M.elect_at_once(w, id, meanwhile)
   local node = w[id]
   for _ = 1, 50 do

@@ -1,15 +1,13 @@
--- A world that the spec moves by hand: hosts whose disk, network, clock and machine are Lua tables.
--- Nothing happens by itself: writes wait in node.writes, packets in world.wire, and time stands
--- still.
+-- A cluster that a spec drives by hand: real hosts whose disk, network, clock and state machine are
+-- Lua tables. Nothing happens by itself. Writes wait in node.writes, packets wait in world.wire,
+-- and time stands still.
 --
 --   local w <close> = world.new { nodes = 3 }
---   w:bootstrap()                  -- hellos all around, first configuration stored, nobody leads
---                                  yet
---   w:elect "n1"                   -- n1's timer fires until it leads; everything under way is
---                                  carried out
---   local request_id = w.n1:submit "x" -- a command; w.n1.replies[request_id] is { code =, body = }
---   once it is answered
---   w:settle()                     -- turns, writes and packets until there is nothing left to do
+--   w:bootstrap()  -- all nodes connect and store the first configuration; there is no leader yet
+--   w:elect "n1"   -- fires n1's timer until it is the leader
+--   local request_id = w.n1:submit "x"
+--   w:settle()     -- runs the hosts, completes writes and delivers packets until nothing is left
+--   local reply = w.n1.replies[request_id] -- { code =, body = }
 local base = require "native.base"
 local formats = require "native.formats"
 local files = require "host.world_files"
@@ -45,11 +43,10 @@ function M.new(options)
   return w
 end
 
--- What the right wall clock shows, in ms. It goes on with `now`; `wall` is what it showed in the
--- beginning.
+-- Returns the true wall-clock time in milliseconds. It starts at `wall` and advances with `now`.
 function World:time() return self.wall + (self.now - 1000000) // 1000 end
 
--- Time passes, and no timer fires.
+-- Advances time without firing any timer.
 function World:pass(ms) self.now = self.now + ms * 1000 end
 
 World.__close = function(self)
@@ -58,7 +55,7 @@ World.__close = function(self)
   end
 end
 
--- A node that is not started yet. `options` go to host.new.
+-- Adds a node without starting it. `options` are passed to host.new.
 function World:add(id, options)
   local node =
     setmetatable({ world = self, id = id, options = options or {}, disk = nil }, Node)
@@ -72,7 +69,7 @@ end
 
 local incarnations = 100
 
--- A new, uninitialized disk.
+-- Gives the node a new, uninitialized disk.
 function Node:wipe()
   incarnations = incarnations + 1
   self.disk = {
@@ -88,7 +85,7 @@ function Node:wipe()
   self.page = { applying = 0, suspect = 0, count = 0 }
 end
 
--- Puts an entry { type, payload, time_ms } at the end of the log on the disk, unknown to the host.
+-- Appends an entry { type, payload, time_ms } to the log on the disk, without telling the host.
 -- Returns its index.
 function Node:plant(entry)
   local entries = self.disk.entries
@@ -100,7 +97,8 @@ function Node:plant(entry)
   return entry.index
 end
 
--- What the process before left in its page (node/disk/crash_marker.c).
+-- Reads the crash marker that the previous process left (node/disk/crash_marker.c). Returns the
+-- index of the suspect entry and the number of crashes in it.
 local function count_crashes(page)
   if page.applying ~= 0 then
     page.count = page.suspect == page.applying and page.count + 1 or 1
@@ -149,7 +147,7 @@ local function machine_of(node)
     snapshot_step = function(work) return files.machine_step(machine, work) end,
     snapshot_sum = function()
       assert(machine.writing == "", "the sum of a snapshot that is not whole")
-      return machine.damaged or machine.sum -- `damaged`: a wrong sum
+      return machine.damaged or machine.sum -- A spec sets `damaged` to report a wrong checksum.
     end,
     snapshot_end = function() machine.writing = nil end,
     restore_begin = function(entry, bundle)
@@ -181,8 +179,8 @@ local function machine_of(node)
       machine.hash_value = machine.hash_value * 31 + to
       return nil, nil, from, to
     end,
-    -- What `node.on_stage` answers, the name of an error and its text, is what feeding or taking
-    -- ends with.
+    -- A spec can make stage_feed or stage_take fail by returning an error code and a message from
+    -- `node.on_stage`.
     stage_begin = function(entry, bundle, settings)
       machine.staged_under = settings
       assert(not machine.staged, "a state is staged before the last one was ended")
@@ -214,7 +212,7 @@ local function machine_of(node)
       machine.load_count = (machine.load_count or 0) + 1
     end,
     stage_end = function() machine.staged = nil end,
-    stage_sweep = function() -- of what was replaced, a command a turn
+    stage_sweep = function() -- Frees the replaced state, one command per call.
       machine.replaced = machine.replaced - 1
       return machine.replaced > 0
     end,
@@ -230,7 +228,7 @@ local function ports_of(node)
   end
   return {
     now_us = function() return world.now end,
-    -- `clock_ms`: how far ahead its own is
+    -- `node.clock_ms` is how far this node's wall clock is ahead.
     wall_ms = function() return world:time() + (node.clock_ms or 0) end,
     persist = function(write) node.writes[#node.writes + 1] = write end,
     bootstrap = function(configuration, cluster)
@@ -241,7 +239,8 @@ local function ports_of(node)
         { token = token, first = first, last = last, max_bytes = max_bytes }
     end,
     snapshot = function(job) node.jobs[#node.jobs + 1] = job end,
-    -- Only if the disk has a file of SQL tables, or those of a backup (`node.has_upload`).
+    -- This port exists only if the node has a file of SQL tables, or the uploaded tables of a
+    -- backup (`node.has_upload`).
     tables = (node.disk.tables or node.has_upload)
         and function(job)
           if job.kind == "delete" and job.of_backup then node.has_upload = false end
@@ -250,7 +249,8 @@ local function ports_of(node)
           end
         end
       or nil,
-    -- Only where the world has `disk_bytes`, the size of each disk. `node.disk_bytes` overrides it.
+    -- This port exists only if the world has `disk_bytes`, the size of each disk. `node.disk_bytes`
+    -- overrides that size.
     measure_disk = world.options.disk_bytes and function(short)
       node.short_of_space = short
       node.jobs[#node.jobs + 1] = { kind = "measure" }
@@ -294,7 +294,8 @@ local function ports_of(node)
       node.loaded[#node.loaded + 1] = { bundle = bundle, config = config }
     end,
     settings = function(settings) node.settings = settings end,
-    -- Only where the world has a policy: it decides in world:settle(), or it is asked for later.
+    -- This port exists only if the world has a membership policy. The views are queued here, and
+    -- Node:decide answers them.
     policy = world.options.policy and function(request_id, view)
       node.views[#node.views + 1] =
         { request_id = request_id, bytes = view, view = (base.unpack(view)) }
@@ -310,7 +311,7 @@ local function ports_of(node)
   }
 end
 
--- Begins a process on the node's disk.
+-- Starts a process on the node's disk.
 function Node:start(overrides)
   assert(not self.host, self.id .. " runs")
   local world, o = self.world, {}
@@ -377,8 +378,7 @@ function Node:start(overrides)
   return self
 end
 
--- The process is gone; what was not written is lost. The others notice when they are told
--- (world:lose).
+-- Ends the process, and loses its pending writes. The other nodes notice only after World:lose.
 function Node:crash()
   if not self.host then return end
   self.host:close()
@@ -421,7 +421,7 @@ function Node:turn()
   end
 end
 
--- Time passes until the node's timer is due, and only that timer fires.
+-- Advances time until the node's timer is due, and fires only that timer.
 function Node:fire_timer()
   self.world.now = math.max(self.world.now, self.timer)
   self.host:timer()
@@ -449,7 +449,8 @@ local function carry_out(disk, write)
   end
 end
 
--- Carries out and reports the writes that wait: all of them, or the first `count`.
+-- Completes the pending writes, or only the first `count`, and reports them to the host. Returns
+-- true if there were any.
 function Node:flush(count)
   local done = 0
   while #self.writes > 0 and done < (count or math.huge) and not self.fatal do
@@ -465,14 +466,14 @@ function Node:flush(count)
   return done > 0
 end
 
--- A turn, the writes that it asks for, and the turn after them. No packet is delivered.
+-- Runs the host, completes the writes that it requests, and runs it again. No packet is delivered.
 function Node:persist()
   self:turn()
   self:flush()
   self:turn()
 end
 
--- The disk is full: the first write that waits was rolled back, and every later one.
+-- Reports a full disk: the first pending write and all later ones are rolled back.
 function Node:refuse()
   local write = assert(self.writes[1], "nothing to refuse")
   self.writes = {}
@@ -483,8 +484,8 @@ function Node:refuse()
   end
 end
 
--- Does and reports up to `max` waiting jobs on snapshots' files, after the waiting writes to the
--- log.
+-- Completes and reports up to `max` pending file jobs. A job that is ordered with the log first
+-- completes the pending writes. Returns true if there were any jobs.
 function Node:work(max)
   local done = 0
   while #self.jobs > 0 and done < (max or math.huge) and not self.fatal do
@@ -505,8 +506,8 @@ function Node:work(max)
   return done > 0
 end
 
--- The policy's answers to the views that wait: options.policy(view, node) gives a list of actions;
--- or bytes; or nil and what is wrong with it; or false: it does not answer.
+-- Answers the pending views by calling options.policy(view, node, bytes). The policy returns a list
+-- of actions, their encoded bytes, nil and an error message, or false to give no answer.
 function Node:decide()
   local views = self.views
   self.views = {}
@@ -520,7 +521,7 @@ function Node:decide()
   return #views > 0
 end
 
--- Answers the log reads that wait, `max` entries each.
+-- Answers the pending log reads, with at most `max` entries each.
 function Node:read_log(max)
   local reads = self.log_reads
   self.log_reads = {}
@@ -536,7 +537,7 @@ function Node:read_log(max)
   return #reads > 0
 end
 
--- A client's request; answers its request id.
+-- Submits a client's request, and returns its request id.
 function Node:submit(body, options)
   local world = self.world
   world.request_id = world.request_id + 1
@@ -554,34 +555,34 @@ function Node:query(body, options)
   return self:submit(body, options)
 end
 
--- About the cluster itself: node:admin("add", { id = "n4", address = ... })
+-- Submits an admin request, such as node:admin("add", { id = "n4", address = ... }).
 function Node:admin(action, arguments, options)
   local o = merged({ kind = "admin", timeout_ms = 60000 }, options)
   return self:submit(base.pack { action, base.object(arguments or {}) }, o)
 end
 
--- What was answered, as a value: code, body.
+-- Returns the reply's code and decoded body, or nil if there is no reply yet.
 function Node:reply_to(request_id)
   local reply = self.replies[request_id]
   if not reply then return nil end
   return reply.code, (base.unpack(reply.body))
 end
 
--- What was answered: "ok done 1 x", "timeout"; nil: nothing yet.
+-- Returns the reply as text, such as "ok done 1 x" or "timeout", or nil if there is no reply yet.
 function Node:answer(request_id)
   local reply = self.replies[request_id]
   if not reply then return nil end
   return reply.code == "ok" and "ok " .. reply.body or reply.code
 end
 
--- Submits a request and lets the world settle. Returns what `answer` does.
+-- Submits a request and lets the world settle. Returns the same as Node:answer.
 function Node:request(body, options)
   local request_id = self:submit(body, options)
   self.world:settle()
   return self:answer(request_id)
 end
 
--- Submits an admin request and lets the world settle. Returns what `reply_to` does.
+-- Submits an admin request and lets the world settle. Returns the same as Node:reply_to.
 function Node:run_admin(action, arguments, options)
   local request_id = self:admin(action, arguments, options)
   self.world:settle()
@@ -596,7 +597,7 @@ function Node:logged(pattern)
   return found
 end
 
--- The events of one type, their data only.
+-- Returns the data of the node's events of one type.
 function Node:events_of(kind)
   local found = {}
   for _, event in ipairs(self.events) do
@@ -611,7 +612,8 @@ function Node:counters() return self.host:status().counters end
 
 local function link_name(a, b) return a < b and a .. "-" .. b or b .. "-" .. a end
 
--- One hello from a to b. true; or nil, code, text, and a has been told.
+-- Sends a hello from a to b. Returns true, or nil, an error code and a message if b rejects it. In
+-- that case a is notified.
 function World:hello(a, b, change)
   local from, to = self[a], self[b]
   local hello = from.host:hello()
@@ -627,7 +629,8 @@ function World:hello(a, b, change)
   return nil, code, text
 end
 
--- Both say hello. true; or nil, code, text of the node that refused first.
+-- Exchanges hellos in both directions. Returns true, or nil and the code and message of the first
+-- rejection.
 function World:connect(a, b)
   local ok, code, text = self:hello(a, b)
   if ok then
@@ -648,7 +651,7 @@ function World:connect_all()
   end
 end
 
--- The connection breaks: its messages are lost, and the running nodes notice.
+-- Breaks a connection. Its packets are lost, and the running nodes at its ends are notified.
 function World:lose(a, b)
   self.links[link_name(a, b)] = nil
   for i = #self.wire, 1, -1 do
@@ -659,7 +662,7 @@ function World:lose(a, b)
   if self[b].host then self[b].host:peer_lost(a) end
 end
 
--- A node crashes, and all others notice.
+-- Crashes a node, and notifies all others.
 function World:kill(id)
   self[id]:crash()
   for _, other in ipairs(self.nodes) do
@@ -667,13 +670,13 @@ function World:kill(id)
   end
 end
 
--- Nothing gets through to or from a node until it is healed; nobody notices.
+-- Silently drops all packets to and from a node until World:heal is called.
 function World:isolate(id) self.cut[id] = true end
 function World:heal(id) self.cut[id] = nil end
 
--- ---- moving ----
+-- ---- delivering packets and advancing time ----
 
--- Delivers one packet, or drops it where there is no way.
+-- Delivers one packet, or drops it if the receiver is down or unreachable.
 function World:deliver(p)
   local to = self[p.to]
   if not to or not to.host or to.fatal then return end
@@ -694,7 +697,7 @@ function World:deliver(p)
   end
 end
 
--- Takes the packets out of the wire that `wanted` answers true for (all without one).
+-- Removes and returns the packets for which `wanted` returns true (by default, all packets).
 function World:take(wanted)
   local taken, left = {}, {}
   for _, p in ipairs(self.wire) do
@@ -705,7 +708,7 @@ function World:take(wanted)
   return taken
 end
 
--- Takes the requests that a node has forwarded out of the wire.
+-- Removes and returns the requests that a node has forwarded.
 function World:take_forwards(from)
   return self:take(function(p) return p.kind == "forward" and p.from == from end)
 end
@@ -729,7 +732,8 @@ local function say_hello_again(self)
   end
 end
 
--- Turns, writes, reads and packets until nothing is left; time stands still.
+-- Runs the hosts, completes their disk operations and delivers packets until nothing is left to do.
+-- Time stands still. The writes and file jobs of a node that has `held` set stay pending.
 function World:settle()
   for _ = 1, 1000 do
     local moved = false
@@ -750,7 +754,7 @@ function World:settle()
   error("the world does not come to rest", 2)
 end
 
--- Time passes; every timer that is due on the way fires, and the world settles after each.
+-- Advances time, fires every timer that becomes due, and lets the world settle after each.
 function World:advance(ms)
   self:settle()
   local until_us = self.now + ms * 1000
@@ -777,7 +781,7 @@ function World:advance(ms)
   self.now = until_us
 end
 
--- One node's timer fires, alone, until it leads.
+-- Fires only this node's timer until the node is the leader.
 function World:elect(id)
   local node = self[id]
   for _ = 1, 50 do
@@ -794,7 +798,7 @@ function World:elect(id)
   error(id .. " is not elected", 2)
 end
 
--- All started, connected and members of one cluster.
+-- Starts and connects all nodes, so that they form one cluster.
 function World:bootstrap()
   for _, node in ipairs(self.nodes) do
     if not node.host then node:start() end
@@ -807,8 +811,7 @@ function World:bootstrap()
   return self
 end
 
--- A cluster (of three, where options.nodes does not say) that has just elected n1. No time has
--- passed since.
+-- Returns a cluster (by default of three nodes) that has just elected n1. No time has passed since.
 function M.elected(options)
   options = options or {}
   options.nodes = options.nodes or 3
@@ -818,14 +821,14 @@ function M.elected(options)
   return w
 end
 
--- Returns a cluster one heartbeat after the election: n1 leads, and all nodes know it.
+-- Returns a cluster one heartbeat after the election, when all nodes know that n1 is the leader.
 function M.cluster(options)
   local w = M.elected(options)
   w:advance(150)
   return w
 end
 
--- One node alone, started with these options.
+-- Returns a world with a single node, started with these options.
 function M.lone(options)
   local w = M.new { nodes = 1 }
   w.n1:start(options)
@@ -833,7 +836,8 @@ function M.lone(options)
   return w
 end
 
--- A lone node restarted over `count` commands that are on its disk only.
+-- Returns a world whose single node was restarted after `count` commands, and is waiting to read
+-- them from its disk.
 function M.restarted(count, body)
   local w = M.lone()
   for i = 1, count do

@@ -1,14 +1,16 @@
--- The part of world.lua that has snapshots: a node's files, and the machine's bytes.
---   node.disk.snapshots[index] = { meta, bytes }   complete ones; disk.snapshot is the meta that
---                                                  the node starts from
---   node.disk.incoming = { meta, bytes }           one that comes in, as far as it came
--- Entries up to disk.base.index are still in disk.entries, and nobody reads them.
+-- The part of world.lua that models snapshot files and the encoding of the state machine.
+--
+-- node.disk.snapshots[index] is a complete snapshot, as { meta, bytes }. node.disk.snapshot is the
+-- metadata of the snapshot that the node starts from. node.disk.incoming is the snapshot that is
+-- being received, with the bytes so far. Entries up to disk.base.index remain in disk.entries, but
+-- are never read.
 local base = require "native.base"
 local formats = require "native.formats"
 
 local M = { in_log_order = { finish = true, install = true, compact = true, measure = true } }
 
--- A process begins: what no pointer names is gone. Answers the empty list of jobs.
+-- Deletes all snapshots except the current one, as a starting process does. Returns an empty list
+-- of jobs.
 function M.open(disk)
   local index = disk.snapshot and disk.snapshot.index
   for other in pairs(disk.snapshots) do
@@ -85,7 +87,7 @@ function kinds.compact(disk, job)
   end
 end
 
--- Answers the report, where the kind has one.
+-- Carries out a snapshot job. Returns its report, or nil if this kind of job has none.
 function M.carry_out(disk, job)
   local report = kinds[job.kind](disk, job)
   if not report then return nil end
@@ -109,7 +111,7 @@ end
 -- Returns the bytes of a file that has these rows, and has reached this index of the log.
 function M.tables_file(index, rows) return string.pack("<i8", index) .. rows end
 
--- Does a job of src/host/sql/jobs.h, and returns its report.
+-- Carries out a job of src/host/sql/jobs.h, and returns its report.
 function M.carry_out_tables(disk, job)
   assert(job.kind ~= "discard" and job.kind ~= "restore", "this job is not modelled")
   if job.kind == "receive" then
@@ -125,7 +127,7 @@ function M.carry_out_tables(disk, job)
   }
 end
 
--- ---- the machine: how many bytes follow, its hash and each command's body ----
+-- ---- the encoded state machine: its length, its hash and the body of each command ----
 
 local function encode(machine)
   local parts = { string.pack("<i8", machine.hash_value) }

@@ -11,17 +11,29 @@ local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
 -- journal. Each row has the mutant, the spec file, and a part of the title of the test that must
 -- fail.
 local once = {
-  { "stalled_disk_leads", "host/core/monitor", "hands leadership over after" },
-  { "stalled_disk_campaigns", "host/core/monitor", "does not follow a request to campaign" },
+  {
+    "stalled_disk_leads",
+    "host/core/monitor",
+    "transfers leadership after an election timeout,",
+  },
+  {
+    "stalled_disk_campaigns",
+    "host/core/monitor",
+    "ignores a request to campaign, so that it",
+  },
   { "retry_run_again", "host/sessions/sessions", "runs a sequence once" },
   { "floor_not_kept", "host/sessions/sessions", "releases the replies" },
   { "renewal_forgets", "host/sessions/sessions", "releases the replies" },
-  { "body_not_compared", "host/sessions/sessions", "refuses a sequence that was used" },
+  {
+    "body_not_compared",
+    "host/sessions/sessions",
+    "rejects a sequence that was used for another",
+  },
   { "session_outlives", "host/sessions/sessions", "expires at the first entry" },
-  { "keys_by_clock", "host/sessions/sessions", "survives a leader's clock" },
-  { "refusal_for_all", "host/requests/retry", "is unknown where its session is gone" },
-  { "fence_ignored", "host/requests/retry", "is refused after a stale leader" },
-  { "fence_any_term", "host/requests/retry", "is refused by a node that leads again" },
+  { "keys_by_clock", "host/sessions/sessions", "survives a jump of the clock, which counts" },
+  { "refusal_for_all", "host/requests/retry", "has an unknown outcome if its session is" },
+  { "fence_ignored", "host/requests/retry", "is rejected after a stale leader has appended" },
+  { "fence_any_term", "host/requests/retry", "is rejected by a node that is the leader" },
   { "settings_not_passed_on", "host/replica/settings", "change by an entry of these bytes" },
   {
     "settings_not_kept",

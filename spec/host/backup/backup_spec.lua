@@ -1,4 +1,4 @@
--- Backups: which requests ask for one, and what a backup waits for.
+-- Tests which requests start a backup, and what a backup waits for.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -27,7 +27,7 @@ local function cluster(settings)
 end
 
 describe("a backup", function()
-  it("is asked for by exactly such a request", function()
+  it("is started only by a well-formed admin request named backup", function()
     local w <close> = lone()
     write(w, 1)
     local command, query = w.n1:submit(ASKED), w.n1:query(ASKED)
@@ -57,7 +57,7 @@ describe("a backup", function()
     assert.equal(w.n1.disk.snapshot.size, body.size)
   end)
 
-  it("of another node is not asked for through a leader", function()
+  it("is not started by a request that another node has forwarded", function()
     local w <close> = cluster_with_writes()
     w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = ASKED })
     w.n1:turn()
@@ -68,48 +68,41 @@ describe("a backup", function()
     assert.is_nil(w.n1.disk.snapshot)
   end)
 
-  it(
-    "waits for a leader, and asks nobody until there is one; "
-      .. "a stale one and a snapshot do not wait",
-    function()
-      local w <close> = cluster_with_writes()
-      for _, id in ipairs { "n1", "n3" } do
-        w[id]:crash()
-        w:lose("n2", id)
-      end
-      w:advance(4000) -- it has looked for a leader, and there is none
-      assert.equal("", w.n2.host:status().leader or "")
-      local asked = ask(w.n2)
-      w.n2:turn()
-      local reads = w.n2:counters().reads
-      w:advance(900)
-      assert.is_nil(w.n2:reply_to(asked))
-      assert.equal(reads, w.n2:counters().reads)
-      assert.is_nil(w.n2.disk.snapshot)
-      local stale = ask(w.n2, { stale = true })
-      w:settle()
-      local code, body = w.n2:reply_to(stale)
-      assert.equal("ok", code)
-      local snapshot = ask(w.n2, { body = base.pack { "snapshot", base.object {} } })
-      w:settle()
-      assert.same(
-        { "ok", { index = body.index, size = body.size } },
-        { w.n2:reply_to(snapshot) }
-      )
-      w:advance(4200)
-      code, body = w.n2:reply_to(asked)
-      assert.equal("unavailable", code)
-      assert.matches("no leader with the app was found in time", body.message, 1, true)
-      asked = ask(w.n2)
-      w.n1:start()
-      w:connect("n1", "n2")
-      w:advance(4000)
-      assert.equal("ok", (w.n2:reply_to(asked)))
+  it("waits for a leader, unlike a stale backup or a snapshot", function()
+    local w <close> = cluster_with_writes()
+    for _, id in ipairs { "n1", "n3" } do
+      w[id]:crash()
+      w:lose("n2", id)
     end
-  )
+    w:advance(4000) -- n2 has looked for a leader and found none.
+    assert.equal("", w.n2.host:status().leader or "")
+    local asked = ask(w.n2)
+    w.n2:turn()
+    local reads = w.n2:counters().reads
+    w:advance(900)
+    assert.is_nil(w.n2:reply_to(asked))
+    assert.equal(reads, w.n2:counters().reads)
+    assert.is_nil(w.n2.disk.snapshot)
+    local stale = ask(w.n2, { stale = true })
+    w:settle()
+    local code, body = w.n2:reply_to(stale)
+    assert.equal("ok", code)
+    local snapshot = ask(w.n2, { body = base.pack { "snapshot", base.object {} } })
+    w:settle()
+    assert.same({ "ok", { index = body.index, size = body.size } }, { w.n2:reply_to(snapshot) })
+    w:advance(4200)
+    code, body = w.n2:reply_to(asked)
+    assert.equal("unavailable", code)
+    assert.matches("no leader with the app was found in time", body.message, 1, true)
+    asked = ask(w.n2)
+    w.n1:start()
+    w:connect("n1", "n2")
+    w:advance(4000)
+    assert.equal("ok", (w.n2:reply_to(asked)))
+  end)
 
   it(
-    "that is stale holds what the node had committed before its restart, or is refused",
+    "that is stale has all that the node committed before a restart, or is rejected",
     function()
       local w <close> = cluster_with_writes()
       w.n2:run_admin "snapshot"
@@ -148,23 +141,20 @@ describe("a backup", function()
     assert.is_true(body.index >= committed)
   end)
 
-  it(
-    "of a node that is uninitialized is refused at its deadline, like whatever waits for a leader",
-    function()
-      local w <close> = world.new { nodes = 3, settings = NEVER }
-      w.n1:start()
-      local asked = ask(w.n1)
-      w:settle()
-      assert.is_nil(w.n1:reply_to(asked))
-      w:advance(5001)
-      local code, body = w.n1:reply_to(asked)
-      assert.equal("unavailable", code)
-      assert.matches("no leader with the app was found in time", body.message, 1, true)
-    end
-  )
+  it("of an uninitialized node is rejected at its deadline for lack of a leader", function()
+    local w <close> = world.new { nodes = 3, settings = NEVER }
+    w.n1:start()
+    local asked = ask(w.n1)
+    w:settle()
+    assert.is_nil(w.n1:reply_to(asked))
+    w:advance(5001)
+    local code, body = w.n1:reply_to(asked)
+    assert.equal("unavailable", code)
+    assert.matches("no leader with the app was found in time", body.message, 1, true)
+  end)
 end)
 
-describe("a backup of a node", function()
+describe("a backup", function()
   local function ask_backup(node, stale)
     return node:submit(
       base.pack { "backup", {} },
@@ -172,16 +162,16 @@ describe("a backup of a node", function()
     )
   end
 
-  it("of a follower holds all that was acknowledged before it was asked for", function()
+  it("of a follower contains every write that was acknowledged before the request", function()
     local w <close> = cluster()
     write(w, 2)
     w:isolate "n2"
-    assert.matches("^ok", w.n1:request "put late") -- by n1 and n3
+    assert.matches("^ok", w.n1:request "put late") -- committed by n1 and n3
     local asked, stale = ask_backup(w.n2), ask_backup(w.n2, true)
     w.n2:turn()
     w.n2:work()
     w:settle()
-    assert.is_nil(w.n2:reply_to(asked)) -- it cannot know
+    assert.is_nil(w.n2:reply_to(asked)) -- n2 cannot learn the commit index.
     local _, older = w.n2:reply_to(stale)
     w:heal "n2"
     w:advance(1000)
@@ -193,7 +183,7 @@ describe("a backup of a node", function()
     assert.equal(w.n2.disk.cluster, body.cluster)
   end)
 
-  it("is the newest snapshot where nothing has come since, also after a start", function()
+  it("reuses the newest snapshot if nothing has changed, also after a restart", function()
     local w <close> = lone()
     write(w, 3)
     local first = ask_backup(w.n1)

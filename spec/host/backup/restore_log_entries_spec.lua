@@ -1,4 +1,5 @@
--- The RESTORE entries one by one: which are valid, which end the restore, and which end the node.
+-- Tests individual RESTORE entries: which are valid, which end the restore, and which stop the
+-- node.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -22,53 +23,54 @@ local function cluster(options)
   return w
 end
 
--- The state of n1 as a backup has it: { meta, bytes }.
+-- Returns a backup of n1's state, as { meta, bytes }.
 local function backup_of(w)
   w.n1:run_admin "snapshot"
   local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
   return { meta = found.meta, bytes = found.bytes }
 end
 
--- A backup of `count` commands.
+-- Returns a backup of a cluster that has applied `count` commands.
 local function backup(count, options)
   local from <close> = cluster(options)
   write(from, count)
   return backup_of(from)
 end
 
-local function with_meta(sound, changes)
-  local meta = merged(sound.meta, changes)
-  return { meta = meta, bytes = changes.bytes or sound.bytes }
+local function with_meta(intact, changes)
+  local meta = merged(intact.meta, changes)
+  return { meta = meta, bytes = changes.bytes or intact.bytes }
 end
 
--- The backup with its first tree edited: edit(root); meta and hash are right again.
-local function with_system(sound, edit)
+-- Returns a copy of the backup whose system tree was changed by edit(root), with matching size and
+-- hash.
+local function with_system(intact, edit)
   local restore, tree = state.restore(), state.new()
-  local _, used = restore:feed(sound.bytes)
-  assert(restore:finish(sound.meta.system_hash, tree))
+  local _, used = restore:feed(intact.bytes)
+  assert(restore:finish(intact.meta.system_hash, tree))
   tree:begin()
   edit(tree:root())
   tree:commit()
-  local bytes = tree:encode() .. sound.bytes:sub(used + 1)
-  return with_meta(sound, { bytes = bytes, size = #bytes, system_hash = tree:hash() })
+  local bytes = tree:encode() .. intact.bytes:sub(used + 1)
+  return with_meta(intact, { bytes = bytes, size = #bytes, system_hash = tree:hash() })
 end
 
--- The backup with another tree in place of the sessions.
-local function with_sessions(sound, edit)
+-- Returns a copy of the backup whose sessions are replaced by the tree that edit(root) builds.
+local function with_sessions(intact, edit)
   local first, second, tree = state.restore(), state.restore(), state.new()
-  local _, system_size = first:feed(sound.bytes)
-  local _, sessions_size = second:feed(sound.bytes:sub(system_size + 1))
+  local _, system_size = first:feed(intact.bytes)
+  local _, sessions_size = second:feed(intact.bytes:sub(system_size + 1))
   tree:begin()
   edit(tree:root())
   tree:commit()
-  local changed = with_system(sound, function(root) root:put("sessions", tree:hash()) end)
-  local bytes = changed.bytes:sub(1, -(#sound.bytes - system_size) - 1)
+  local changed = with_system(intact, function(root) root:put("sessions", tree:hash()) end)
+  local bytes = changed.bytes:sub(1, -(#intact.bytes - system_size) - 1)
     .. tree:encode()
-    .. sound.bytes:sub(system_size + sessions_size + 1)
+    .. intact.bytes:sub(system_size + sessions_size + 1)
   return with_meta(changed, { bytes = bytes, size = #bytes })
 end
 
--- What n1 was told of one step, whose bytes these are: code, body.
+-- Submits a restore step with these encoded arguments to n1. Returns the reply's code and body.
 local function raw(w, bytes)
   local request_id =
     w.n1:submit("\x92" .. base.pack "restore" .. bytes, { kind = "admin", timeout_ms = 60000 })
@@ -84,7 +86,7 @@ local function begin(w, what, nonce)
   return body.id
 end
 
--- All of it, up to what it is told at the end: code, body.
+-- Runs all steps of a restore. Returns the code and body of the last reply.
 local function restore(w, what)
   local id = begin(w, what)
   local code, body = step(w, "chunk", id, 0, what.bytes)
@@ -94,10 +96,10 @@ end
 
 local function staged(w) return w.n1.host:status().snapshot.staged end
 
--- An entry after everything that is on the disk of n1, which is down.
+-- Appends a RESTORE entry to the disk of n1, which must be down.
 local function append(w, payload) w.n1:plant { type = RESTORE, payload = payload } end
 
--- n1 alone, which finds these payloads in its log and applies them.
+-- Returns a single node that has found these payloads in its log and applied them.
 local function finds(...)
   local w = lone()
   write(w, 1)
@@ -111,7 +113,7 @@ local function finds(...)
 end
 
 describe("a step of a restore", function()
-  it("is written in one way, else nothing is proposed", function()
+  it("is rejected without being proposed if it is malformed", function()
     local w <close> = lone()
     write(w, 1)
     local meta = formats.meta_encode(backup_of(w).meta)
@@ -154,7 +156,7 @@ describe("a step of a restore", function()
     assert.equal(last, w.n1.host:status().last_index)
   end)
 
-  it("has the cluster's id as its sender has integers, and any nonce", function()
+  it("accepts any nonce, and a cluster id as a signed or an unsigned integer", function()
     local w <close> = lone()
     write(w, 1)
     local meta = base.pack(formats.meta_encode(backup_of(w).meta))
@@ -182,7 +184,7 @@ describe("a step of a restore", function()
     assert.equal(head .. ABOVE .. base.pack(5) .. meta, begun(ABOVE, base.pack(5)))
   end)
 
-  it("in another way, in the log, is a newer program's", function()
+  it("that is malformed in the log stops the node with a version error", function()
     local payloads = {
       base.pack { "abort", 1 } .. "x",
       base.pack { "abort" },
@@ -206,7 +208,7 @@ describe("a step of a restore", function()
     end
   end)
 
-  it("that names no restore does nothing", function()
+  it("that names no running restore changes nothing", function()
     local w <close> = lone()
     write(w, 2)
     for _, arguments in ipairs {
@@ -226,7 +228,7 @@ describe("a step of a restore", function()
     assert.equal(2, #w.n1.machine.commands)
   end)
 
-  it("gives up the restore that it names, or any", function()
+  it("aborts the restore that it names, or the running one if the id is 0", function()
     local w <close> = lone()
     write(w, 1)
     local what = backup_of(w)
@@ -241,28 +243,25 @@ describe("a step of a restore", function()
     assert.equal(2, w.n1:logged "is given up$")
   end)
 
-  it(
-    "of two in the log that begin, the second is refused, though it has no other number",
-    function()
-      local w <close> = lone()
-      write(w, 1)
-      local meta = formats.meta_encode(backup_of(w).meta)
-      assert.equal("ok", (step(w, "begin", 0, 1, meta)))
-      assert.equal("conflict", (step(w, "begin", 1, 1, meta)))
-      assert.equal("ok", (step(w, "begin", 0, 1, meta)))
-    end
-  )
+  it("cannot begin a second restore, even if the first one has the nonce 0", function()
+    local w <close> = lone()
+    write(w, 1)
+    local meta = formats.meta_encode(backup_of(w).meta)
+    assert.equal("ok", (step(w, "begin", 0, 1, meta)))
+    assert.equal("conflict", (step(w, "begin", 1, 1, meta)))
+    assert.equal("ok", (step(w, "begin", 0, 1, meta)))
+  end)
 end)
 
-describe("what begins a restore, in the log", function()
+describe("a log entry that begins a restore", function()
   local meta = formats.meta_encode(backup(1).meta)
 
-  it("ends the node where only a newer program can read it", function()
+  it("stops the node if only a newer program can read its metadata", function()
     local w <close> = finds(base.pack { "begin", 7, 1, "\2" .. meta:sub(2) })
     assert.equal("version", w.n1.fatal.code)
   end)
 
-  it("is refused where it is damaged, and the node goes on", function()
+  it("is rejected, and the node continues, if its metadata is damaged", function()
     local w <close> = finds(base.pack { "begin", 7, 1, meta:sub(1, -2) .. "?" })
     assert.is_nil(w.n1.fatal)
     assert.equal(0, w.n1:logged "is being restored")
@@ -272,7 +271,7 @@ describe("what begins a restore, in the log", function()
   end)
 end)
 
-describe("time", function()
+describe("the restore timeout", function()
   it("ends a restore after exactly two minutes without data", function()
     local w <close> = lone()
     begin(w, backup(1))
@@ -294,7 +293,7 @@ describe("time", function()
     assert.equal(last + 1, #w.n1.disk.entries)
   end)
 
-  it("gives up no restore where there is none", function()
+  it("has no effect when no restore is running", function()
     local w <close> = lone()
     write(w, 1)
     w:pass(600000)
@@ -305,23 +304,20 @@ describe("time", function()
   end)
 end)
 
-describe("what comes in", function()
-  local sound = backup(3)
+describe("a backup that is being restored", function()
+  local intact = backup(3)
 
-  it(
-    "brings its settings only to a cluster without an app, as a restart from a snapshot shows",
-    function()
-      for bundle, window in pairs { BUNDLE = 77, [""] = 55 } do
-        local w <close> = cluster { bundle = bundle, settings = { session_window = 77 } }
-        assert.equal("ok", (restore(w, backup(1, { settings = { session_window = 55 } }))))
-        backup_of(w)
-        w.n1:crash()
-        w.n1:start()
-        w:settle()
-        assert.same({ window }, { w.n1.settings.session_window, w.n1.fatal })
-      end
+  it("supplies its settings only to a cluster without an app, also after a restart", function()
+    for bundle, window in pairs { BUNDLE = 77, [""] = 55 } do
+      local w <close> = cluster { bundle = bundle, settings = { session_window = 77 } }
+      assert.equal("ok", (restore(w, backup(1, { settings = { session_window = 55 } }))))
+      backup_of(w)
+      w.n1:crash()
+      w.n1:start()
+      w:settle()
+      assert.same({ window }, { w.n1.settings.session_window, w.n1.fatal })
     end
-  )
+  end)
 
   local function refused(w, what, why)
     local code, body = restore(w, what)
@@ -333,66 +329,67 @@ describe("what comes in", function()
     assert.equal("not_found", (step(w, "abort", 0)))
   end
 
-  it("is as long as was said: no byte more", function()
+  it("is rejected if it has bytes after its declared size or its last tree", function()
     local w <close> = lone()
-    for _, size in ipairs { #sound.bytes - 1, 50, 0 } do
-      refused(w, with_meta(sound, { size = size }), "there are bytes after its end")
+    for _, size in ipairs { #intact.bytes - 1, 50, 0 } do
+      refused(w, with_meta(intact, { size = size }), "there are bytes after its end")
     end
     refused(
       w,
-      with_meta(sound, { size = #sound.bytes + 1, bytes = sound.bytes .. "x" }),
+      with_meta(intact, { size = #intact.bytes + 1, bytes = intact.bytes .. "x" }),
       "bytes after its last tree"
     )
   end)
 
-  it("is all there at the commit, to the last byte and the last tree", function()
+  it("cannot be committed until its last byte and its last tree have arrived", function()
     local w <close> = lone()
-    local max = #sound.bytes - 1
-    local id = begin(w, sound)
-    assert.equal("ok", (step(w, "chunk", id, 0, sound.bytes:sub(1, max))))
+    local max = #intact.bytes - 1
+    local id = begin(w, intact)
+    assert.equal("ok", (step(w, "chunk", id, 0, intact.bytes:sub(1, max))))
     local code, body = step(w, "commit", id)
     assert.equal("conflict", code)
     assert.matches("only " .. max .. " of its " .. max + 1 .. " bytes", body.message, 1, true)
-    assert.equal(max, staged(w)) -- it waits
+    assert.equal(max, staged(w)) -- The restore is still waiting for data.
     assert.equal("ok", (step(w, "abort", id)))
-    local state_at = #sound.bytes - 20 -- three commands of 26 bytes and more are behind it
+    -- This offset is within the app's state, which has three commands of at least 26 bytes.
+    local state_at = #intact.bytes - 20
     for _, size in ipairs { 0, 30, state_at } do
-      local what = with_meta(sound, { size = size, bytes = sound.bytes:sub(1, size) })
+      local what = with_meta(intact, { size = size, bytes = intact.bytes:sub(1, size) })
       refused(w, what, size == state_at and "cannot be restored" or "it ends in the middle")
     end
   end)
 
-  it("is what was written, each tree", function()
+  it("is rejected if any of its trees is invalid or does not match its hash", function()
     local w <close> = lone()
     refused(
       w,
-      with_meta(sound, { system_hash = sound.meta.system_hash + 1 }),
+      with_meta(intact, { system_hash = intact.meta.system_hash + 1 }),
       "its hash is another"
     )
     refused(
       w,
-      with_system(sound, function(root) root:put("sessions", 5) end),
+      with_system(intact, function(root) root:put("sessions", 5) end),
       "its hash is another"
     )
     refused(
       w,
-      with_system(sound, function(root) root:put("chain", nil) end),
+      with_system(intact, function(root) root:put("chain", nil) end),
       "cannot be restored"
     )
     refused(
       w,
-      with_sessions(sound, function(root) root:put("version", 1) end),
+      with_sessions(intact, function(root) root:put("version", 1) end),
       "cannot be restored"
     )
     refused(
       w,
-      with_meta(sound, { state_hash = sound.meta.state_hash + 1 }),
+      with_meta(intact, { state_hash = intact.meta.state_hash + 1 }),
       "cannot be restored"
     )
-    assert.equal("ok", (restore(w, sound)))
+    assert.equal("ok", (restore(w, intact)))
   end)
 
-  it("has no sessions of a newer program, nor is anything of it", function()
+  it("stops the node if its system tree or its sessions are from a newer program", function()
     for _, edit in ipairs {
       function(what)
         return with_system(what, function(root) root:put("format_level", 99) end)
@@ -403,13 +400,13 @@ describe("what comes in", function()
     } do
       local w <close> = lone()
       local request_id = w.n1:submit(
-        base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(sound).meta) } },
+        base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(intact).meta) } },
         { kind = "admin" }
       )
       w:settle()
       local _, body = w.n1:reply_to(request_id)
       w.n1:submit(
-        base.pack { "restore", { "chunk", body.id, 0, edit(sound).bytes } },
+        base.pack { "restore", { "chunk", body.id, 0, edit(intact).bytes } },
         { kind = "admin" }
       )
       w:settle()
@@ -418,9 +415,9 @@ describe("what comes in", function()
     end
   end)
 
-  it("may have settings that this program does not know, where they are not taken", function()
+  it("may have unknown settings, unless the cluster has to adopt them", function()
     local newer = with_system(
-      sound,
+      intact,
       function(root) root:get("settings"):put("of_a_newer_one", 1) end
     )
     local w <close> = lone()
@@ -431,31 +428,31 @@ describe("what comes in", function()
     assert.equal("version", without.n1.fatal.code)
   end)
 
-  it("says what the machine says of it", function()
+  it("is rejected with the state machine's error if the machine cannot load it", function()
     local w <close> = lone()
     w.n1.on_stage = function(what)
       if what == "feed" then return "corrupt", "it is crooked" end
     end
-    refused(w, sound, "it is crooked")
+    refused(w, intact, "it is crooked")
     w.n1.on_stage = function(what)
       if what == "take" then return "corrupt", "it is crooked in the end" end
     end
-    refused(w, sound, "it is crooked in the end")
+    refused(w, intact, "it is crooked in the end")
     w.n1.on_stage = function(what)
       if what == "feed" then return "state_full", "it is too large" end
     end
-    assert.equal("state_full", (restore(w, sound)))
+    assert.equal("state_full", (restore(w, intact)))
     w.n1.on_stage = nil
-    assert.equal("ok", (restore(w, sound)))
+    assert.equal("ok", (restore(w, intact)))
   end)
 
-  it("ends a node that has no memory for it, and that one only", function()
+  it("stops a node that has no memory for it, and only that node", function()
     for _, at in ipairs { "feed", "take" } do
       local w <close> = cluster { nodes = 3 }
       w.n2.on_stage = function(what)
         if what == at then return "internal", "no memory" end
       end
-      assert.equal("ok", (restore(w, sound)))
+      assert.equal("ok", (restore(w, intact)))
       w:advance(150)
       assert.equal("internal", w.n2.fatal.code)
       assert.matches(
@@ -470,7 +467,7 @@ describe("what comes in", function()
     end
   end)
 
-  it("has an app that loaded there and does not here: nothing has changed", function()
+  it("changes nothing if its app does not load in this cluster", function()
     local from <close> = world.new { nodes = 1, settings = NEVER }
     from.n1.options.bundle = "BROKEN"
     from.n1.on_load = function() end
@@ -487,7 +484,7 @@ describe("what comes in", function()
 end)
 
 describe("the app of a backup", function()
-  local sound = backup(2, {
+  local intact = backup(2, {
     settings = {
       snapshot_log_bytes = 1 << 40,
       session_window = 5,
@@ -496,15 +493,15 @@ describe("the app of a backup", function()
     },
   })
 
-  it("runs under the cluster's settings, or the backup's where there are none", function()
+  it("runs with the cluster's settings, or the backup's if the cluster has no app", function()
     local w <close> = cluster()
-    assert.equal("ok", (restore(w, sound)))
+    assert.equal("ok", (restore(w, intact)))
     assert.same(
       { 128, 128 },
       { w.n1.machine.staged_under.session_window, w.n1.machine.taken_under.session_window }
     )
     local without <close> = cluster { bundle = "" }
-    assert.equal("ok", (restore(without, sound)))
+    assert.equal("ok", (restore(without, intact)))
     local machine = without.n1.machine
     assert.same(
       { 5, 5 },
@@ -512,11 +509,11 @@ describe("the app of a backup", function()
     )
   end)
 
-  it("takes the place of what is freed a piece a turn, until it is gone", function()
+  it("replaces the old state, which is freed one piece per event loop iteration", function()
     local w <close> = lone()
     write(w, 6)
-    local id = begin(w, sound)
-    step(w, "chunk", id, 0, sound.bytes)
+    local id = begin(w, intact)
+    step(w, "chunk", id, 0, intact.bytes)
     w.n1:submit(base.pack { "restore", { "commit", id } }, { kind = "admin" })
     w.n1.host:turn()
     w.n1:flush()

@@ -1,5 +1,5 @@
--- A backup that is restored through the log: all replicas switch at one index or none does,
--- whatever happens meanwhile.
+-- Tests restoring a backup through the log. Whatever happens during the restore, either all
+-- replicas switch to the backup at the same index, or none does.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -15,7 +15,7 @@ local function cluster(settings)
   return w
 end
 
--- The node's state as a backup has it: { meta, bytes }.
+-- Returns a backup of the node's state, as { meta, bytes, cluster }.
 local function backup_of(w, node)
   node = node or w.n1
   node:run_admin "snapshot"
@@ -23,12 +23,12 @@ local function backup_of(w, node)
   return { meta = found.meta, bytes = found.bytes, cluster = node.disk.cluster }
 end
 
--- One step, asked of a node; what it was told: code, body.
+-- Submits one restore step to a node. Returns the reply's code and body.
 local function step(w, node, ...)
   local request_id =
     node:submit(base.pack { "restore", { ... } }, { kind = "admin", timeout_ms = 60000 })
   w:settle()
-  if #w.nodes > 1 then w:advance(150) end -- the others hear of the commit
+  if #w.nodes > 1 then w:advance(150) end -- The followers learn of the commit.
   return node:reply_to(request_id)
 end
 
@@ -105,7 +105,7 @@ local function payloads(node)
 end
 
 describe("a restore through the log", function()
-  it("switches all replicas at the commit, and the log goes on", function()
+  it("switches all replicas at its commit, and later commands are applied normally", function()
     local w <close> = cluster()
     write(w, 5)
     local backup = backup_of(w)
@@ -117,7 +117,7 @@ describe("a restore through the log", function()
       assert.equal("put 1,put 2,put 3,put 4,put 5", bodies(node))
       assert.equal(index, node.machine.taken_at.index)
       assert.equal(index, node.host:status().app.version)
-      assert.equal(2, #node.loaded) -- what serves clients is told of the app again
+      assert.equal(2, #node.loaded) -- The `loaded` port has been called again.
       assert.is_nil(node.machine.staged)
     end
     all_agree(w)
@@ -126,14 +126,14 @@ describe("a restore through the log", function()
     assert.equal("put 1,put 2,put 3,put 4,put 5,put 1", bodies(w.n3))
   end)
 
-  it("is written as the page says", function()
+  it("writes its entries in the documented format", function()
     local w <close> = lone()
     write(w, 1)
     local backup = backup_of(w)
     local meta = formats.meta_encode(backup.meta)
     local id = begin(w, backup)
     step(w, w.n1, "chunk", id, 0, "\xff")
-    id = begin(w, backup) -- what was not a tree has ended the first one
+    id = begin(w, backup) -- The invalid chunk has ended the first restore.
     send(w, backup, id, nil, 0, nil, 1 << 20)
     step(w, w.n1, "commit", id)
     step(w, w.n1, "abort", 300)
@@ -148,7 +148,7 @@ describe("a restore through the log", function()
     assert.equal(hex "92a561626f7274cd012c", found[6])
   end)
 
-  it("takes pieces of any size, twice and overlapping, and none after a gap", function()
+  it("accepts repeated and overlapping chunks of any size, but none after a gap", function()
     local w <close> = lone()
     write(w, 4)
     local backup = backup_of(w)
@@ -170,7 +170,7 @@ describe("a restore through the log", function()
     assert.equal("put 1,put 2,put 3,put 4", bodies(w.n1))
   end)
 
-  it("is the only one; the same question again is the same restore", function()
+  it("excludes other restores, and treats a repeated request as the same restore", function()
     local w <close> = lone()
     write(w, 2)
     local backup = backup_of(w)
@@ -184,11 +184,11 @@ describe("a restore through the log", function()
     send(w, backup, id)
     local _, done = step(w, w.n1, "commit", id)
     local _, told = step(w, w.n1, "commit", id)
-    assert.equal(done.index, told.index) -- not done a second time
+    assert.equal(done.index, told.index) -- The commit was not applied a second time.
     assert.is_true(begin(w, backup, nil, 8) > done.index)
   end)
 
-  it("changes nothing when it is given up", function()
+  it("changes nothing if it is aborted", function()
     local w <close> = cluster()
     write(w, 3)
     local backup = backup_of(w)
@@ -202,18 +202,18 @@ describe("a restore through the log", function()
     assert.equal("put 1,put 2,put 3,put 1,put 2", bodies(w.n3))
     assert.is_nil(w.n3.machine.staged)
     all_agree(w)
-    backup_of(w) -- snapshots are taken again
+    backup_of(w) -- Snapshots can be taken again.
   end)
 
-  it("is refused where something in it is damaged, alike everywhere", function()
+  it("is rejected by every replica if the backup is damaged", function()
     local w <close> = cluster()
     write(w, 3)
-    local sound = backup_of(w)
+    local intact = backup_of(w)
     write(w, 1)
-    for _, at in ipairs { 3, #sound.bytes // 2, #sound.bytes - 3 } do
-      local byte = string.char(sound.bytes:byte(at) ~ 1)
-      local bytes = sound.bytes:sub(1, at - 1) .. byte .. sound.bytes:sub(at + 1)
-      local damaged = { meta = sound.meta, cluster = 1, bytes = bytes }
+    for _, at in ipairs { 3, #intact.bytes // 2, #intact.bytes - 3 } do
+      local byte = string.char(intact.bytes:byte(at) ~ 1)
+      local bytes = intact.bytes:sub(1, at - 1) .. byte .. intact.bytes:sub(at + 1)
+      local damaged = { meta = intact.meta, cluster = 1, bytes = bytes }
       local id = begin(w, damaged, nil, at)
       local code, body = send(w, damaged, id)
       if code == "ok" then
@@ -229,29 +229,26 @@ describe("a restore through the log", function()
       end
       all_agree(w)
     end
-    local longer = { meta = sound.meta, cluster = 1, bytes = sound.bytes .. "x" }
+    local longer = { meta = intact.meta, cluster = 1, bytes = intact.bytes .. "x" }
     assert.equal("bad_request", (send(w, longer, (begin(w, longer, nil, 99)))))
   end)
 
-  it(
-    "is refused by the leader where a newer program made it, or where it is not such a request",
-    function()
-      local w <close> = lone()
-      write(w, 1)
-      local backup = backup_of(w)
-      local last = w.n1.host:status().last_index
-      local meta = formats.meta_encode(backup.meta)
-      assert.equal("version", (step(w, w.n1, "begin", 1, 1, "\2" .. meta:sub(2))))
-      assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1, meta:sub(1, -2) .. "?")))
-      assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1)))
-      assert.equal("bad_request", (step(w, w.n1, "stop", 1)))
-      assert.equal("bad_request", (step(w, w.n1, "commit", -1)))
-      assert.equal("bad_request", (step(w, w.n1, "chunk", 1, 0, 5)))
-      assert.equal(last, w.n1.host:status().last_index)
-    end
-  )
+  it("is not proposed if the backup is from a newer program or a step is malformed", function()
+    local w <close> = lone()
+    write(w, 1)
+    local backup = backup_of(w)
+    local last = w.n1.host:status().last_index
+    local meta = formats.meta_encode(backup.meta)
+    assert.equal("version", (step(w, w.n1, "begin", 1, 1, "\2" .. meta:sub(2))))
+    assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1, meta:sub(1, -2) .. "?")))
+    assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1)))
+    assert.equal("bad_request", (step(w, w.n1, "stop", 1)))
+    assert.equal("bad_request", (step(w, w.n1, "commit", -1)))
+    assert.equal("bad_request", (step(w, w.n1, "chunk", 1, 0, 5)))
+    assert.equal(last, w.n1.host:status().last_index)
+  end)
 
-  it("in a way that this program does not know ends the node", function()
+  it("stops the node at a kind of step that this program does not know", function()
     local w <close> = lone()
     write(w, 1)
     local status = w.n1.host:status()
@@ -278,7 +275,7 @@ describe("a restore through the log", function()
 end)
 
 describe("in the middle of a restore", function()
-  it("another leader goes on with it", function()
+  it("a new leader continues the restore", function()
     local w <close> = cluster()
     write(w, 4)
     local backup = backup_of(w)
@@ -288,7 +285,8 @@ describe("in the middle of a restore", function()
     w:kill "n1"
     w:elect "n2"
     w:settle()
-    send(w, backup, id, w.n3, 100) -- what was perhaps lost is sent again, by way of a follower
+    -- Data that may have been lost is sent again, through a follower.
+    send(w, backup, id, w.n3, 100)
     local code = step(w, w.n3, "commit", id)
     assert.equal("ok", code)
     assert.equal("put 1,put 2,put 3,put 4", bodies(w.n2))
@@ -297,7 +295,7 @@ describe("in the middle of a restore", function()
     all_agree(w)
   end)
 
-  it("no snapshot is taken; any node that starts again has all of it in the log", function()
+  it("no snapshot is taken, and a restarted node recovers the chunks from its log", function()
     local w <close> =
       cluster { snapshot_log_bytes = 1, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20 }
     write(w, 4)
@@ -320,11 +318,11 @@ describe("in the middle of a restore", function()
     for _, node in ipairs(w.nodes) do
       assert.equal("put 1,put 2,put 3,put 4", bodies(node))
     end
-    assert.is_true(w.n2.disk.snapshot.index > id) -- as soon as it was over
+    assert.is_true(w.n2.disk.snapshot.index > id) -- A snapshot was taken right after the commit.
     all_agree(w)
   end)
 
-  it("one that is given a snapshot of before it finds it in the log", function()
+  it("a node that installs an older snapshot gets the chunks from the log", function()
     local w <close> = cluster {
       snapshot_log_bytes = 1 << 40,
       trailing_entries = 0,
@@ -346,45 +344,41 @@ describe("in the middle of a restore", function()
     all_agree(w)
   end)
 
-  it(
-    "a snapshot that was being written is given up at the commit, "
-      .. "and taken again for who waits for it",
-    function()
-      local w <close> = lone()
-      write(w, 3)
-      local backup = backup_of(w)
-      write(w, 60, 8000)
-      local request_id = w.n1:admin "snapshot"
-      w.n1:turn() -- it has begun, and no disk has done anything
-      w.n1.host:submit(1000, {
-        kind = "admin",
-        timeout_ms = 60000,
-        body = base.pack { "restore", { "begin", 7, 1, formats.meta_encode(backup.meta) } },
-      })
-      w.n1.asked[1000] = true
+  it("the commit cancels a snapshot in progress, which is then taken again", function()
+    local w <close> = lone()
+    write(w, 3)
+    local backup = backup_of(w)
+    write(w, 60, 8000)
+    local request_id = w.n1:admin "snapshot"
+    w.n1:turn() -- The snapshot has begun, but none of its disk jobs has run.
+    w.n1.host:submit(1000, {
+      kind = "admin",
+      timeout_ms = 60000,
+      body = base.pack { "restore", { "begin", 7, 1, formats.meta_encode(backup.meta) } },
+    })
+    w.n1.asked[1000] = true
+    w.n1:persist()
+    local id = base.unpack(w.n1.replies[1000].body).id
+    for i, arguments in ipairs { { "chunk", id, 0, backup.bytes }, { "commit", id } } do
+      w.n1.asked[1000 + i] = true
+      w.n1.host:submit(
+        1000 + i,
+        { kind = "admin", timeout_ms = 60000, body = base.pack { "restore", arguments } }
+      )
       w.n1:persist()
-      local id = base.unpack(w.n1.replies[1000].body).id
-      for i, arguments in ipairs { { "chunk", id, 0, backup.bytes }, { "commit", id } } do
-        w.n1.asked[1000 + i] = true
-        w.n1.host:submit(
-          1000 + i,
-          { kind = "admin", timeout_ms = 60000, body = base.pack { "restore", arguments } }
-        )
-        w.n1:persist()
-        assert.equal("ok", w.n1.replies[1000 + i].code)
-      end
-      assert.is_nil(w.n1:reply_to(request_id))
-      w:settle()
-      local code, body = w.n1:reply_to(request_id)
-      assert.equal("ok", code)
-      assert.equal(w.n1.host:status().applied_index, body.index)
-      w.n1:restart()
-      w:settle()
-      assert.equal("put 1,put 2,put 3", bodies(w.n1))
+      assert.equal("ok", w.n1.replies[1000 + i].code)
     end
-  )
+    assert.is_nil(w.n1:reply_to(request_id))
+    w:settle()
+    local code, body = w.n1:reply_to(request_id)
+    assert.equal("ok", code)
+    assert.equal(w.n1.host:status().applied_index, body.index)
+    w.n1:restart()
+    w:settle()
+    assert.equal("put 1,put 2,put 3", bodies(w.n1))
+  end)
 
-  it("silence gives it up, by the replicated clock", function()
+  it("two minutes without data, by the replicated clock, abort the restore", function()
     local w <close> = cluster()
     write(w, 3)
     local backup = backup_of(w)
@@ -407,8 +401,8 @@ describe("in the middle of a restore", function()
   end)
 end)
 
-describe("what is restored", function()
-  it("outlives a start from a snapshot, and so does what is told of it", function()
+describe("a restored backup", function()
+  it("survives a restart from a snapshot, as does the reply to its commit", function()
     local w <close> = lone()
     write(w, 3)
     local backup = backup_of(w)
@@ -426,7 +420,7 @@ describe("what is restored", function()
     assert.equal(index, body.index)
   end)
 
-  it("ends sessions, and keeps the keys of the backup only", function()
+  it("ends all sessions, and keeps only the idempotency keys of the backup", function()
     local w <close> = cluster()
     local function keyed(name, body)
       local session, sequence = sessions.key(name)
@@ -451,8 +445,10 @@ describe("what is restored", function()
     assert.equal("session_expired", in_session(old, 1, "put in old"))
     assert.equal("session_expired", in_session(old, 2, "put in old again"))
     assert.equal("session_expired", in_session(young, 1, "put in young"))
-    assert.equal(first, keyed("before", "put before")) -- it is in the state: not done again
-    assert.equal("ok done 3 put after", keyed("after", "put after")) -- it was not: done
+    -- This key is in the backup, so its command is not applied again.
+    assert.equal(first, keyed("before", "put before"))
+    -- This key is not in the backup, so its command is applied.
+    assert.equal("ok done 3 put after", keyed("after", "put after"))
     w:advance(150)
     assert.equal("put in old,put before,put after", bodies(w.n2))
     assert.is_true(open() > young)
@@ -461,7 +457,7 @@ describe("what is restored", function()
     assert.same({ 1, 2 }, { status.open, status.keys })
   end)
 
-  it("never sets the replicated clock back, and sets it forward", function()
+  it("can move the replicated clock forward, but never back", function()
     local w <close> = lone()
     write(w, 1)
     local early = backup_of(w)
@@ -476,12 +472,12 @@ describe("what is restored", function()
     assert.equal(late_ms, other.n1.host:status().time_ms)
     write(other, 1)
     assert.equal(late_ms, other.n1.host:status().time_ms)
-    other:pass(5) -- and goes on from there, though the wall clock is a day behind
+    other:pass(5) -- The clock advances from there, although the wall clock is a day behind.
     write(other, 1)
     assert.equal(late_ms + 5, other.n1.host:status().time_ms)
   end)
 
-  it("brings app and settings into a cluster that has none", function()
+  it("gives its app and its settings to a cluster that has no app", function()
     local from <close> = lone {
       snapshot_log_bytes = 1 << 40,
       trailing_entries = 0,
@@ -503,7 +499,7 @@ describe("what is restored", function()
       assert.equal("put 1,put 2,put 3", bodies(node))
       assert.equal("BUNDLE", node.machine.bundle)
       assert.is_true(node.host:status().app.loaded)
-      assert.equal(5, node.settings.session_window) -- the host's owner is told
+      assert.equal(5, node.settings.session_window) -- The `settings` port has been called.
     end
     local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
@@ -511,7 +507,7 @@ describe("what is restored", function()
     all_agree(w)
   end)
 
-  it("leaves a cluster its own settings", function()
+  it("does not change the settings of a cluster that has an app", function()
     local from <close> = lone {
       snapshot_log_bytes = 1 << 40,
       trailing_entries = 0,
@@ -526,43 +522,40 @@ describe("what is restored", function()
     assert.equal(128, select(2, w.n1:reply_to(request_id)).window)
   end)
 
-  it(
-    "changes the settings that are named at the commit, on all nodes, or not at all",
-    function()
-      local w <close> = cluster()
-      local backup = backup_of(w)
-      for _, wrong in ipairs {
-        { heartbeat_ms = 50 },
-        { session_window = 0 },
-        { revoked = "ann" },
-        "text",
-      } do
-        backup.settings = wrong
-        assert.equal("bad_request", select(2, begin(w, backup)))
-      end
-      -- less than block_bytes_max
-      backup.settings = { session_window = 5, query_memory_max = 1 << 20 }
-      local id = begin(w, backup)
-      send(w, backup, id)
-      local code, body = step(w, w.n1, "commit", id)
-      assert.equal("bad_request", code)
-      assert.matches("nothing has changed: query_memory_max is 1048576", body.message)
-      backup.settings = { session_window = 5, idempotency_min_ms = 600000 }
-      id = begin(w, backup)
-      send(w, backup, id)
-      assert.equal(128, w.n2.settings.session_window)
-      assert.equal("ok", (step(w, w.n1, "commit", id)))
-      for _, node in ipairs(w.nodes) do
-        assert.same(
-          { 5, 600000 },
-          { node.settings.session_window, node.settings.idempotency_min_ms }
-        )
-      end
-      all_agree(w)
+  it("applies the requested settings at its commit, on all nodes or on none", function()
+    local w <close> = cluster()
+    local backup = backup_of(w)
+    for _, wrong in ipairs {
+      { heartbeat_ms = 50 },
+      { session_window = 0 },
+      { revoked = "ann" },
+      "text",
+    } do
+      backup.settings = wrong
+      assert.equal("bad_request", select(2, begin(w, backup)))
     end
-  )
+    -- This query_memory_max is less than block_bytes_max.
+    backup.settings = { session_window = 5, query_memory_max = 1 << 20 }
+    local id = begin(w, backup)
+    send(w, backup, id)
+    local code, body = step(w, w.n1, "commit", id)
+    assert.equal("bad_request", code)
+    assert.matches("nothing has changed: query_memory_max is 1048576", body.message)
+    backup.settings = { session_window = 5, idempotency_min_ms = 600000 }
+    id = begin(w, backup)
+    send(w, backup, id)
+    assert.equal(128, w.n2.settings.session_window)
+    assert.equal("ok", (step(w, w.n1, "commit", id)))
+    for _, node in ipairs(w.nodes) do
+      assert.same(
+        { 5, 600000 },
+        { node.settings.session_window, node.settings.idempotency_min_ms }
+      )
+    end
+    all_agree(w)
+  end)
 
-  it("is nothing where the app in it does not load", function()
+  it("changes nothing if its app does not load", function()
     local from <close> = world.new { nodes = 1, settings = NEVER }
     from.n1.options.bundle = "BROKEN"
     from:bootstrap()
@@ -578,7 +571,7 @@ describe("what is restored", function()
     assert.equal(0, w.n1.host:status().snapshot.staged)
   end)
 
-  it("heals a cluster whose app does not load", function()
+  it("repairs a cluster whose own app does not load", function()
     local from <close> = lone()
     write(from, 2)
     local w <close> = world.new { nodes = 3, settings = NEVER }
@@ -610,7 +603,7 @@ describe("the fences after a restore", function()
     return w
   end
 
-  -- ctx.index and ctx.term of a new command.
+  -- Returns ctx.index and ctx.term of a new command.
   local function fences(w)
     write(w, 1)
     local entry = w.n1.machine.commands[#w.n1.machine.commands].entry
@@ -625,8 +618,7 @@ describe("the fences after a restore", function()
   end
 
   it(
-    "leave room for a million entries a second since the backup, "
-      .. "whichever backup was restored before",
+    "allow for a million entries per second since the backup, in any order of restores",
     function()
       local w <close> = at(IN_2030)
       local early = backup_of(w)
@@ -641,47 +633,38 @@ describe("the fences after a restore", function()
     end
   )
 
-  it(
-    "leave a wide margin when the clocks are behind, and still grow from one restore to the next",
-    function()
-      local w <close> = at(IN_2030)
-      local first, backup = restored(backup_of(w), IN_2030)
-      local second = restored(backup, IN_2030 - 30 * YEAR_MS)
-      assert.is_true(second > first + 4e9)
-      assert.is_true(restored(backup, IN_2030 + 10000) > second + 9 * 1000000)
-    end
-  )
+  it("keep a wide margin and still grow if the clocks are behind", function()
+    local w <close> = at(IN_2030)
+    local first, backup = restored(backup_of(w), IN_2030)
+    local second = restored(backup, IN_2030 - 30 * YEAR_MS)
+    assert.is_true(second > first + 4e9)
+    assert.is_true(restored(backup, IN_2030 + 10000) > second + 9 * 1000000)
+  end)
 
-  it(
-    "never go back in a cluster that is further than the backup, and refuse a task's previous term",
-    function()
-      local w <close> = at(IN_2030)
-      local first = backup_of(w)
-      for _ = 1, 3 do
-        restore(w, backup_of(w))
-      end
-      local index, term = fences(w)
-      restore(w, first)
-      local index_after, term_after = fences(w)
-      assert.is_true(index_after > index + 4e9 and term_after > term + 4e9)
-      assert.matches("^not_leader", w.n1:request("put stale", { term = term }))
-      assert.matches("^ok", w.n1:request("put current", { term = term_after }))
+  it("never decrease when an older backup is restored, and reject a task's old term", function()
+    local w <close> = at(IN_2030)
+    local first = backup_of(w)
+    for _ = 1, 3 do
+      restore(w, backup_of(w))
     end
-  )
+    local index, term = fences(w)
+    restore(w, first)
+    local index_after, term_after = fences(w)
+    assert.is_true(index_after > index + 4e9 and term_after > term + 4e9)
+    assert.matches("^not_leader", w.n1:request("put stale", { term = term }))
+    assert.matches("^ok", w.n1:request("put current", { term = term_after }))
+  end)
 
-  it(
-    "stay far below 2^53 after many restores, and below it with clocks that are centuries ahead",
-    function()
-      local w <close> = at(IN_2030)
-      local fence, backup = 0, backup_of(w)
-      for i = 1, 100 do
-        fence, backup = restored(backup, IN_2030 + i * YEAR_MS // 10)
-      end
-      assert.is_true(fence < 2 ^ 49)
-      for _ = 1, 3 do
-        fence, backup = restored(backup, IN_2030 + 5000 * YEAR_MS)
-      end
-      assert.is_true(fence < 2 ^ 52 + 2 ^ 40)
+  it("stay below 2^53 after many restores, even with clocks centuries ahead", function()
+    local w <close> = at(IN_2030)
+    local fence, backup = 0, backup_of(w)
+    for i = 1, 100 do
+      fence, backup = restored(backup, IN_2030 + i * YEAR_MS // 10)
     end
-  )
+    assert.is_true(fence < 2 ^ 49)
+    for _ = 1, 3 do
+      fence, backup = restored(backup, IN_2030 + 5000 * YEAR_MS)
+    end
+    assert.is_true(fence < 2 ^ 52 + 2 ^ 40)
+  end)
 end)

@@ -4,7 +4,7 @@ local world = require "host.world"
 
 local ELECTION_US = 1000000
 
--- n1 has heard everybody this moment: answers it.
+-- Runs a query, so that n1 has just heard from every node. Returns the current time.
 local function all_heard(w)
   local request_id = w.n1:query "q"
   w:settle()
@@ -19,10 +19,10 @@ local function turn_at(w, us)
 end
 
 describe("a silent server", function()
-  it("is told of at two election timeouts to the microsecond, and once", function()
+  it("is reported once, after exactly two election timeouts", function()
     local w <close> = world.cluster()
     local heard = all_heard(w)
-    w:isolate "n1" -- and n1's timer does not fire, or it would lead no more
+    w:isolate "n1" -- n1's timer does not fire here, or it would step down.
     assert.equal(0, turn_at(w, heard + ELECTION_US))
     assert.equal(2, turn_at(w, heard + 2 * ELECTION_US))
     assert.same(
@@ -33,7 +33,7 @@ describe("a silent server", function()
     assert.equal(1, w.n1:logged "warn has lost n2 after 2000 ms of silence")
   end)
 
-  it("is looked for four times in an election timeout", function()
+  it("is checked for four times per election timeout", function()
     local w <close> = world.cluster()
     local heard = all_heard(w)
     w:isolate "n1"
@@ -44,7 +44,7 @@ describe("a silent server", function()
     assert.equal(2, turn_at(w, looked + 250000))
   end)
 
-  it("is heard again, once, and lost again", function()
+  it("is reported once each time that it is lost and each time that it returns", function()
     local w <close> = world.cluster()
     w.n1.events, w.n1.log = {}, {}
     for round = 1, 2 do
@@ -70,7 +70,7 @@ describe("a silent server", function()
     assert.equal(2, w.n1:logged "warn has lost n3 after 2%d%d%d ms of silence")
   end)
 
-  it("that is a member no more is missed by nobody", function()
+  it("is not reported after it has been removed from the cluster", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     w:isolate "n3"
@@ -79,9 +79,9 @@ describe("a silent server", function()
     assert.same({}, w.n1:events_of "peer_lost")
   end)
 
-  it("is not looked for by a leader that stops and has left its core alone", function()
+  it("is not reported by a stopping leader that has shut down its Raft core", function()
     local w <close> = world.cluster { settings = { stop_timeout_ms = 10000 } }
-    for _, id in ipairs { "n2", "n3" } do -- then nobody can take its place
+    for _, id in ipairs { "n2", "n3" } do -- Now no other node can become the leader.
       w.n1:admin("demote", { id = id, force = true })
       w:advance(500)
     end
@@ -100,8 +100,8 @@ describe("a silent server", function()
   end)
 end)
 
-describe("how long nobody leads", function()
-  it("is counted from the loss of the last leader, whatever is tried meanwhile", function()
+describe("the time without a leader", function()
+  it("counts from the loss of the last leader, across failed elections", function()
     local w <close> = world.cluster()
     assert.equal(0, w.n2.host:status().leaderless_us)
     w.n1:crash()
@@ -115,7 +115,7 @@ describe("how long nobody leads", function()
     w:advance(7000)
     assert.equal(w.now - since, w.n2.host:status().leaderless_us)
     local now = w.now
-    w.now = since - 5 -- a clock that goes back
+    w.now = since - 5 -- The clock goes backwards.
     assert.equal(0, w.n2.host:status().leaderless_us)
     w.now = now
     local term, deliver = w.n2.term, w.deliver
@@ -123,7 +123,7 @@ describe("how long nobody leads", function()
       return not (p.name == "vote" and self[p.to].role == "candidate") and deliver(self, p)
     end
     w:heal "n3"
-    w:advance(7000) -- now it becomes a candidate again and again
+    w:advance(7000) -- n2 now becomes a candidate again and again.
     assert.is_true(w.n2.term > term)
     assert.equal(w.now - since, w.n2.host:status().leaderless_us)
     w.deliver = deliver
@@ -137,8 +137,8 @@ describe("how long nobody leads", function()
   end)
 end)
 
-describe("how long the disk has been asked", function()
-  it("is nothing where the clock goes back", function()
+describe("the time that a write has waited for the disk", function()
+  it("is zero if the clock goes backwards", function()
     local w <close> = world.lone()
     w.n1.held = true
     w.n1:submit "x"
@@ -151,10 +151,10 @@ describe("how long the disk has been asked", function()
   end)
 end)
 
-describe("how long a commit takes", function()
+describe("the commit latency", function()
   local function commits(node) return node.host:timings().commit end
 
-  it("is measured for each batch, from its proposal until it is committed here", function()
+  it("is measured for each batch, from its proposal to its commit on this node", function()
     local w <close> = world.lone()
     local before = commits(w.n1)
     local function took()
@@ -181,7 +181,7 @@ describe("how long a commit takes", function()
     assert.same({ 2, 11000 }, took())
   end)
 
-  it("is right also where more batches are under way than it keeps count of", function()
+  it("is correct even if more batches are in flight than can be tracked", function()
     local w <close> = world.lone()
     local before = commits(w.n1)
     for i = 1, 70 do
@@ -202,44 +202,41 @@ describe("how long a commit takes", function()
     assert.equal(count * 3000, commits(w.n1).sum_us - before.sum_us)
   end)
 
-  it(
-    "is the measure of a reign: what another leader committed was nobody's proposal here",
-    function()
-      local w <close> = world.cluster()
-      local before = commits(w.n1)
-      w:isolate "n1"
-      w.n1:submit("lost", { timeout_ms = 60000 })
-      w.n1:turn()
-      w:elect "n2"
-      for i = 1, 3 do
-        w.n2:submit("c" .. i)
-      end
-      w:settle()
-      w:heal "n1"
-      while w.n1.host:applied() < w.n2.host:applied() do
-        -- n1's own timer does not fire: it learns all at once
-        w.now = w.n2.timer
-        w.n2.timer = 0
-        w.n2.host:timer()
-        w:settle()
-      end
-      assert.is_false(w.n1.host:is_leader())
-      assert.same(before, commits(w.n1))
-      w:elect "n1"
-      w.n1:submit "x"
-      w.n1:turn()
-      w.now = w.now + 7000
-      w:settle()
-      assert.same(
-        { 1, 7000 },
-        { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us }
-      )
+  it("does not count a deposed leader's proposals when another leader commits", function()
+    local w <close> = world.cluster()
+    local before = commits(w.n1)
+    w:isolate "n1"
+    w.n1:submit("lost", { timeout_ms = 60000 })
+    w.n1:turn()
+    w:elect "n2"
+    for i = 1, 3 do
+      w.n2:submit("c" .. i)
     end
-  )
+    w:settle()
+    w:heal "n1"
+    while w.n1.host:applied() < w.n2.host:applied() do
+      -- n1's own timer does not fire, so it learns everything at once.
+      w.now = w.n2.timer
+      w.n2.timer = 0
+      w.n2.host:timer()
+      w:settle()
+    end
+    assert.is_false(w.n1.host:is_leader())
+    assert.same(before, commits(w.n1))
+    w:elect "n1"
+    w.n1:submit "x"
+    w.n1:turn()
+    w.now = w.now + 7000
+    w:settle()
+    assert.same(
+      { 1, 7000 },
+      { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us }
+    )
+  end)
 end)
 
 describe("events", function()
-  it("of a node that has given up: none", function()
+  it("are not emitted by a node that has had a fatal error", function()
     local w <close> = world.lone()
     w.n1.events = {}
     w.n1:submit "exhaust"
@@ -248,7 +245,7 @@ describe("events", function()
     assert.same({}, w.n1.events)
   end)
 
-  it("name voters and learners apart", function()
+  it("about the configuration list voters and learners separately", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     w.n1:admin("demote", { id = "n2", force = true })
@@ -260,7 +257,7 @@ describe("events", function()
     end
   end)
 
-  it("of snapshots have the size only where it is known", function()
+  it("about snapshots include the size only when it is known", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
     w:isolate "n3"
     for i = 1, 20 do
@@ -286,7 +283,7 @@ describe("events", function()
     })
   end)
 
-  it("of a role, a term and a leader come with each of them, and not without", function()
+  it("about the role, the term and the leader are emitted only when these change", function()
     local w <close> = world.cluster()
     for _, node in ipairs(w.nodes) do
       node.events = {}

@@ -1,5 +1,5 @@
--- What a node observes: its disk and the time that applying takes. A leader with a stalled or slow
--- disk transfers leadership.
+-- Tests how a node monitors its disk and the time that it takes to apply entries. A leader with a
+-- stalled or slow disk transfers leadership.
 local members = require "host.members_support"
 local world = require "host.world"
 
@@ -14,7 +14,7 @@ local function names(events)
   return table.concat(list, " ")
 end
 
--- n1's writes wait from now on; a command is on its way.
+-- Returns a cluster in which n1's disk has stalled while writing a command, and the command's id.
 local function stalled()
   local w = world.cluster()
   w.n1.events = {}
@@ -24,7 +24,7 @@ local function stalled()
   return w, request_id
 end
 
--- A node alone whose core has next to nothing to do: what it wakes for is what it watches.
+-- Returns a single node with very long Raft timeouts, so that its timer is set only by the monitor.
 local function quiet()
   local w = world.new {
     nodes = 1,
@@ -38,12 +38,12 @@ local function quiet()
   w.n1:start { apply_slice_us = 1000 }
   w:settle()
   w.n1.events = {}
-  -- microseconds
+  -- The number in a command is the time that it takes, in microseconds.
   w.n1.on_apply = function(_, body) w.now = w.now + (tonumber(body:match "%d+") or 0) end
   return w
 end
 
--- A write that is completed after so many microseconds, with no turn in between.
+-- Completes a write after `us` microseconds, with no event loop iteration in between.
 local function write(w, us)
   w.n1:submit "x"
   w.n1.host:turn()
@@ -58,8 +58,7 @@ local function apply(w, us)
   return (w.n1.host:applied())
 end
 
--- n1's disk is stalled from now on, with a write; nobody has what is in it but n1, unless the
--- others say so.
+-- Stalls n1's disk with a write pending, and returns the current time.
 local function stand(w)
   w.n1.events = {}
   w.n1.held = true
@@ -68,7 +67,7 @@ local function stand(w)
   return w.now
 end
 
--- n1 votes alone, n2 learns: it leads, and nobody can take its place.
+-- Returns a cluster in which n1 is the only voter and n2 is a learner, so n1 has no successor.
 local function with_a_learner(settings)
   local w = world.cluster { nodes = 2, settings = settings }
   w.n1:admin("demote", { id = "n2", force = true })
@@ -79,60 +78,54 @@ end
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
-describe("a leader whose disk does not answer", function()
-  it(
-    "hands leadership over after an election timeout, and what it had proposed is done",
-    function()
-      local w <close>, request_id = stalled()
-      w:advance(ELECTION_MS - 10)
-      assert.is_true(w.n1.host:is_leader())
-      assert.equal(0, w.n1:counters().transfers)
-      w:advance(100)
-      assert.is_false(w.n1.host:is_leader())
-      local leader = w.n2.host:is_leader() and w.n2 or w.n3
-      assert.is_true(leader.host:is_leader())
-      assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
-      assert.equal(1, w.n1:counters().transfers)
-      assert.equal(
-        1,
-        w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership"
-      )
-      assert.equal(1, #leader.machine.commands) -- the entry was sent beside the stalled write
-      local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to the node that leads
-      w:advance(200)
-      assert.equal("ok done 2 y", w.n1:answer(other))
-      -- it cannot see here what became of it, and says so at once
-      assert.equal("timeout", w.n1:answer(request_id))
-      w.n1.held = nil
-      w:advance(200)
-      assert.equal(leader.host:applied(), w.n1.host:applied())
-    end
-  )
+describe("a leader whose disk lags", function()
+  it("transfers leadership after an election timeout, and its proposal is applied", function()
+    local w <close>, request_id = stalled()
+    w:advance(ELECTION_MS - 10)
+    assert.is_true(w.n1.host:is_leader())
+    assert.equal(0, w.n1:counters().transfers)
+    w:advance(100)
+    assert.is_false(w.n1.host:is_leader())
+    local leader = w.n2.host:is_leader() and w.n2 or w.n3
+    assert.is_true(leader.host:is_leader())
+    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
+    assert.equal(1, w.n1:counters().transfers)
+    assert.equal(
+      1,
+      w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership"
+    )
+    assert.equal(1, #leader.machine.commands) -- The entry was sent in parallel with the write.
+    local other = w.n1:submit("y", { timeout_ms = 60000 }) -- This is forwarded to the new leader.
+    w:advance(200)
+    assert.equal("ok done 2 y", w.n1:answer(other))
+    -- n1 cannot learn the outcome of its own proposal, and says so at once.
+    assert.equal("timeout", w.n1:answer(request_id))
+    w.n1.held = nil
+    w:advance(200)
+    assert.equal(leader.host:applied(), w.n1.host:applied())
+  end)
 
-  it(
-    "has the next leader do what may be sent again, also what a follower has sent here",
-    function()
-      local w <close> = world.cluster()
-      w.n1.held = true
-      local own =
-        w.n1:submit("x", { kind = "keyed", session = 7, sequence = 1, timeout_ms = 60000 })
-      local passed_on =
-        w.n2:submit("y", { kind = "keyed", session = 8, sequence = 1, timeout_ms = 60000 })
-      local plain = w.n2:submit("z", { timeout_ms = 60000 })
-      w:advance(ELECTION_MS + 500)
-      assert.is_false(w.n1.host:is_leader())
-      assert.matches("^ok done %d x$", w.n1:answer(own))
-      assert.matches("^ok done %d y$", w.n2:answer(passed_on))
-      assert.equal("timeout", w.n2:answer(plain))
-    end
-  )
+  it("has its keyed commands, local and forwarded, retried at the next leader", function()
+    local w <close> = world.cluster()
+    w.n1.held = true
+    local own =
+      w.n1:submit("x", { kind = "keyed", session = 7, sequence = 1, timeout_ms = 60000 })
+    local passed_on =
+      w.n2:submit("y", { kind = "keyed", session = 8, sequence = 1, timeout_ms = 60000 })
+    local plain = w.n2:submit("z", { timeout_ms = 60000 })
+    w:advance(ELECTION_MS + 500)
+    assert.is_false(w.n1.host:is_leader())
+    assert.matches("^ok done %d x$", w.n1:answer(own))
+    assert.matches("^ok done %d y$", w.n2:answer(passed_on))
+    assert.equal("timeout", w.n2:answer(plain))
+  end)
 
-  it("leads on while nobody can take it, and tries again", function()
+  it("starts one transfer if all disks stall, and the cluster recovers later", function()
     local w <close> = stalled()
     for _, name in ipairs { "n2", "n3" } do
       w[name].held = true
     end
-    w:advance(2 * ELECTION_MS) -- who takes over would have to write its vote
+    w:advance(2 * ELECTION_MS) -- A successor would have to write its vote first.
     assert.equal(1, w.n1:counters().transfers)
     local leaders = 0
     for _, node in ipairs(w.nodes) do
@@ -148,34 +141,32 @@ describe("a leader whose disk does not answer", function()
     assert.is_truthy(w.n1:answer(request_id):match "^ok")
   end)
 
-  it(
-    "says within slow_disk_ms that the disk is slow, and later that it is quick again: two events",
-    function()
-      local w <close> = stalled()
-      w:advance(200)
-      assert.same({}, w.n1:events_of "slow_disk")
-      w:advance(100)
-      local slow = w.n1:events_of "slow_disk"
-      assert.equal(1, #slow)
-      assert.is_true(slow[1].slow)
-      assert.equal(1, slow[1].count)
-      w:advance(100)
-      w.n1.held = nil
-      w:advance(9000)
-      assert.equal(1, #w.n1:events_of "slow_disk")
-      w:advance(3000)
-      slow = w.n1:events_of "slow_disk"
-      assert.equal(2, #slow)
-      assert.is_false(slow[2].slow)
-      assert.equal(1, slow[2].count) -- what is told while it waits is not counted twice
-      assert.is_true(slow[2].longest_ms >= 400 and slow[2].longest_ms < 600, slow[2].longest_ms)
-      assert.equal(1, w.n1:counters().slow_writes)
-    end
-  )
+  it("emits one event within slow_disk_ms, and one when the disk is fast again", function()
+    local w <close> = stalled()
+    w:advance(200)
+    assert.same({}, w.n1:events_of "slow_disk")
+    w:advance(100)
+    local slow = w.n1:events_of "slow_disk"
+    assert.equal(1, #slow)
+    assert.is_true(slow[1].slow)
+    assert.equal(1, slow[1].count)
+    w:advance(100)
+    w.n1.held = nil
+    w:advance(9000)
+    assert.equal(1, #w.n1:events_of "slow_disk")
+    w:advance(3000)
+    slow = w.n1:events_of "slow_disk"
+    assert.equal(2, #slow)
+    assert.is_false(slow[2].slow)
+    -- A write that was reported while pending is not counted again.
+    assert.equal(1, slow[2].count)
+    assert.is_true(slow[2].longest_ms >= 400 and slow[2].longest_ms < 600, slow[2].longest_ms)
+    assert.equal(1, w.n1:counters().slow_writes)
+  end)
 
-  it("does not transfer leadership for a disk with a long queue that moves", function()
+  it("keeps leadership as long as its long queue of writes makes progress", function()
     local w <close> = world.cluster()
-    -- one that is slower than the others is another story
+    -- All disks are equally slow. Disks of different speeds are tested below.
     for _, node in ipairs(w.nodes) do
       node.held = true
     end
@@ -187,12 +178,12 @@ describe("a leader whose disk does not answer", function()
       end
       w:advance(200)
     end
-    assert.is_true(#w.n1.writes > 10, #w.n1.writes) -- the oldest has waited for seconds
+    assert.is_true(#w.n1.writes > 10, #w.n1.writes) -- The oldest write has waited for seconds.
     assert.is_true(w.n1.host:is_leader())
     assert.equal(0, w.n1:counters().transfers)
   end)
 
-  it("does not when it is the only one", function()
+  it("stays the leader if it is the only node", function()
     local w <close> = world.lone()
     w.n1.held = true
     w.n1:submit("x", { timeout_ms = 60000 })
@@ -202,8 +193,9 @@ describe("a leader whose disk does not answer", function()
   end)
 end)
 
-describe("a leader whose writes take long", function()
-  -- So many writes of 400 ms each on the nodes named, beside others that take none.
+describe("a leader whose writes are slow", function()
+  -- Submits `count` commands, whose writes take 400 ms on the nodes in `slow` and no time
+  -- elsewhere.
   local function writes(w, count, slow)
     for i = 1, count do
       for _, name in ipairs(slow) do
@@ -219,7 +211,7 @@ describe("a leader whose writes take long", function()
   end
 
   it(
-    "transfers leadership to a voter that is much quicker, and has it back by no preference",
+    "hands over to a much faster voter, and its priority is ignored until it is fast",
     function()
       local w <close> = world.cluster()
       w.n1:admin("priority", { id = "n1", priority = 5 })
@@ -238,16 +230,16 @@ describe("a leader whose writes take long", function()
       assert.is_true(quick.host:is_leader())
       local term = quick.host:status().term
       writes(w, 30, { "n1" })
-      -- n1 has not led in between
+      -- n1 has not been the leader in between.
       assert.same({ true, term }, { quick.host:is_leader(), quick.host:status().term })
       w:advance(20 * ELECTION_MS)
-      writes(w, 1, {}) -- it has become quick
+      writes(w, 1, {}) -- n1's disk is now fast.
       w:advance(20 * ELECTION_MS)
       assert.is_true(w.n1.host:is_leader())
     end
   )
 
-  it("leads on where all are as slow, or where it is only now and then", function()
+  it("stays the leader if all disks are as slow, or if it is slow only at times", function()
     local w <close> = world.cluster()
     writes(w, 20, { "n1", "n2", "n3" })
     for _ = 1, 10 do
@@ -259,49 +251,42 @@ describe("a leader whose writes take long", function()
   end)
 end)
 
-describe("a server whose disk does not answer", function()
-  it(
-    "has the leader answer queries that it would answer itself, also those that wait",
-    function()
-      local w <close> = world.cluster { settings = { follower_reads = 1 } }
-      w.n2.held = true
-      w.n1:submit "x"
-      w:settle()
-      local waits = w.n2:query("q", { timeout_ms = 60000 })
-      w:advance(ELECTION_MS - 100)
-      assert.is_nil(w.n2:answer(waits))
-      w:advance(200)
-      local later = w.n2:query("q", { timeout_ms = 60000 })
-      w:settle()
-      assert.same(
-        { "ok answer 1 q", "ok answer 1 q" },
-        { w.n2:answer(waits), w.n2:answer(later) }
-      )
-    end
-  )
+describe("a server whose disk does not respond", function()
+  it("forwards new and waiting queries to the leader, in spite of follower_reads", function()
+    local w <close> = world.cluster { settings = { follower_reads = 1 } }
+    w.n2.held = true
+    w.n1:submit "x"
+    w:settle()
+    local waits = w.n2:query("q", { timeout_ms = 60000 })
+    w:advance(ELECTION_MS - 100)
+    assert.is_nil(w.n2:answer(waits))
+    w:advance(200)
+    local later = w.n2:query("q", { timeout_ms = 60000 })
+    w:settle()
+    assert.same(
+      { "ok answer 1 q", "ok answer 1 q" },
+      { w.n2:answer(waits), w.n2:answer(later) }
+    )
+  end)
 
-  it(
-    "does not follow a request to campaign, which would depose the node that leads by "
-      .. "the time it does",
-    function()
-      local w <close> = world.cluster()
-      w.n2.held = true
-      w.n1:submit "x"
-      w:advance(ELECTION_MS + 200) -- n2 has had a write for so long
-      local term = w.n1.term
-      local request_id = w.n1:admin("transfer", { id = "n2" })
-      w:settle()
-      w.n2.held = nil
-      w:advance(3 * ELECTION_MS)
-      assert.equal("unavailable", w.n1:answer(request_id))
-      assert.is_true(w.n1.host:is_leader())
-      assert.equal(term, w.n1.term)
-    end
-  )
+  it("ignores a request to campaign, so that it does not depose the leader later", function()
+    local w <close> = world.cluster()
+    w.n2.held = true
+    w.n1:submit "x"
+    w:advance(ELECTION_MS + 200) -- n2's write has been pending for this long.
+    local term = w.n1.term
+    local request_id = w.n1:admin("transfer", { id = "n2" })
+    w:settle()
+    w.n2.held = nil
+    w:advance(3 * ELECTION_MS)
+    assert.equal("unavailable", w.n1:answer(request_id))
+    assert.is_true(w.n1.host:is_leader())
+    assert.equal(term, w.n1.term)
+  end)
 end)
 
 describe("a full disk", function()
-  it("is transferred at once, and told when it begins and when it ends", function()
+  it("makes the leader hand over at once, and emits events when it begins and ends", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     local request_id = w.n1:submit("x", { timeout_ms = 60000 })
@@ -323,8 +308,8 @@ describe("a full disk", function()
   end)
 end)
 
-describe("applying", function()
-  it("that takes longer than slow_apply_ms is told with the entry", function()
+describe("slow application of entries", function()
+  it("is reported with the entry's index if it takes longer than slow_apply_ms", function()
     local w <close> = world.new { nodes = 1, settings = { slow_apply_ms = 50 } }
     w.n1:start { apply_slice_us = 1000 }
     w:settle()
@@ -344,44 +329,38 @@ describe("applying", function()
     assert.is_false(w.n1:events_of "slow_apply"[2].slow)
   end)
 
-  it(
-    "is slow at slow_apply_ms, with the entry that took longest, the last one of them",
-    function()
-      local w <close> = quiet()
-      apply(w, 99999)
-      assert.same({}, w.n1:events_of "slow_apply")
-      local index = apply(w, 100000)
-      local first = { count = 1, index = index, longest_ms = 100, slow = true }
-      assert.same({ first }, w.n1:events_of "slow_apply")
-      assert.is_true(w.n1.host:status().slow_apply ~= nil)
-      apply(w, 150000)
-      index = apply(w, 150000)
-      apply(w, 120000)
-      assert.equal(w.now + 10000000, w.n1.timer)
-      w:advance(9999)
-      assert.same({ first }, w.n1:events_of "slow_apply")
-      w:advance(1)
-      assert.same(
-        { first, { count = 4, index = index, longest_ms = 150, slow = false } },
-        w.n1:events_of "slow_apply"
-      )
-      assert.same({ false, 4, 0 }, {
-        w.n1.host:status().slow_apply ~= nil,
-        w.n1:counters().slow_applies,
-        w.n1:counters().slow_writes,
-      })
-      assert.equal(
-        1,
-        w.n1:logged "warn applying is slow: 100 ms %(the limit is slow_apply_ms%)"
-      )
-      assert.equal(
-        1,
-        w.n1:logged "info applying is fast again: it was slow 4 times, 150 ms at most"
-      )
-    end
-  )
+  it("begins at exactly slow_apply_ms, and names the last of the slowest entries", function()
+    local w <close> = quiet()
+    apply(w, 99999)
+    assert.same({}, w.n1:events_of "slow_apply")
+    local index = apply(w, 100000)
+    local first = { count = 1, index = index, longest_ms = 100, slow = true }
+    assert.same({ first }, w.n1:events_of "slow_apply")
+    assert.is_true(w.n1.host:status().slow_apply ~= nil)
+    apply(w, 150000)
+    index = apply(w, 150000)
+    apply(w, 120000)
+    assert.equal(w.now + 10000000, w.n1.timer)
+    w:advance(9999)
+    assert.same({ first }, w.n1:events_of "slow_apply")
+    w:advance(1)
+    assert.same(
+      { first, { count = 4, index = index, longest_ms = 150, slow = false } },
+      w.n1:events_of "slow_apply"
+    )
+    assert.same({ false, 4, 0 }, {
+      w.n1.host:status().slow_apply ~= nil,
+      w.n1:counters().slow_applies,
+      w.n1:counters().slow_writes,
+    })
+    assert.equal(1, w.n1:logged "warn applying is slow: 100 ms %(the limit is slow_apply_ms%)")
+    assert.equal(
+      1,
+      w.n1:logged "info applying is fast again: it was slow 4 times, 150 ms at most"
+    )
+  end)
 
-  it("and a disk are watched apart: it wakes for whichever is quick again first", function()
+  it("and a slow disk are tracked separately, and each ends at its own time", function()
     for _, applied_first in ipairs { true, false } do
       local w <close> = quiet()
       local function slow(applies)
@@ -408,7 +387,7 @@ describe("applying", function()
     end
   end)
 
-  it("is quick again also while the disk is stalled", function()
+  it("is reported as over even while the disk is stalled", function()
     local w <close> = quiet()
     apply(w, 100000)
     w.n1.held = true
@@ -420,30 +399,25 @@ describe("applying", function()
 end)
 
 describe("a leader", function()
-  it(
-    "tells of a server that is silent for two election timeouts, and when it is heard again",
-    function()
-      local w <close> = world.cluster()
-      w.n1.events = {}
-      w:isolate "n3"
-      w:advance(2 * ELECTION_MS - 100)
-      assert.same({}, w.n1:events_of "peer_lost")
-      w:advance(500)
-      local lost = w.n1:events_of "peer_lost"
-      assert.equal(1, #lost)
-      assert.equal("n3", lost[1].id)
-      assert.is_true(
-        lost[1].silent_ms >= 2 * ELECTION_MS and lost[1].silent_ms < 3 * ELECTION_MS
-      )
-      w:heal "n3"
-      w:advance(1000)
-      local leader = w.n1.host:is_leader() and w.n1
-      if leader then assert.equal("n3", w.n1:events_of "peer_regained"[1].id) end
-      assert.equal(1, #w.n1:events_of "peer_lost")
-    end
-  )
+  it("reports a server that is silent for two election timeouts, and its return", function()
+    local w <close> = world.cluster()
+    w.n1.events = {}
+    w:isolate "n3"
+    w:advance(2 * ELECTION_MS - 100)
+    assert.same({}, w.n1:events_of "peer_lost")
+    w:advance(500)
+    local lost = w.n1:events_of "peer_lost"
+    assert.equal(1, #lost)
+    assert.equal("n3", lost[1].id)
+    assert.is_true(lost[1].silent_ms >= 2 * ELECTION_MS and lost[1].silent_ms < 3 * ELECTION_MS)
+    w:heal "n3"
+    w:advance(1000)
+    local leader = w.n1.host:is_leader() and w.n1
+    if leader then assert.equal("n3", w.n1:events_of "peer_regained"[1].id) end
+    assert.equal(1, #w.n1:events_of "peer_lost")
+  end)
 
-  it("watches again in each term: what it knew of an earlier one is not silence", function()
+  it("does not count silence from an earlier term when it is elected again", function()
     local w <close> = world.cluster()
     w:isolate "n1"
     w:advance(20 * ELECTION_MS)
@@ -457,7 +431,7 @@ describe("a leader", function()
 end)
 
 describe("events", function()
-  it("tell of roles, terms, leaders, members and readiness, in this order", function()
+  it("report members, roles, terms, leaders and readiness in a fixed order", function()
     local w <close> = world.cluster { nodes = 3 }
     assert.equal("configuration role role term role leader ready", names(w.n1.events))
     assert.same({ leader = "n1", role = "leader", term = 1 }, w.n1:events_of "leader"[1])
@@ -473,7 +447,7 @@ describe("events", function()
     assert.same({ ready = false }, w.n2.events[6].data)
   end)
 
-  it("tell of snapshots: taken, and installed at one that was away", function()
+  it("report a snapshot when it is taken, and when a lagging node installs it", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
     w:isolate "n3"
     for i = 1, 20 do
@@ -494,52 +468,46 @@ describe("events", function()
 end)
 
 describe("a disk", function()
-  it(
-    "is slow when slow_disk_ms are over, and quick when it has been for ten seconds",
-    function()
-      local w <close> = quiet()
-      w.n1.held = true
-      w.n1:submit("x", { timeout_ms = 600000 })
-      w:settle()
-      assert.equal(w.now + 250000, w.n1.timer)
-      w:advance(249)
-      assert.same({}, w.n1:events_of "slow_disk")
-      assert.same(
-        { 249000, false },
-        { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
-      )
-      w:advance(1)
-      local first = { count = 1, longest_ms = 250, slow = true }
-      assert.same({ first }, w.n1:events_of "slow_disk")
-      assert.same(
-        { 250000, true },
-        { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
-      )
-      w:advance(12000) -- it is not quick while it is stalled
-      assert.same({ first }, w.n1:events_of "slow_disk")
-      w.n1.held = nil
-      w:settle()
-      assert.same(
-        { 0, true },
-        { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
-      )
-      assert.equal(w.now + 10000000, w.n1.timer)
-      w:advance(5000)
-      write(w, 1000) -- a quick one makes no difference
-      assert.equal(0, w.n1.host:status().disk_waits_us)
-      w:advance(4998)
-      assert.same({ first }, w.n1:events_of "slow_disk")
-      w:advance(1)
-      assert.same(
-        { first, { count = 1, longest_ms = 12250, slow = false } },
-        w.n1:events_of "slow_disk"
-      )
-      assert.is_false(w.n1.host:status().disk_slow)
-      assert.equal(1, w.n1:counters().slow_writes)
-    end
-  )
+  it("counts as slow after slow_disk_ms, and as fast after ten good seconds", function()
+    local w <close> = quiet()
+    w.n1.held = true
+    w.n1:submit("x", { timeout_ms = 600000 })
+    w:settle()
+    assert.equal(w.now + 250000, w.n1.timer)
+    w:advance(249)
+    assert.same({}, w.n1:events_of "slow_disk")
+    assert.same(
+      { 249000, false },
+      { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
+    )
+    w:advance(1)
+    local first = { count = 1, longest_ms = 250, slow = true }
+    assert.same({ first }, w.n1:events_of "slow_disk")
+    assert.same(
+      { 250000, true },
+      { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
+    )
+    w:advance(12000) -- A stalled disk does not count as fast.
+    assert.same({ first }, w.n1:events_of "slow_disk")
+    w.n1.held = nil
+    w:settle()
+    assert.same({ 0, true }, { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow })
+    assert.equal(w.now + 10000000, w.n1.timer)
+    w:advance(5000)
+    write(w, 1000) -- A fast write makes no difference.
+    assert.equal(0, w.n1.host:status().disk_waits_us)
+    w:advance(4998)
+    assert.same({ first }, w.n1:events_of "slow_disk")
+    w:advance(1)
+    assert.same(
+      { first, { count = 1, longest_ms = 12250, slow = false } },
+      w.n1:events_of "slow_disk"
+    )
+    assert.is_false(w.n1.host:status().disk_slow)
+    assert.equal(1, w.n1:counters().slow_writes)
+  end)
 
-  it("is slow also where nobody could look before it had completed", function()
+  it("counts as slow even if the write completes before the monitor runs", function()
     local w <close> = quiet()
     write(w, 249999)
     assert.same({}, w.n1:events_of "slow_disk")
@@ -548,14 +516,14 @@ describe("a disk", function()
     assert.equal(1, w.n1:logged "warn the disk is slow: 250 ms %(the limit is slow_disk_ms%)")
   end)
 
-  it("is told of twice, however often it is slow, with the longest", function()
+  it("causes two events per slow period, with the count and the longest write", function()
     local w <close> = quiet()
     for _, us in ipairs { 300000, 400000, 260000 } do
       write(w, us)
     end
     w.n1.held = true
     w.n1:submit("x", { timeout_ms = 600000 })
-    w:advance(350) -- one that is seen to be slow while it is under way, and is not the longest
+    w:advance(350) -- This write is seen to be slow while it is pending, and is not the longest.
     w.n1.held = nil
     w:advance(10000)
     local function told(count, longest)
@@ -568,7 +536,7 @@ describe("a disk", function()
       1,
       w.n1:logged "info the disk is fast again: it was slow 4 times, 400 ms at most"
     )
-    write(w, 250000) -- and again
+    write(w, 250000) -- A second slow period begins.
     w:advance(10000)
     events = w.n1:events_of "slow_disk"
     assert.same(
@@ -578,7 +546,7 @@ describe("a disk", function()
     assert.equal(4, #events)
   end)
 
-  it("is measured from the last thing it has done, not from what it was asked last", function()
+  it("is timed from its last completed write, not from the last request", function()
     local w <close> = quiet()
     w.n1.held = true
     for i = 1, 3 do
@@ -604,7 +572,7 @@ describe("a disk", function()
 end)
 
 describe("a leader whose disk is stalled", function()
-  it("transfers leadership after an election timeout to the microsecond", function()
+  it("transfers leadership after exactly one election timeout", function()
     local w <close> = world.cluster()
     local since = stand(w)
     w:advance(950)
@@ -619,7 +587,7 @@ describe("a leader whose disk is stalled", function()
     )
   end)
 
-  it("asks for a successor once a heartbeat", function()
+  it("looks for a successor once per heartbeat", function()
     local w <close> = with_a_learner()
     local since = stand(w)
     w:advance(950)
@@ -645,7 +613,7 @@ describe("a leader whose disk is stalled", function()
     })
   end)
 
-  it("tries again every election timeout while no follower takes over", function()
+  it("retries the transfer every election timeout while no follower takes over", function()
     local w <close> = world.cluster()
     local deliver = w.deliver
     w.deliver = function(self, p) return p.name ~= "timeout_now" and deliver(self, p) end
@@ -660,13 +628,13 @@ describe("a leader whose disk is stalled", function()
     assert.equal(2200000, w.now - since)
   end)
 
-  it("leaves it to stopping, once it stops", function()
+  it("starts no transfer because of the disk once the node is stopping", function()
     local w <close> = world.cluster()
     w.n2.held, w.n3.held = true, true
     stand(w)
     w:advance(500)
     w.n1.host:stop()
-    w:advance(1100) -- stopping has given up
+    w:advance(1100) -- The stop has given up on finding a successor.
     w.n2.held, w.n3.held = nil, nil
     w:advance(1000)
     assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
@@ -674,7 +642,7 @@ describe("a leader whose disk is stalled", function()
 end)
 
 describe("a follower whose disk is stalled", function()
-  it("has nothing to transfer leadership, and does not try", function()
+  it("does not try to transfer leadership", function()
     local w <close> = world.cluster()
     w.n2.held = true
     w.n1:submit "x"
@@ -693,7 +661,7 @@ end)
 describe("disks of different speeds", function()
   local function cluster() return world.cluster { settings = { slow_disk_ms = 250 } } end
 
-  -- The pending request takes ms[i] on the disk of node i; false: that disk does not answer.
+  -- Completes the pending write after ms[i] milliseconds on node i, or never if ms[i] is false.
   local function timed_write(w, ms)
     for _, node in ipairs(w.nodes) do
       node.held = true
@@ -710,28 +678,25 @@ describe("disks of different speeds", function()
     end
   end
 
-  it(
-    "move leadership to the quickest voter that has caught up, if it is four times as quick",
-    function()
-      for i, row in ipairs {
-        { 249, 10, 20, "n1" },
-        { 250, 10, 20, "n2" },
-        { 400, 20, 10, "n3" },
-        { 400, 100, 100, "n2" },
-        { 400, 101, 101, "n1" },
-        { 400, false, 20, "n3" },
-        { 400, 10, 20, "n3", learner = "n2" },
-      } do
-        local w <close> = cluster()
-        if row.learner then admin(w, "demote", { id = row.learner }) end
-        for _ = 1, 4 do
-          w.n1:submit "x"
-          timed_write(w, row)
-        end
-        assert.equal(row[4], w.n3.leader, i)
+  it("move leadership to the fastest up-to-date voter, if it is four times as fast", function()
+    for i, row in ipairs {
+      { 249, 10, 20, "n1" },
+      { 250, 10, 20, "n2" },
+      { 400, 20, 10, "n3" },
+      { 400, 100, 100, "n2" },
+      { 400, 101, 101, "n1" },
+      { 400, false, 20, "n3" },
+      { 400, 10, 20, "n3", learner = "n2" },
+    } do
+      local w <close> = cluster()
+      if row.learner then admin(w, "demote", { id = row.learner }) end
+      for _ = 1, 4 do
+        w.n1:submit "x"
+        timed_write(w, row)
       end
+      assert.equal(row[4], w.n3.leader, i)
     end
-  )
+  end)
 
   it("keep leadership from a preferred voter for a while after a slow write", function()
     for ms, leader in pairs { [249] = "n2", [250] = "n1" } do

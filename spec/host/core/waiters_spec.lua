@@ -1,8 +1,8 @@
 -- Waiting requests: their deadlines, their order and their memory.
 local world = require "host.world"
 
-describe("the deadlines of many", function()
-  it("come in their order, whatever the order of asking and answering", function()
+describe("many waiting requests", function()
+  it("time out at their own deadlines, in any order of arrival and cancellation", function()
     local w <close> = world.elected()
     w:isolate "n1"
     local due, asked = {}, {}
@@ -30,8 +30,8 @@ describe("the deadlines of many", function()
   end)
 end)
 
-describe("memory", function()
-  it("of every request is given back", function()
+describe("the memory of a request", function()
+  it("is freed when it is answered, or when the host is freed", function()
     local before = world.host.blobs()
     do
       local w <close> = world.elected()
@@ -44,15 +44,15 @@ describe("memory", function()
       w:isolate "n1"
       for i = 1, 50 do
         w.n1:submit(("x"):rep(i * 370))
-      end -- these wait when the host is freed
+      end -- These are still waiting when the host is freed.
       w.n1:turn()
     end
     assert.are.equal(before, world.host.blobs())
   end)
 end)
 
-describe("deadlines", function()
-  it("come in their order: the timer is set for the first, whenever that came", function()
+describe("the host's timer", function()
+  it("is set to the earliest deadline, whenever that request arrived", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local now = w.now
@@ -67,8 +67,8 @@ describe("deadlines", function()
   end)
 end)
 
-describe("requests with one deadline", function()
-  it("are told in the order in which they came", function()
+describe("requests with the same deadline", function()
+  it("time out in the order of their arrival", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local request_ids = {}

@@ -1,4 +1,4 @@
--- A full disk refuses writes, and a failed disk ends the node.
+-- Tests that a full disk makes a node reject writes, and that a failed disk stops the node.
 local crashes = require "host.crash_support"
 local world = require "host.world"
 
@@ -9,33 +9,30 @@ local function forwards(w)
 end
 
 describe("a full disk", function()
-  it(
-    "ends a leader's office; the others go on, and who waits is told at once that they may have it",
-    function()
-      local w <close> = world.cluster()
-      local t = w.n1:submit("x", { timeout_ms = 60000 })
-      w.n1:turn()
-      w.n1:refuse()
-      w.n1:turn()
-      assert.is_false(w.n1.host:is_leader())
-      assert.is_true(w.n1.host:status().disk_full)
-      assert.are.equal(1, w.n1:logged "warn .*disk is full")
-      assert.is_nil(w.n1.fatal)
-      assert.equal("commit_unknown", w.n1:answer(t))
-      w.n1.held = true
-      w:advance(5000)
-      local leader = w.n2.host:is_leader() and w.n2 or w.n3
-      assert.is_true(leader.host:is_leader())
-      assert.is_truthy(leader:request("y"):match "^ok")
-      w.n1.held = nil
-      w:advance(2000)
-      assert.are.equal(1, w.n1:logged "info the disk has free space again")
-      assert.is_false(w.n1.host:status().disk_full)
-      assert.are.equal(w.n2.host:applied(), w.n1.host:applied())
-    end
-  )
+  it("makes a leader step down and answer commit_unknown, while the others continue", function()
+    local w <close> = world.cluster()
+    local t = w.n1:submit("x", { timeout_ms = 60000 })
+    w.n1:turn()
+    w.n1:refuse()
+    w.n1:turn()
+    assert.is_false(w.n1.host:is_leader())
+    assert.is_true(w.n1.host:status().disk_full)
+    assert.are.equal(1, w.n1:logged "warn .*disk is full")
+    assert.is_nil(w.n1.fatal)
+    assert.equal("commit_unknown", w.n1:answer(t))
+    w.n1.held = true
+    w:advance(5000)
+    local leader = w.n2.host:is_leader() and w.n2 or w.n3
+    assert.is_true(leader.host:is_leader())
+    assert.is_truthy(leader:request("y"):match "^ok")
+    w.n1.held = nil
+    w:advance(2000)
+    assert.are.equal(1, w.n1:logged "info the disk has free space again")
+    assert.is_false(w.n1.host:status().disk_full)
+    assert.are.equal(w.n2.host:applied(), w.n1.host:applied())
+  end)
 
-  it("is said once, however often the disk refuses", function()
+  it("is logged once, however many writes fail", function()
     local w <close> = world.cluster()
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
@@ -60,7 +57,7 @@ describe("a full disk", function()
     assert.are.equal(1, w.n1:logged "warn .*disk is full")
   end)
 
-  it("takes later writes with it, and what was reported before counts", function()
+  it("also fails the later writes, but a lone voter applies all entries afterwards", function()
     local w <close> = world.lone()
     local first = w.n1:submit("first", { timeout_ms = 60000 })
     w.n1.host:turn()
@@ -68,7 +65,7 @@ describe("a full disk", function()
     w.n1.host:turn()
     assert.are.equal(2, #w.n1.writes)
     w.n1:flush(1)
-    w.n1:refuse() -- before the turn that would have told of the first
+    w.n1:refuse() -- The host has not yet processed the completion of the first write.
     w.n1:turn()
     w:settle()
     assert.same(
@@ -76,35 +73,32 @@ describe("a full disk", function()
       { w.n1:answer(first), w.n1:answer(second) }
     )
     w:advance(5000)
-    local done = w.n1.machine.commands -- the lone voter keeps what it has in memory
+    local done = w.n1.machine.commands -- The lone voter keeps its entries in memory.
     assert.same({ "first", "second" }, { done[1].body, done[2].body })
   end)
 
-  it(
-    "that leaves nobody to lead is told at once, once that has been so for an election timeout",
-    function()
-      local w <close> = world.lone()
-      local first = w.n1:submit "first"
+  it("is reported to clients at once after an election timeout without a leader", function()
+    local w <close> = world.lone()
+    local first = w.n1:submit "first"
+    w.n1:turn()
+    w.n1:refuse()
+    w.n1.held = true
+    w.n1:turn()
+    local soon = w.n1:submit "soon"
+    w:advance(900)
+    assert.same({ "commit_unknown", nil }, { w.n1:answer(first), w.n1:answer(soon) })
+    w:advance(200)
+    assert.equal("disk_full", w.n1:answer(soon))
+    for _, kind in ipairs { "command", "query" } do
+      local later = w.n1:submit("later", { kind = kind })
       w.n1:turn()
-      w.n1:refuse()
-      w.n1.held = true
-      w.n1:turn()
-      local soon = w.n1:submit "soon"
-      w:advance(900)
-      assert.same({ "commit_unknown", nil }, { w.n1:answer(first), w.n1:answer(soon) })
-      w:advance(200)
-      assert.equal("disk_full", w.n1:answer(soon))
-      for _, kind in ipairs { "command", "query" } do
-        local later = w.n1:submit("later", { kind = kind })
-        w.n1:turn()
-        assert.equal("disk_full", w.n1:answer(later))
-      end
+      assert.equal("disk_full", w.n1:answer(later))
     end
-  )
+  end)
 end)
 
 describe("a follower whose disk is full", function()
-  it("passes on what its leader takes, and says what is wrong once it hears none", function()
+  it("forwards requests to its leader, and answers disk_full once it has lost it", function()
     local w <close> = world.cluster()
     w.n2.held = true
     w.n1:submit "x"
@@ -114,14 +108,14 @@ describe("a follower whose disk is full", function()
     for _, name in ipairs { "n1", "n3" } do
       w:lose("n2", name)
     end
-    w:advance(1100) -- it may not campaign, so it goes on naming the leader it had
+    w:advance(1100) -- n2 may not campaign, so it still names its previous leader.
     assert.equal("n1", w.n2.leader)
     assert.equal("disk_full", w.n2:request("z", { timeout_ms = 60000 }))
   end)
 end)
 
 describe("a disk that fails", function()
-  it("stops the node at once: nothing is called after that", function()
+  it("stops the node at once, and no port is called afterwards", function()
     local w <close> = world.cluster()
     w.n1:submit "x"
     w.n1:turn()
@@ -141,8 +135,8 @@ describe("a disk that fails", function()
   end)
 end)
 
-describe("many writes reported in one turn", function()
-  it("are told to the core in one step", function()
+describe("writes that complete in the same event loop iteration", function()
+  it("are reported to the Raft core in one step", function()
     local w <close> = world.cluster()
     for i = 1, 8 do
       w.n1:submit("c" .. i)
@@ -156,12 +150,12 @@ describe("many writes reported in one turn", function()
     assert.are.equal(before, w.n2.host:status().counters.steps)
     w.n2.host:turn()
     assert.are.equal(1, #w:take(function(p) return p.from == "n2" end))
-    -- one acknowledgement for all
+    -- one acknowledgement for all writes
   end)
 end)
 
 describe("a full disk", function()
-  -- A leader with two writes out, the first of which is refused.
+  -- Returns a leader with two pending writes, of which the first has failed with a full disk.
   local function refused()
     local w = cluster()
     w.n1:submit "x"
@@ -174,14 +168,14 @@ describe("a full disk", function()
     return w, second
   end
 
-  it("is not thought over by a late report of what was rolled back", function()
+  it("is not considered recovered because of a late report of a rolled-back write", function()
     local w, second = refused()
     w.n1.host:persisted(second)
     assert.is_true(w.n1.host:status().disk_full)
     getmetatable(w).__close(w)
   end)
 
-  it("is told to the core once", function()
+  it("is reported to the Raft core only once", function()
     local w, second = refused()
     local steps = w.n1:counters().steps
     w.n1.host:persisted(second, "disk_full")
@@ -190,7 +184,7 @@ describe("a full disk", function()
   end)
 end)
 
-describe("a node whose disk does not answer", function()
+describe("a node whose disk does not respond", function()
   it("forwards a query that it cannot answer after exactly an election timeout", function()
     local w <close> = world.cluster { settings = { follower_reads = 1 } }
     w.n2.held = true
@@ -205,7 +199,7 @@ describe("a node whose disk does not answer", function()
     assert.equal(1, #forwards(w))
   end)
 
-  it("answers the queries whose index it has applied, even over many turns", function()
+  it("answers the queries whose index it has applied, even over many iterations", function()
     local w <close> = world.cluster { settings = { follower_reads = 1 } }
     crashes.again(w, w.n2, { apply_slice_us = 1000 })
     w.n2.held, w.n2.on_query = true, function() w:pass(1000) end
@@ -218,7 +212,7 @@ describe("a node whose disk does not answer", function()
     assert.equal("ok answer 0 second", w.n2:answer(request_id))
   end)
 
-  it("keeps its commands and queries while it leads", function()
+  it("does not give up its commands and queries while it is the leader", function()
     local w <close> = world.cluster()
     w.n1.held = true
     local command = w.n1:submit "x"

@@ -1,12 +1,12 @@
--- A follower forwards requests to the leader, and sends a plain command again only after a definite
--- refusal.
+-- Tests that a follower forwards requests to the leader, and sends a plain command again only after
+-- a definite rejection.
 local merged = require "support.merged"
 local sessions = require "native.sessions"
 local world = require "host.world"
 
 local cluster = world.cluster
 
-local function lead(w, id) -- and everybody hears of it
+local function lead(w, id) -- Elects the node, and waits until all nodes know it.
   w:elect(id)
   w:advance(150)
 end
@@ -30,7 +30,7 @@ local function open(w, node)
 end
 
 describe("a follower", function()
-  it("passes commands and queries on to the leader, and the answers back", function()
+  it("forwards commands and queries to the leader, and returns the replies", function()
     local w <close> = world.elected()
     local opened = w.n2:submit("\x91\xA4open", { kind = "session" })
     w:settle()
@@ -49,21 +49,21 @@ describe("a follower", function()
     assert.are.equal(0, w.n2:counters().proposals)
   end)
 
-  it("gives the leader what is left of the time", function()
+  it("passes the request's remaining time to the leader", function()
     local w <close> = world.elected()
     w.n2:submit("x", { timeout_ms = 700 })
     w.n2:turn()
     assert.are.equal(700, w:take_forwards("n2")[1].request.timeout_ms)
   end)
 
-  it("sends a command on when the leader certainly did not take it", function()
+  it("forwards a command to the new leader if the old one definitely rejected it", function()
     local w <close> = world.elected()
     local t = w.n2:submit "x"
     w.n2:turn()
     local packet = w:take_forwards("n2")[1]
     lead(w, "n3")
     assert.are.equal("n3", w.n1.leader)
-    w:deliver(packet) -- to n1, which leads no more: what was forwarded is never forwarded again
+    w:deliver(packet) -- n1 is no longer the leader, and never forwards a forwarded request.
     w.n1:turn()
     assert.are.equal(0, #w:take_forwards("n1"))
     w:settle()
@@ -72,7 +72,7 @@ describe("a follower", function()
     assert.are.equal(2, w.n2:counters().forwards)
   end)
 
-  it("does not ask the same leader again in the term in which it refused", function()
+  it("does not retry at a leader that has answered not_leader in the same term", function()
     local w <close> = world.elected()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     w.n2:turn()
@@ -86,7 +86,7 @@ describe("a follower", function()
     assert.are.equal("ok done 1 x", w.n2:answer(t))
   end)
 
-  it("tries another leader when the one it asked is stopping", function()
+  it("retries at the next leader if the current one is stopping", function()
     local w <close> = world.elected()
     w.n1.host:stop()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
@@ -96,12 +96,12 @@ describe("a follower", function()
     w:deliver_all()
     w.n2:turn()
     assert.is_nil(w.n2:answer(t))
-    w:advance(500) -- n1 transfers leadership before it goes
+    w:advance(500) -- n1 transfers leadership before it stops.
     assert.are.equal(1, w.n1.stopped)
     assert.are.equal("ok done 1 x", w.n2:answer(t))
   end)
 
-  it("tries again soon when the leader could not be reached", function()
+  it("retries soon if the leader could not be reached", function()
     local w <close> = world.elected()
     local t = w.n2:submit "x"
     w.n2:turn()
@@ -113,14 +113,14 @@ describe("a follower", function()
     assert.are.equal("ok done 1 x", w.n2:answer(t))
   end)
 
-  it("takes an answer only to the newest attempt, from whom it asked", function()
+  it("accepts a reply only to its newest attempt, and only from the node it asked", function()
     local w <close> = world.elected()
     local t = w.n2:query "q"
     w.n2:turn()
     local first = w:take_forwards("n2")[1]
-    w:advance(1001) -- silence: it is asked again
+    w:advance(1001) -- There is no reply, so the query is sent again.
     local second = w:take_forwards("n2")[1]
-    assert.is_nil(second) -- and answered already
+    assert.is_nil(second) -- It has already been answered.
     assert.is_truthy(w.n2:answer(t):match "^ok")
     local u = w.n2:query "r"
     w.n2:turn()
@@ -135,12 +135,12 @@ describe("a follower", function()
 end)
 
 describe("a command whose leader is lost", function()
-  it("has an unknown outcome: it is never sent again, though there is a new leader", function()
+  it("has an unknown outcome, and is not sent to the new leader", function()
     local w <close> = world.elected()
     local t = w.n2:submit("x", { timeout_ms = 5000 })
     w.n2:turn()
     w:deliver_all(function(p) return p.kind == "forward" end)
-    w.n1:crash() -- who knows what it did before
+    w.n1:crash() -- n2 cannot know whether n1 has proposed the command.
     w:lose("n1", "n2")
     w:lose("n1", "n3")
     lead(w, "n3")
@@ -150,7 +150,7 @@ describe("a command whose leader is lost", function()
     assert.are.equal(0, #w.n3.machine.commands)
   end)
 
-  it("is answered when the answer comes in time over another connection", function()
+  it("is answered if the reply arrives in time over a new connection", function()
     local w <close> = world.elected()
     local t = w.n2:submit "x"
     w.n2:turn()
@@ -163,7 +163,7 @@ describe("a command whose leader is lost", function()
 end)
 
 describe("a query whose leader is lost", function()
-  it("is asked again, of the next leader", function()
+  it("is sent again to the next leader", function()
     local w <close> = world.elected()
     local t = w.n2:query("q", { timeout_ms = 20000 })
     w.n2:turn()
@@ -173,7 +173,7 @@ describe("a query whose leader is lost", function()
     assert.are.equal("ok answer 0 q", w.n2:answer(t))
   end)
 
-  it("is asked again when the leader is silent", function()
+  it("is sent again after an election timeout without a reply", function()
     local w <close> = world.elected()
     local t = w.n2:query("q", { timeout_ms = 20000 })
     w.n2:turn()
@@ -198,52 +198,48 @@ describe("without a leader", function()
     assert.is_truthy(w.n2:answer(q):match "^ok answer")
   end)
 
-  it("requests are certainly not done when their time is over", function()
+  it("requests fail as unavailable, and so as not applied, at their deadline", function()
     local w <close> = world.new { nodes = 3 }
-    w.n1:start() -- uninitialized, even
+    w.n1:start() -- The node is not even initialized.
     local t, q = w.n1:submit("x", { timeout_ms = 200 }), w.n1:query("q", { timeout_ms = 200 })
     w:advance(250)
     assert.are.equal("unavailable", w.n1:answer(t))
     assert.are.equal("unavailable", w.n1:answer(q))
   end)
 
-  it(
-    "what a leader that was cut off gathered is not done, and what waited there is "
-      .. "served by the next",
-    function()
-      local w <close> = world.elected()
-      w:isolate "n1"
-      w:advance(2500) -- it gives up its office
-      assert.is_false(w.n1.host:is_leader())
-      local t = w.n1:submit("x", { timeout_ms = 60000 })
-      w:settle()
-      assert.is_nil(w.n1:answer(t))
-      w:heal "n1"
-      w:advance(3000)
-      assert.are.equal("ok done 1 x", w.n1:answer(t))
-    end
-  )
+  it("a request waits at an isolated former leader, and the next leader serves it", function()
+    local w <close> = world.elected()
+    w:isolate "n1"
+    w:advance(2500) -- n1 steps down.
+    assert.is_false(w.n1.host:is_leader())
+    local t = w.n1:submit("x", { timeout_ms = 60000 })
+    w:settle()
+    assert.is_nil(w.n1:answer(t))
+    w:heal "n1"
+    w:advance(3000)
+    assert.are.equal("ok done 1 x", w.n1:answer(t))
+  end)
 end)
 
 describe("a leader", function()
-  it("answers a forwarded request even where its own office ended meanwhile", function()
+  it("answers a forwarded request even if it has been deposed in the meantime", function()
     local w <close> = world.elected()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     w.n2:turn()
     w:deliver_all(function(p) return p.kind == "forward" end)
-    w.n1:turn() -- proposed
-    w:take() -- and what it sends is lost
+    w.n1:turn() -- n1 proposes the command,
+    w:take() -- but its messages are lost.
     w:isolate "n1"
     w:elect "n3"
     w:heal "n1"
     w:advance(300)
     assert.are.equal("n3", w.n1.leader)
-    -- superseded at n1: refused, certainly; n2 then takes it to n3.
+    -- The entry was superseded, so n1 definitely rejected the command, and n2 sent it to n3.
     assert.are.equal("ok done 1 x", w.n2:answer(t))
     assert.are.equal(1, #w.n3.machine.commands)
   end)
 
-  it("ignores requests of a node that was wiped", function()
+  it("ignores requests from a node that was wiped", function()
     local w <close> = world.elected()
     local identity = w.n2:identity()
     identity.incarnation = identity.incarnation + 1000
@@ -256,8 +252,7 @@ end)
 
 describe("a command in a session whose leader is silent", function()
   it(
-    "is sent again after an election timeout, then after twice as long each time, "
-      .. "up to 256 of them",
+    "is resent after an election timeout, with the delay doubling up to 256 timeouts",
     function()
       local w <close> = cluster_with { election_timeout_ms = 20, heartbeat_ms = 5 }
       local s = open(w, "n2")
@@ -277,8 +272,8 @@ describe("a command in a session whose leader is silent", function()
   )
 end)
 
-describe("what a lost leader was asked", function()
-  it("is asked again where it opens a session: one too many expires", function()
+describe("a request whose leader is lost", function()
+  it("is sent again if it opens a session, since an unused session simply expires", function()
     local w <close> = cluster_with()
     local t = w.n2:submit(sessions.body "open", { kind = "session", timeout_ms = 60000 })
     w.n2:turn()
@@ -290,25 +285,21 @@ describe("what a lost leader was asked", function()
     assert.equal(2, w.n2:counters().forwards)
   end)
 
-  it(
-    "about its members is not done by the next, whatever session it names, "
-      .. "and its operator is told",
-    function()
-      local w <close> = cluster_with()
-      w:isolate "n1"
-      local t = w.n1:admin("remove", { id = "n3" }, { session = 5 })
-      w.n1:turn()
-      w:elect "n2"
-      w:heal "n1"
-      w:advance(1000)
-      assert.equal("n2", w.n1.leader)
-      assert.equal("unavailable", (w.n1:reply_to(t)))
-      assert.equal(3, #w.n2.host:members())
-    end
-  )
+  it("fails and is not retried if it changes the members, even with a session id", function()
+    local w <close> = cluster_with()
+    w:isolate "n1"
+    local t = w.n1:admin("remove", { id = "n3" }, { session = 5 })
+    w.n1:turn()
+    w:elect "n2"
+    w:heal "n1"
+    w:advance(1000)
+    assert.equal("n2", w.n1.leader)
+    assert.equal("unavailable", (w.n1:reply_to(t)))
+    assert.equal(3, #w.n2.host:members())
+  end)
 end)
 
-describe("a leader that says it does not know in time", function()
+describe("a timeout reply from the leader", function()
   local function told(kind, options)
     local w = cluster_with()
     local o = merged({ kind = kind, timeout_ms = 60000 }, options)
@@ -322,7 +313,7 @@ describe("a leader that says it does not know in time", function()
     return w, answer, w.n2:answer(t)
   end
 
-  it("has given the answer to a plain command, and to a query", function()
+  it("is final for a plain command and for a query", function()
     for _, kind in ipairs { "command", "query" } do
       local of, answer = told(kind)
       local w <close> = of
@@ -330,7 +321,7 @@ describe("a leader that says it does not know in time", function()
     end
   end)
 
-  it("is asked again for a command that is done once however often it is sent", function()
+  it("causes a retry for a command with an idempotency key", function()
     local of, answer, later = told("keyed", keyed "key")
     local w <close> = of
     assert.same({ nil, "ok done 1 x" }, { answer, later })
@@ -338,40 +329,32 @@ describe("a leader that says it does not know in time", function()
   end)
 end)
 
-describe("a leader that has no capacity now", function()
-  it(
-    "is asked again for what may have been done before, and has answered what certainly was not",
-    function()
-      for _, full in ipairs { "overloaded", "disk_full" } do
-        local w <close> = cluster_with()
-        local function refuse(code)
-          w.n2.host:forward_reply(
-            w.n1:identity(),
-            w:take_forwards("n2")[1].request_id,
-            code,
-            ""
-          )
-          w.n2:turn()
-        end
-        local t = w.n2:submit("x", keyed "key")
+describe("a rejection by an overloaded or full leader", function()
+  it("is final, unless an earlier attempt may have been applied", function()
+    for _, full in ipairs { "overloaded", "disk_full" } do
+      local w <close> = cluster_with()
+      local function refuse(code)
+        w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, code, "")
         w.n2:turn()
-        refuse(full)
-        assert.equal(full, w.n2:answer(t))
-        t = w.n2:submit("x", keyed "key")
-        w.n2:turn()
-        refuse "timeout" -- perhaps it will be done
-        w.now = w.now + 100000
-        w.n2:turn()
-        refuse(full)
-        assert.is_nil(w.n2:answer(t))
-        w:advance(150)
-        assert.equal("ok done 1 x", w.n2:answer(t))
       end
+      local t = w.n2:submit("x", keyed "key")
+      w.n2:turn()
+      refuse(full)
+      assert.equal(full, w.n2:answer(t))
+      t = w.n2:submit("x", keyed "key")
+      w.n2:turn()
+      refuse "timeout" -- This attempt may still be applied.
+      w.now = w.now + 100000
+      w.n2:turn()
+      refuse(full)
+      assert.is_nil(w.n2:answer(t))
+      w:advance(150)
+      assert.equal("ok done 1 x", w.n2:answer(t))
     end
-  )
+  end)
 end)
 
-describe("what is with the leader", function()
+describe("a request for the leader", function()
   local function asked()
     local w = cluster()
     local t = w.n2:query("q", { timeout_ms = 60000 })
@@ -380,7 +363,7 @@ describe("what is with the leader", function()
     return w, t
   end
 
-  it("is not asked again because another's connection broke, or came back", function()
+  it("is not sent again when a connection to another node breaks or returns", function()
     local w = asked()
     w.n2.host:peer_lost "n3"
     w.n2:turn()
@@ -390,57 +373,47 @@ describe("what is with the leader", function()
     getmetatable(w).__close(w)
   end)
 
-  it(
-    "and could not be done now is asked again a heartbeat later, "
-      .. "no matter who says hello meanwhile",
-    function()
-      local w = asked()
-      local packet = w:take(function(p) return p.kind == "forward" end)[1]
-      w.n2.host:forward_reply(w.n1:identity(), packet.request_id, "unavailable", "")
-      w.n2:turn()
-      assert(w.n2.host:receive_hello(w.n3.host:hello()))
-      w.n2:turn()
-      assert.equal(1, w.n2:counters().forwards)
-      w.now = w.now + 100000
-      w.n2:turn()
-      assert.equal(2, w.n2:counters().forwards)
-      getmetatable(w).__close(w)
-    end
-  )
+  it("is retried a heartbeat after 'unavailable', even if another node says hello", function()
+    local w = asked()
+    local packet = w:take(function(p) return p.kind == "forward" end)[1]
+    w.n2.host:forward_reply(w.n1:identity(), packet.request_id, "unavailable", "")
+    w.n2:turn()
+    assert(w.n2.host:receive_hello(w.n3.host:hello()))
+    w.n2:turn()
+    assert.equal(1, w.n2:counters().forwards)
+    w.now = w.now + 100000
+    w.n2:turn()
+    assert.equal(2, w.n2:counters().forwards)
+    getmetatable(w).__close(w)
+  end)
 
-  it(
-    "is not sent into a broken connection, but the moment that is to be tried again",
-    function()
-      local w <close> = cluster()
-      w.n2.host:peer_lost "n1"
-      local t = w.n2:submit("x", { timeout_ms = 60000 })
-      w.n2:turn()
-      w.now = w.now + 99999
-      w.n2:turn()
-      assert.equal(0, w.n2:counters().forwards)
-      w.now = w.now + 1
-      w.n2:turn()
-      assert.equal(1, w.n2:counters().forwards)
-      w:settle()
-      assert.equal("ok done 1 x", w.n2:answer(t))
-    end
-  )
+  it("is not sent over a broken connection until a heartbeat has passed", function()
+    local w <close> = cluster()
+    w.n2.host:peer_lost "n1"
+    local t = w.n2:submit("x", { timeout_ms = 60000 })
+    w.n2:turn()
+    w.now = w.now + 99999
+    w.n2:turn()
+    assert.equal(0, w.n2:counters().forwards)
+    w.now = w.now + 1
+    w.n2:turn()
+    assert.equal(1, w.n2:counters().forwards)
+    w:settle()
+    assert.equal("ok done 1 x", w.n2:answer(t))
+  end)
 
-  it(
-    "and is a query is asked again when the connection has broken and is there again",
-    function()
-      local w = asked()
-      w:take()
-      w.n2.host:peer_lost "n1"
-      w.n2:turn()
-      assert(w.n2.host:receive_hello(w.n1.host:hello()))
-      w.n2:turn()
-      assert.equal(2, w.n2:counters().forwards)
-      getmetatable(w).__close(w)
-    end
-  )
+  it("is sent again, if it is a query, when a broken connection returns", function()
+    local w = asked()
+    w:take()
+    w.n2.host:peer_lost "n1"
+    w.n2:turn()
+    assert(w.n2.host:receive_hello(w.n1.host:hello()))
+    w.n2:turn()
+    assert.equal(2, w.n2:counters().forwards)
+    getmetatable(w).__close(w)
+  end)
 
-  it("is not tried sooner for a hello of the leader's that was refused", function()
+  it("is not sent earlier because of a rejected hello from the leader", function()
     local w <close> = cluster()
     w.n2.host:peer_lost "n1"
     w.n2:submit "x"
@@ -452,7 +425,7 @@ describe("what is with the leader", function()
     assert.equal(0, w.n2:counters().forwards)
   end)
 
-  it("is tried at once where the leader has said hello again", function()
+  it("is sent at once when the leader says hello again", function()
     local w <close> = cluster()
     w.n2.host:peer_lost "n1"
     w.n2:submit "x"
@@ -462,21 +435,18 @@ describe("what is with the leader", function()
     assert.equal(1, w.n2:counters().forwards)
   end)
 
-  it(
-    "and is a query is told of a stop that it was not done, a command that nobody knows",
-    function()
-      local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
-      local q, t =
-        w.n2:query("q", { timeout_ms = 60000 }), w.n2:submit("x", { timeout_ms = 60000 })
-      w.n2:turn()
-      w:take()
-      w.n2.host:stop()
-      w.n2:turn()
-      w.now = w.now + 600000
-      w.n2:turn()
-      assert.same({ "shutting_down", "timeout" }, { w.n2:answer(q), w.n2:answer(t) })
-    end
-  )
+  it("ends at a stop with shutting_down for a query, and timeout for a command", function()
+    local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
+    local q, t =
+      w.n2:query("q", { timeout_ms = 60000 }), w.n2:submit("x", { timeout_ms = 60000 })
+    w.n2:turn()
+    w:take()
+    w.n2.host:stop()
+    w.n2:turn()
+    w.now = w.now + 600000
+    w.n2:turn()
+    assert.same({ "shutting_down", "timeout" }, { w.n2:answer(q), w.n2:answer(t) })
+  end)
 end)
 
 describe("a forwarded request that cannot be sent again", function()
@@ -488,23 +458,19 @@ describe("a forwarded request that cannot be sent again", function()
     return function() return { w.n2:answer(command), (w.n2:answer(admin)) } end
   end
 
-  it(
-    "is answered at once when the leader's process has ended, "
-      .. "while a keyed command goes to the next",
-    function()
-      local w <close> = cluster()
-      local with_key = w.n2:submit("y", keyed "key")
-      w.n2:turn()
-      w:take_forwards "n2"
-      local answers = forwarded(w)
-      w:kill "n1"
-      w.n2.host:peer_gone "n1"
-      w.n2:turn()
-      assert.same({ "timeout", "timeout" }, answers())
-      lead(w, "n3")
-      assert.equal("ok done 1 y", w.n2:answer(with_key))
-    end
-  )
+  it("fails at once when the leader's process ends, but a keyed command is retried", function()
+    local w <close> = cluster()
+    local with_key = w.n2:submit("y", keyed "key")
+    w.n2:turn()
+    w:take_forwards "n2"
+    local answers = forwarded(w)
+    w:kill "n1"
+    w.n2.host:peer_gone "n1"
+    w.n2:turn()
+    assert.same({ "timeout", "timeout" }, answers())
+    lead(w, "n3")
+    assert.equal("ok done 1 y", w.n2:answer(with_key))
+  end)
 
   it("is answered an election timeout after the connection broke", function()
     local w <close> = world.elected()
@@ -539,48 +505,42 @@ describe("a slow link", function()
     from = function(w) w.n2.host:peer_arriving(w.n1:identity()) end,
     to = function(w) w.n1.host:peer_arriving(w.n2:identity()) end,
   } do
-    it(
-      direction .. " the leader keeps requests from being sent again while it is busy",
-      function()
-        local w <close> = cluster()
-        local command, query =
-          w.n2:submit("x", keyed "key"), w.n2:query("q", { timeout_ms = 60000 })
-        w.n2:turn()
-        w:take_forwards "n2"
-        for _ = 1, 8 do
-          report(w)
-          w:advance(500)
-        end
-        assert.equal(2, w.n2:counters().forwards)
-        w:advance(600)
-        assert.same(
-          { "ok", "ok" },
-          { w.n2:answer(command):sub(1, 2), w.n2:answer(query):sub(1, 2) }
-        )
+    it(direction .. " the leader suppresses retries while data is arriving", function()
+      local w <close> = cluster()
+      local command, query =
+        w.n2:submit("x", keyed "key"), w.n2:query("q", { timeout_ms = 60000 })
+      w.n2:turn()
+      w:take_forwards "n2"
+      for _ = 1, 8 do
+        report(w)
+        w:advance(500)
       end
-    )
+      assert.equal(2, w.n2:counters().forwards)
+      w:advance(600)
+      assert.same(
+        { "ok", "ok" },
+        { w.n2:answer(command):sub(1, 2), w.n2:answer(query):sub(1, 2) }
+      )
+    end)
   end
 end)
 
 describe("a deposed leader", function()
-  it(
-    "answers its lost proposals although the new leader's log has not reached their indexes",
-    function()
-      local w <close> = world.elected()
-      w:isolate "n1"
-      local requests = {}
-      for i = 1, 3 do
-        requests[i] = w.n1:submit("x", { timeout_ms = 60000 })
-      end
-      local with_key = w.n1:submit("y", keyed "key")
-      w.n1:turn()
-      w:elect "n3"
-      w:heal "n1"
-      w:advance(300)
-      for _, request in ipairs(requests) do
-        assert.equal("unavailable", (w.n1:reply_to(request)))
-      end
-      assert.equal("ok done 1 y", w.n1:answer(with_key))
+  it("answers its lost proposals even if the new leader's log is shorter", function()
+    local w <close> = world.elected()
+    w:isolate "n1"
+    local requests = {}
+    for i = 1, 3 do
+      requests[i] = w.n1:submit("x", { timeout_ms = 60000 })
     end
-  )
+    local with_key = w.n1:submit("y", keyed "key")
+    w.n1:turn()
+    w:elect "n3"
+    w:heal "n1"
+    w:advance(300)
+    for _, request in ipairs(requests) do
+      assert.equal("unavailable", (w.n1:reply_to(request)))
+    end
+    assert.equal("ok done 1 y", w.n1:answer(with_key))
+  end)
 end)

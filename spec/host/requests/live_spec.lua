@@ -1,5 +1,5 @@
--- The minimum interval between the runs of a live query. The machine moves the clock by the cost
--- of each query.
+-- Tests the minimum interval between the runs of a live query. The state machine advances the clock
+-- by the cost of each query.
 local base = require "native.base"
 local world = require "host.world"
 
@@ -102,7 +102,7 @@ describe("live queries on a busy node", function()
     assert.is_true(#runs["100000"] >= 4, #runs["100000"])
   end)
 
-  it("neither starve commands nor a slow query, if too many fast ones are due", function()
+  it("starve neither commands nor a slow query if too many fast ones are due", function()
     local w <close>, runs = start()
     local names = many(200, 500)
     names[#names + 1] = "2000 slow"

@@ -1,4 +1,5 @@
--- Long commands and queries run in the background, while Raft goes on and other work gets its turn.
+-- Tests that long commands and queries run in the background, while Raft continues and other work
+-- is not starved.
 local world = require "host.world"
 
 local function busy(node) return node.machine.runs_in == "background" end
@@ -22,33 +23,30 @@ local function assert_calm(w, term)
 end
 
 describe("a long command", function()
-  it(
-    "costs no term: all nodes stay ready and commit the next commands, which wait for it",
-    function()
-      local w <close> = world.elected()
-      local before = w.n1.host:status()
-      local long = w.n1:submit("long", { timeout_ms = 60000 })
-      w:advance(200)
-      local after = w.n2:submit("after", { timeout_ms = 60000 })
-      w:advance(10000)
-      assert_calm(w, before.term)
-      for _, node in ipairs(w.nodes) do
-        local status = node.host:status()
-        assert.same(
-          { before.applied_index, before.state_hash, before.commit_index + 2 },
-          { status.applied_index, status.state_hash, status.commit_index }
-        )
-      end
-      finish(w, w.n1, w.n2, w.n3)
+  it("causes no election, and later commands are committed and wait for it", function()
+    local w <close> = world.elected()
+    local before = w.n1.host:status()
+    local long = w.n1:submit("long", { timeout_ms = 60000 })
+    w:advance(200)
+    local after = w.n2:submit("after", { timeout_ms = 60000 })
+    w:advance(10000)
+    assert_calm(w, before.term)
+    for _, node in ipairs(w.nodes) do
+      local status = node.host:status()
       assert.same(
-        { "ok done 1 long", "ok done 2 after" },
-        { w.n1:answer(long), w.n2:answer(after) }
+        { before.applied_index, before.state_hash, before.commit_index + 2 },
+        { status.applied_index, status.state_hash, status.commit_index }
       )
-      assert_calm(w, before.term)
     end
-  )
+    finish(w, w.n1, w.n2, w.n3)
+    assert.same(
+      { "ok done 1 long", "ok done 2 after" },
+      { w.n1:answer(long), w.n2:answer(after) }
+    )
+    assert_calm(w, before.term)
+  end)
 
-  it("lets the queries that have waited run before the next one", function()
+  it("lets waiting queries run before the next long command", function()
     local w <close> = world.lone()
     w.n1:submit "long 1"
     w.n1:submit "long 2"
@@ -60,7 +58,7 @@ describe("a long command", function()
     assert.is_true(busy(w.n1))
   end)
 
-  it("is no crash when the node stops meanwhile, and the next process applies it", function()
+  it("is not counted as a crash if the node stops, and is applied after the restart", function()
     local w <close> = world.lone()
     w.n1:submit "long"
     w:advance(100)
@@ -75,7 +73,7 @@ describe("a long command", function()
 end)
 
 describe("a long query", function()
-  it("costs no term, and is answered from the state at its start", function()
+  it("causes no election, and is answered from the state at its start", function()
     local w <close> = world.elected()
     local term, query = w.n1.term, w.n1:query "long"
     w:advance(100)
@@ -89,18 +87,15 @@ describe("a long query", function()
     )
   end)
 
-  it(
-    "runs once, and is answered, although the follower that has forwarded it repeats it",
-    function()
-      local w <close> = world.elected()
-      local query = w.n2:query "long"
-      w:advance(3500)
-      finish(w, w.n1)
-      assert.equal("ok answer 0 long", w.n2:answer(query))
-      w:advance(1200)
-      assert.equal(1, w.n1:counters().long_calls)
-    end
-  )
+  it("runs only once although the forwarding follower sends it again", function()
+    local w <close> = world.elected()
+    local query = w.n2:query "long"
+    w:advance(3500)
+    finish(w, w.n1)
+    assert.equal("ok answer 0 long", w.n2:answer(query))
+    w:advance(1200)
+    assert.equal(1, w.n1:counters().long_calls)
+  end)
 
   it("is interrupted at its request's timeout", function()
     local w <close> = world.lone()
@@ -127,29 +122,26 @@ describe("a long query", function()
     assert.is_nil(w.n1:answer(query))
   end)
 
-  it(
-    "lets waiting commands and short queries go before the next one, for a quarter of its time",
-    function()
-      local w <close> = world.lone()
-      local first, second = w.n1:query "long 1", w.n1:query "long 2"
-      w:advance(1000)
-      local command, short = w.n1:submit "c", w.n1:query "q"
-      w:advance(1000)
-      finish(w, w.n1)
-      assert.same(
-        { "ok answer 0 long 1", "ok done 1 c", "ok answer 1 q" },
-        { w.n1:answer(first), w.n1:answer(command), w.n1:answer(short) }
-      )
-      w:advance(490)
-      assert.equal("ok done 2 d", w.n1:request "d")
-      assert.is_false(busy(w.n1))
-      w:advance(20)
-      finish(w, w.n1)
-      assert.equal("ok answer 2 long 2", w.n1:answer(second))
-    end
-  )
+  it("yields to commands and short queries for a quarter of its duration afterwards", function()
+    local w <close> = world.lone()
+    local first, second = w.n1:query "long 1", w.n1:query "long 2"
+    w:advance(1000)
+    local command, short = w.n1:submit "c", w.n1:query "q"
+    w:advance(1000)
+    finish(w, w.n1)
+    assert.same(
+      { "ok answer 0 long 1", "ok done 1 c", "ok answer 1 q" },
+      { w.n1:answer(first), w.n1:answer(command), w.n1:answer(short) }
+    )
+    w:advance(490)
+    assert.equal("ok done 2 d", w.n1:request "d")
+    assert.is_false(busy(w.n1))
+    w:advance(20)
+    finish(w, w.n1)
+    assert.equal("ok answer 2 long 2", w.n1:answer(second))
+  end)
 
-  it("follows the last one at once if nothing else has waited", function()
+  it("starts right after the previous one if nothing else is waiting", function()
     local w <close> = world.lone()
     w.n1:query "long 1"
     w.n1:query "long 2"

@@ -1,13 +1,13 @@
--- Queries: one round for all queries of a turn, and never an answer older than an acknowledged
--- write.
+-- Tests queries. All queries of an event loop iteration share one confirmation round, and no answer
+-- is older than an acknowledged write.
 local world = require "host.world"
 
 local lone = world.lone
 
 local function cluster_with(settings) return world.cluster { settings = settings } end
 
-describe("queries of one turn", function()
-  it("share one round", function()
+describe("the queries of one event loop iteration", function()
+  it("share one confirmation round", function()
     local w <close> = world.elected()
     local before, request_ids = w.n1:counters(), {}
     for i = 1, 64 do
@@ -31,7 +31,7 @@ describe("queries of one turn", function()
     assert.are.equal("ok answer 0 q", w.n1:answer(t))
   end)
 
-  it("see every command that was acknowledged before", function()
+  it("see every command that was acknowledged earlier", function()
     local w <close> = world.elected()
     for i = 1, 5 do
       assert.is_truthy(w.n1:request("c" .. i):match "^ok")
@@ -41,7 +41,7 @@ describe("queries of one turn", function()
     end
   end)
 
-  it("wait until the state has applied what was committed when they were asked", function()
+  it("wait until everything that was committed before them has been applied", function()
     local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
     for i = 1, 10 do
@@ -50,12 +50,12 @@ describe("queries of one turn", function()
     w.n1.host:turn()
     w.n1:flush()
     local q = w.n1:query "q"
-    assert.is_true(w.n1.host:turn()) -- all ten are committed, and messages leave
+    assert.is_true(w.n1.host:turn()) -- All ten are committed, and messages are sent.
     assert.is_nil(w.n1:answer(q))
-    assert.is_true(w.n1.host:turn()) -- a slice of four is applied
+    assert.is_true(w.n1.host:turn()) -- A slice of four commands is applied.
     assert.are.equal(4, #w.n1.machine.commands)
     assert.is_nil(w.n1:answer(q))
-    -- another slice, between two turns for messages
+    -- Another slice follows, between two iterations that handle messages.
     for _ = 1, 3 do
       assert.is_true(w.n1.host:turn())
     end
@@ -65,8 +65,8 @@ describe("queries of one turn", function()
   end)
 end)
 
-describe("a leader of old", function()
-  it("does not answer a query from its state, however the query got there", function()
+describe("a deposed leader", function()
+  it("does not answer a query from its outdated state", function()
     local w <close> = world.elected()
     assert.is_truthy(w.n1:request "old")
     w:isolate "n1"
@@ -82,7 +82,7 @@ describe("a leader of old", function()
     assert.are.equal("ok answer 2 q", w.n1:answer(q))
   end)
 
-  it("says that no majority confirmed when the time is over", function()
+  it("answers a query with a timeout if no majority confirms it in time", function()
     local w <close> = world.elected()
     w:isolate "n1"
     local q = w.n1:query("q", { timeout_ms = 100 })
@@ -92,7 +92,7 @@ describe("a leader of old", function()
 end)
 
 describe("a stale query", function()
-  it("is answered at once, anywhere, from the state as it is", function()
+  it("is answered at once from the local state, even on an isolated node", function()
     local w <close> = world.elected()
     assert.is_truthy(w.n1:request "x")
     w:isolate "n3"
@@ -105,7 +105,7 @@ describe("a stale query", function()
     assert.are.equal(before.forwards, w.n3:counters().forwards)
   end)
 
-  it("waits for the app where it is not loaded yet", function()
+  it("waits until the app is loaded", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local q = w.n2:query("q", { stale = true })
@@ -121,7 +121,7 @@ describe("a stale query", function()
 end)
 
 describe("many queries", function()
-  it("are run in slices of a turn", function()
+  it("are spread over several event loop iterations by apply_slice_us", function()
     local w <close> = world.elected()
     w:kill "n1"
     w.n1:start { apply_slice_us = 100 }
@@ -150,8 +150,8 @@ describe("many queries", function()
   end)
 end)
 
-describe("the queries of a turn", function()
-  it("end with its time, those of a round as well as those of any state", function()
+describe("the queries of one event loop iteration", function()
+  it("stop when its time slice is used up, whether they are stale or confirmed", function()
     local w <close> = lone { apply_slice_us = 10 }
     local asked = 0
     w.n1.on_query = function()
@@ -164,7 +164,7 @@ describe("the queries of a turn", function()
     assert.same({ true, 1 }, { w.n1.host:turn(), asked })
   end)
 
-  it("without a limit are all answered in it", function()
+  it("are all answered in that iteration if there is no time slice", function()
     local w <close> = lone()
     local asked = 0
     w.n1.on_query = function()
@@ -178,36 +178,33 @@ describe("the queries of a turn", function()
   end)
 end)
 
-describe("a follower that may answer queries", function()
+describe("a follower with follower_reads", function()
   local function reader()
     local w = world.new { nodes = 3 }
     w.n2.options.settings = { follower_reads = 1 }
     return w
   end
 
-  it(
-    "answers them itself, from a state as new as the leader's, and passes commands on",
-    function()
-      local w <close> = reader()
-      w:bootstrap()
-      w:elect "n1"
-      w:advance(150)
-      local asked = {}
-      for _, node in ipairs(w.nodes) do
-        node.on_query = function(body) asked[#asked + 1] = node.id .. body end
-      end
-      assert.equal("ok done 1 x", w.n1:request "x")
-      local q = w.n2:query "q" -- n2 has not heard yet that x is committed
-      w.n2:turn()
-      assert.is_nil(w.n2:answer(q))
-      w:advance(150)
-      assert.equal("ok answer 1 q", w.n2:answer(q))
-      assert.equal("ok done 2 y", w.n2:request "y")
-      assert.same({ { "n2q" }, 1 }, { asked, w.n2:counters().forwards })
+  it("answers queries from an up-to-date local state, and forwards commands", function()
+    local w <close> = reader()
+    w:bootstrap()
+    w:elect "n1"
+    w:advance(150)
+    local asked = {}
+    for _, node in ipairs(w.nodes) do
+      node.on_query = function(body) asked[#asked + 1] = node.id .. body end
     end
-  )
+    assert.equal("ok done 1 x", w.n1:request "x")
+    local q = w.n2:query "q" -- n2 does not know yet that x is committed.
+    w.n2:turn()
+    assert.is_nil(w.n2:answer(q))
+    w:advance(150)
+    assert.equal("ok answer 1 q", w.n2:answer(q))
+    assert.equal("ok done 2 y", w.n2:request "y")
+    assert.same({ { "n2q" }, 1 }, { asked, w.n2:counters().forwards })
+  end)
 
-  it("passes them on where the app does not load here", function()
+  it("forwards queries if the app does not load on this node", function()
     local w <close> = reader()
     w.n2.on_load = function() return "it does not load here" end
     w:bootstrap()
@@ -219,7 +216,7 @@ describe("a follower that may answer queries", function()
     assert.equal(1, w.n2:counters().forwards)
   end)
 
-  it("asks nobody while it knows no leader", function()
+  it("starts no read while it knows no leader", function()
     local w <close> = reader()
     w:bootstrap()
     w:elect "n1"
@@ -237,27 +234,23 @@ describe("a follower that may answer queries", function()
   end)
 end)
 
-describe("a query that is content with the leader's lease", function()
-  it(
-    "is answered by it in the same turn, asking nobody; one that wants a majority's "
-      .. "confirmation waits for that",
-    function()
-      local w <close> = cluster_with { leases = 1 }
-      local before = w.n1:counters()
-      local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
-      w.n1:turn()
-      assert.same({ "ok answer 0 q", nil }, { w.n1:answer(q), w.n1:answer(r) })
-      local after = w.n1:counters()
-      assert.same(
-        { 2, 2 },
-        { after.reads - before.reads, after.read_rounds - before.read_rounds }
-      )
-      w:settle()
-      assert.equal("ok answer 0 r", w.n1:answer(r))
-    end
-  )
+describe("a query that accepts the leader's lease", function()
+  it("is answered at once, while an ordinary query waits for a majority", function()
+    local w <close> = cluster_with { leases = 1 }
+    local before = w.n1:counters()
+    local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
+    w.n1:turn()
+    assert.same({ "ok answer 0 q", nil }, { w.n1:answer(q), w.n1:answer(r) })
+    local after = w.n1:counters()
+    assert.same(
+      { 2, 2 },
+      { after.reads - before.reads, after.read_rounds - before.read_rounds }
+    )
+    w:settle()
+    assert.equal("ok answer 0 r", w.n1:answer(r))
+  end)
 
-  it("is one like any other where leases are off", function()
+  it("is confirmed like any other query if leases are off", function()
     local w <close> = cluster_with()
     local before = w.n1:counters()
     local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
@@ -272,7 +265,7 @@ describe("a query that is content with the leader's lease", function()
     assert.same({ "ok answer 0 q", "ok answer 0 r" }, { w.n1:answer(q), w.n1:answer(r) })
   end)
 
-  it("is so with a follower's leader, too", function()
+  it("is answered without a confirmation round when a follower forwards it", function()
     local w <close> = cluster_with { leases = 1 }
     local q = w.n2:query("q", { lease = true })
     w.n2:turn()
@@ -283,10 +276,10 @@ describe("a query that is content with the leader's lease", function()
   end)
 end)
 
-describe("a round of queries", function()
-  it("is not answered by another's answer, nor forgotten for it", function()
+describe("a confirmation round", function()
+  it("is neither completed nor lost when a lease query is answered", function()
     local w <close> = cluster_with { leases = 1 }
-    local q = w.n1:query "q" -- wants a majority's confirmation
+    local q = w.n1:query "q" -- This query needs a majority's confirmation.
     w.n1:turn()
     local r = w.n1:query("r", { lease = true })
     w.n1:turn()
@@ -298,7 +291,7 @@ describe("a round of queries", function()
     assert.same({ "ok answer 0 q", "ok answer 0 s" }, { w.n1:answer(q), w.n1:answer(s) })
   end)
 
-  it("ends well though nobody waits for its answer any more", function()
+  it("ends cleanly if its queries were cancelled or have timed out", function()
     local w <close> = cluster_with()
     w.n1.host:cancel(w.n1:query "q")
     local gone = w.n1:query "gone"
@@ -316,11 +309,11 @@ describe("a round of queries", function()
     assert.equal("ok answer 0 r", w.n1:answer(r))
   end)
 
-  it("is over once it is answered: the last of thousands costs what the first did", function()
+  it("is freed once it is answered, so thousands of rounds do not slow the node", function()
     local w <close> = world.lone()
     local before = w.n1:counters().read_rounds
     for _ = 1, 3000 do
-      -- were they kept, millions would be looked at: the runner of mutants counts that
+      -- If finished rounds were kept, millions would be scanned, which the mutant runner detects.
       local q = w.n1:query "q"
       w.n1.host:turn()
       assert.equal("ok answer 0 q", w.n1:answer(q))
@@ -328,7 +321,7 @@ describe("a round of queries", function()
     assert.equal(before + 3000, w.n1:counters().read_rounds)
   end)
 
-  it("is not run on a machine that has failed in the same turn", function()
+  it("runs no query on a state machine that has failed in the same iteration", function()
     for _, body in ipairs { "exhaust in a command", "exhaust in a query" } do
       local w <close> = world.lone()
       local asked = {}

@@ -1,5 +1,5 @@
--- Commands in sessions and under keys while leaders are lost: they are done once, and every retry
--- gets the same reply.
+-- Tests commands with sessions and idempotency keys while leaders are lost. Each command is applied
+-- once, and every retry gets the same reply.
 local base = require "native.base"
 local formats = require "native.formats"
 local sessions = require "native.sessions"
@@ -11,7 +11,7 @@ local function cluster(settings, nodes)
   return world.cluster { nodes = nodes, settings = settings }
 end
 
-local function lead(w, id) -- and everybody hears of it
+local function lead(w, id) -- Elects the node, and waits until all nodes know it.
   w:elect(id)
   w:advance(150)
 end
@@ -43,8 +43,8 @@ local function same_everywhere(w)
   end
 end
 
--- From now on what is forwarded is lost on its way, silently. The times (ms from now) at which it
--- was sent.
+-- Silently drops all forwarded requests from now on. Returns a list that collects the times at
+-- which they were sent, in milliseconds from now.
 local function lose_forwards(w)
   local deliver, started, sent = w.deliver, w.now, {}
   function w:deliver(packet)
@@ -55,15 +55,15 @@ local function lose_forwards(w)
   return sent
 end
 
--- A command forwarded by n2 to n1, which does it with the others; then n1 dies, before n2 hears of
--- it.
+-- n2 forwards a command to n1, which commits it and is killed before n2 gets the reply. Returns the
+-- request id.
 local function done_without_reply(w, options)
   local request_id = w.n2:submit("x", options)
   w.n2:turn()
   w:deliver_all(function(p) return p.kind == "forward" end)
   w.n1:turn()
   w.n1:flush()
-  for _ = 1, 4 do -- n3 acknowledges, n1 commits; n2 gets nothing but the entry
+  for _ = 1, 4 do -- n3 acknowledges and n1 commits. n2 receives only the entry.
     w:deliver_all(function(p) return p.kind == "message" and p.from ~= "n2" end)
     w.n2:turn()
     w.n2:flush()
@@ -76,7 +76,7 @@ local function done_without_reply(w, options)
 end
 
 describe("a command in a session", function()
-  it("has one effect where two nodes propose it at once: both get the one reply", function()
+  it("is applied once, with one reply, if it is sent through several nodes at once", function()
     local w <close> = cluster()
     local s = open(w, "n2")
     local a = w.n2:submit("x", { session = s, sequence = 1 })
@@ -93,7 +93,7 @@ describe("a command in a session", function()
     same_everywhere(w)
   end)
 
-  it("has one effect where a batch holds it several times, between others", function()
+  it("is applied once if a batch contains it several times among other commands", function()
     local w <close> = cluster()
     local s = open(w, "n1")
     local steps = w.n1:counters().propose_steps
@@ -123,23 +123,20 @@ describe("a command in a session", function()
     assert.are.equal(2, #w.n1.machine.commands)
   end)
 
-  it(
-    "that its client sends again, to another node after the leader died, gets the first reply",
-    function()
-      local w <close> = cluster()
-      local s = open(w, "n1")
-      assert.are.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = 1 }))
-      w:kill "n1"
-      lead(w, "n2")
-      local again = w.n3:submit("x", { session = s, sequence = 1 })
-      local other = w.n3:submit("y", { session = s, sequence = 2 })
-      w:settle()
-      assert.are.equal("ok done 1 x", w.n3:answer(again))
-      assert.are.equal("ok done 2 y", w.n3:answer(other))
-    end
-  )
+  it("gets its first reply when it is retried at another node after the leader died", function()
+    local w <close> = cluster()
+    local s = open(w, "n1")
+    assert.are.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = 1 }))
+    w:kill "n1"
+    lead(w, "n2")
+    local again = w.n3:submit("x", { session = s, sequence = 1 })
+    local other = w.n3:submit("y", { session = s, sequence = 2 })
+    w:settle()
+    assert.are.equal("ok done 1 x", w.n3:answer(again))
+    assert.are.equal("ok done 2 y", w.n3:answer(other))
+  end)
 
-  it("is known again after a restart from the log, on every node alike", function()
+  it("is recognized as a retry by a node that has restarted from its log", function()
     local w <close> = cluster()
     local s = open(w, "n1")
     w.n1:submit("x", { session = s, sequence = 1 })
@@ -164,14 +161,15 @@ describe("a command in a session", function()
     assert.are.equal(2, #w.n2.machine.commands)
   end)
 
-  it("is told that its session has expired, by every node at the same entry", function()
+  it("is rejected as expired by every node at the same entry", function()
     local w <close> = cluster { session_timeout_ms = 5000 }
     local s = open(w, "n1")
     w:pass(4999)
     local a = w.n1:submit("x", { session = s, sequence = 1 })
     w:settle()
     w:pass(5000)
-    assert.are.equal(1, w.n1.host:status().sessions.open) -- no entry, no time
+    -- The replicated clock advances only with entries.
+    assert.are.equal(1, w.n1.host:status().sessions.open)
     local plain = w.n1:submit "p"
     local late = w.n1:submit("y", { session = s, sequence = 2 })
     local retry = w.n3:submit("x", { session = s, sequence = 1 })
@@ -187,7 +185,7 @@ describe("a command in a session", function()
     same_everywhere(w)
   end)
 
-  it("is refused where session and sequence do not fit together", function()
+  it("is rejected if its session and sequence are not a valid combination", function()
     local w <close> = cluster(nil, 1)
     local s = open(w, "n1")
     for _, bad in ipairs {
@@ -208,7 +206,7 @@ describe("a command in a session", function()
 end)
 
 describe("a session", function()
-  it("is renewed and closed through any node", function()
+  it("can be renewed and closed through any node", function()
     local w <close> = cluster { session_timeout_ms = 5000, session_window = 7 }
     local s = open(w, "n2")
     w:pass(3000)
@@ -224,7 +222,7 @@ describe("a session", function()
     assert.are.equal(0, w.n1.host:status().sessions.open)
   end)
 
-  it("entry that does what this program does not know stops the node", function()
+  it("entry with an operation that this program does not know stops the node", function()
     local w <close> = cluster(nil, 1)
     w.n1:crash()
     local entries = w.n1.disk.entries
@@ -240,8 +238,8 @@ describe("a session", function()
   end)
 end)
 
-describe("the chain", function()
-  it("covers sessions and keys", function()
+describe("the chain hash", function()
+  it("covers the state of sessions and idempotency keys", function()
     local function chain(settings)
       local w <close> = cluster(settings, 1)
       w.n1:submit("x", keyed "key")
@@ -259,14 +257,14 @@ describe("the chain", function()
   end)
 end)
 
-describe("a command that was forwarded to a leader that was lost", function()
+describe("a command that was forwarded to a lost leader", function()
   for name, options_of in pairs {
     ["in a session"] = function(w)
       return { session = open(w, "n2"), sequence = 1, timeout_ms = 20000 }
     end,
     ["under a key"] = function() return keyed("key", 20000) end,
   } do
-    it("is sent again to the next one, " .. name .. ": done once, the first reply", function()
+    it("is retried at the next leader, " .. name .. ", and is applied once", function()
       local w <close> = cluster()
       local request_id = done_without_reply(w, options_of(w))
       lead(w, "n3")
@@ -277,16 +275,16 @@ describe("a command that was forwarded to a leader that was lost", function()
       for _, bytes in ipairs(w.n3.disk.entries) do
         if formats.entry_decode(bytes).type == 4 then commands = commands + 1 end
       end
-      assert.are.equal(2, commands) -- twice in the log
+      assert.are.equal(2, commands) -- The command is in the log twice.
     end)
 
-    it("is sent again where it was lost on the way, " .. name, function()
+    it("is retried if it was lost in transit, " .. name, function()
       local w <close> = cluster()
       local options = options_of(w)
       local before = w.n2:counters().forwards
       local request_id = w.n2:submit("x", options)
       w.n2:turn()
-      assert.are.equal(1, #w:take_forwards("n2")) -- and gone, silently
+      assert.are.equal(1, #w:take_forwards("n2")) -- It is lost silently.
       w:advance(999)
       assert.are.equal(0, #w:take_forwards("n2"))
       assert.is_nil(w.n2:answer(request_id))
@@ -295,19 +293,16 @@ describe("a command that was forwarded to a leader that was lost", function()
       assert.are.equal(2, w.n2:counters().forwards - before)
     end)
 
-    it(
-      "is sent again, twice as late each time, to a leader that does not answer, " .. name,
-      function()
-        local w <close> = cluster()
-        local options = options_of(w)
-        options.timeout_ms = 16000
-        local sent = lose_forwards(w)
-        local request_id = w.n2:submit("x", options)
-        w:advance(17000)
-        assert.are.same({ 0, 1000, 3000, 7000, 15000 }, sent)
-        assert.are.equal("timeout", w.n2:answer(request_id))
-      end
-    )
+    it("is retried with doubling delays while the leader is silent, " .. name, function()
+      local w <close> = cluster()
+      local options = options_of(w)
+      options.timeout_ms = 16000
+      local sent = lose_forwards(w)
+      local request_id = w.n2:submit("x", options)
+      w:advance(17000)
+      assert.are.same({ 0, 1000, 3000, 7000, 15000 }, sent)
+      assert.are.equal("timeout", w.n2:answer(request_id))
+    end)
   end
 
   it(
@@ -326,18 +321,19 @@ describe("a command that was forwarded to a leader that was lost", function()
       w:advance(5100)
       assert.are.equal("timeout", w.n2:answer(request_id))
       assert.are.equal("timeout", w.n2:answer(fresh))
-      assert.are.equal("unavailable", w.n2:answer(suspended)) -- never sent: certainly not done
+      -- This one was never sent, so it was definitely not applied.
+      assert.are.equal("unavailable", w.n2:answer(suspended))
     end
   )
 
-  it("is unknown where its session is gone when it is sent again", function()
+  it("has an unknown outcome if its session is closed before the retry arrives", function()
     local w <close> = cluster()
     local s = open(w, "n2")
     local request_id = done_without_reply(w, { session = s, sequence = 1, timeout_ms = 20000 })
     w.n2.host:status()
     lead(w, "n3")
     assert.are.equal("ok done 1 x", w.n2:answer(request_id))
-    -- this time the session is closed before the retry arrives
+    -- This time the session is closed before the retry arrives.
     local second = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 20000 })
     w.n2:turn()
     w:take_forwards("n2")
@@ -348,81 +344,78 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.is_truthy(w.n2.replies[second].body:find("session_expired", 1, true))
     local third = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 20000 })
     w:settle()
-    assert.are.equal("session_expired", w.n2:answer(third)) -- of this request it is certain
+    assert.are.equal("session_expired", w.n2:answer(third)) -- This request had no earlier attempt.
     assert.are.equal(1, #w.n3.machine.commands)
   end)
 
-  it("is not sent again under a key that may be forgotten by then", function()
+  it("is not retried once its idempotency key may have been forgotten", function()
     local w <close> = cluster { idempotency_min_ms = 3000 }
     local sent = lose_forwards(w)
     local request_id = w.n2:submit("x", keyed("key", 20000))
     w:advance(21000)
     assert.are.equal("timeout", w.n2:answer(request_id))
-    assert.are.same({ 0, 1000 }, sent) -- not at 3000: half of its time is over
-  end)
-
-  it(
-    "is not sent again under such a key where the leader refuses the second attempt, later",
-    function()
-      local w <close> = cluster { idempotency_min_ms = 3000 }
-      local sent = lose_forwards(w)
-      local request_id = w.n2:submit("x", keyed("key", 4000))
-      w:advance(1600)
-      assert.are.same({ 0, 1000 }, sent)
-      -- the way is free again, but the key may be forgotten before what is sent now gets there
-      w.deliver = nil
-      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "unavailable", "")
-      w:advance(3000)
-      assert.are.equal("timeout", w.n2:answer(request_id))
-      assert.are.equal(2, w.n2:counters().forwards)
-    end
-  )
-
-  it("tries on where the leader has no capacity for it, and only then", function()
-    local w <close> = cluster()
-    local s = open(w, "n2")
-    local sent = lose_forwards(w)
-    local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
-    w:advance(1100)
+    -- There is no retry at 3000, because half of the key's retention is over.
     assert.are.same({ 0, 1000 }, sent)
+  end)
+
+  it("is not retried after a late rejection once its key may have been forgotten", function()
+    local w <close> = cluster { idempotency_min_ms = 3000 }
+    local sent = lose_forwards(w)
+    local request_id = w.n2:submit("x", keyed("key", 4000))
+    w:advance(1600)
+    assert.are.same({ 0, 1000 }, sent)
+    -- The link works again, but the key may be forgotten before a new attempt arrives.
     w.deliver = nil
-    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "overloaded", "")
-    w.n2:turn()
-    assert.is_nil(w.n2:answer(request_id)) -- the first attempt may be done
-    w:advance(150)
-    assert.are.equal("ok done 1 y", w.n2:answer(request_id))
-    local fresh = w.n2:submit("z", { session = s, sequence = 3, timeout_ms = 4000 })
-    w.n2:turn()
-    w.n2.host:forward_reply(
-      w.n1:identity(),
-      w:take_forwards("n2")[1].request_id,
-      "overloaded",
-      ""
-    )
-    w.n2:turn()
-    assert.are.equal("overloaded", w.n2:answer(fresh)) -- nothing of it can have been done
+    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "unavailable", "")
+    w:advance(3000)
+    assert.are.equal("timeout", w.n2:answer(request_id))
+    assert.are.equal(2, w.n2:counters().forwards)
   end)
 
   it(
-    "is unknown where the app tells its second attempt to try again, "
-      .. "because the first may still be done",
+    "is retried after 'overloaded' only if an earlier attempt may have been applied",
     function()
-      for status, answer in pairs { [429] = "timeout", [409] = "rejected" } do
-        local w <close> = cluster()
-        local s = open(w, "n2")
-        local sent = lose_forwards(w)
-        local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
-        w:advance(1100)
-        assert.are.same({ 0, 1000 }, sent)
-        local refusal = base.pack { code = "no", status = status }
-        w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
-        w.n2:turn()
-        assert.are.equal(answer, w.n2:answer(request_id))
-      end
+      local w <close> = cluster()
+      local s = open(w, "n2")
+      local sent = lose_forwards(w)
+      local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
+      w:advance(1100)
+      assert.are.same({ 0, 1000 }, sent)
+      w.deliver = nil
+      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "overloaded", "")
+      w.n2:turn()
+      assert.is_nil(w.n2:answer(request_id)) -- The first attempt may have been applied.
+      w:advance(150)
+      assert.are.equal("ok done 1 y", w.n2:answer(request_id))
+      local fresh = w.n2:submit("z", { session = s, sequence = 3, timeout_ms = 4000 })
+      w.n2:turn()
+      w.n2.host:forward_reply(
+        w.n1:identity(),
+        w:take_forwards("n2")[1].request_id,
+        "overloaded",
+        ""
+      )
+      w.n2:turn()
+      assert.are.equal("overloaded", w.n2:answer(fresh)) -- This command had no earlier attempt.
     end
   )
 
-  it("is sent again when the leader lost sight of it", function()
+  it("has an unknown outcome if the app answers its retry with 'try again'", function()
+    for status, answer in pairs { [429] = "timeout", [409] = "rejected" } do
+      local w <close> = cluster()
+      local s = open(w, "n2")
+      local sent = lose_forwards(w)
+      local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
+      w:advance(1100)
+      assert.are.same({ 0, 1000 }, sent)
+      local refusal = base.pack { code = "no", status = status }
+      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
+      w.n2:turn()
+      assert.are.equal(answer, w.n2:answer(request_id))
+    end
+  end)
+
+  it("is retried if the leader answers that the outcome is unknown", function()
     local w <close> = cluster()
     local request_id =
       w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
@@ -434,7 +427,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.are.equal("ok done 1 x", w.n2:answer(request_id))
   end)
 
-  it("is unknown when its own node stops while it looks for another leader", function()
+  it("has an unknown outcome if its own node stops while it waits for a leader", function()
     local w <close> = cluster()
     local request_id =
       w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
@@ -458,13 +451,13 @@ describe("a command whose entry was superseded", function()
     end,
     ["under a key"] = function() return keyed("key", 60000) end,
   } do
-    it("goes to the next leader by itself, " .. name, function()
+    it("is sent to the next leader automatically, " .. name, function()
       local w <close> = cluster()
       local options = options_of(w)
       w:advance(150)
       local request_id = w.n1:submit("x", options)
-      w.n1:turn() -- proposed
-      w:take() -- and lost
+      w.n1:turn() -- n1 proposes the command,
+      w:take() -- but its messages are lost.
       w:isolate "n1"
       w:elect "n3"
       w:heal "n1"
@@ -476,9 +469,9 @@ describe("a command whose entry was superseded", function()
   end
 end)
 
-describe("a key", function()
+describe("an idempotency key", function()
   it(
-    "finds room after a pause of the minimum time, though no client has written meanwhile",
+    "is accepted at the byte limit after idempotency_min_ms, even in an idle cluster",
     function()
       local w <close> = cluster { idempotency_bytes_max = 1024, idempotency_min_ms = 1600 }
       local function send(key)
@@ -502,7 +495,7 @@ describe("a key", function()
     end
   )
 
-  it("is not a session to the app, and is forwarded as a key", function()
+  it("is forwarded as a key, and does not appear to the app as a session", function()
     local w <close> = cluster()
     local options = keyed "key"
     local request_id = w.n2:submit("x", options)
@@ -523,8 +516,8 @@ describe("a key", function()
 end)
 
 describe("a command with a term", function()
-  -- Submits a plain command, one in a session and one under a key. Returns a function that gives
-  -- their answers.
+  -- Submits a plain command, one in a session and one with an idempotency key. Returns a function
+  -- that returns their answers.
   local function submit_each(node, session, term)
     local request_ids = {}
     for i, options in ipairs { {}, { session = session, sequence = 1 }, keyed "key" } do
@@ -540,18 +533,18 @@ describe("a command with a term", function()
       }
     end
   end
-  local DONE, REFUSED =
+  local DONE, REJECTED =
     { "ok done 1 x", "ok done 2 x", "ok done 3 x" },
     { "not_leader", "not_leader", "not_leader" }
 
-  it("is done by the leader of that term, and is not forwarded to it", function()
+  it("is applied by the leader of that term, but is not forwarded to it", function()
     local w <close> = cluster()
     local s, term = open(w, "n1"), w.n1.host:status().term
-    assert.same(REFUSED, submit_each(w.n2, s, term)())
+    assert.same(REJECTED, submit_each(w.n2, s, term)())
     assert.same(DONE, submit_each(w.n1, s, term)())
   end)
 
-  it("is refused after a stale leader has appended it", function()
+  it("is rejected after a stale leader has appended it", function()
     local w <close> = cluster()
     local s = open(w, "n1")
     w:isolate "n1"
@@ -562,11 +555,11 @@ describe("a command with a term", function()
     end
     w:heal "n1"
     w:advance(300)
-    assert.same(REFUSED, answers())
+    assert.same(REJECTED, answers())
     assert.equal("ok done 4 y", w.n2:request "y")
   end)
 
-  it("is refused by a node that leads again in a later term", function()
+  it("is rejected by a node that is the leader again in a later term", function()
     local w <close> = cluster()
     local s, term = open(w, "n1"), w.n1.host:status().term
     for _, id in ipairs { "n2", "n1" } do
@@ -574,16 +567,16 @@ describe("a command with a term", function()
       w:advance(300)
     end
     assert.equal("leader", w.n1.host:status().role)
-    assert.same(REFUSED, submit_each(w.n1, s, term)())
+    assert.same(REJECTED, submit_each(w.n1, s, term)())
   end)
 
-  it("is refused if it has waited for the end of a transfer", function()
+  it("is rejected if it has waited for the end of a leadership transfer", function()
     local w <close> = cluster()
     local s = open(w, "n1")
     w.n1:admin("transfer", { id = "n2" })
     w.n1:turn()
     local answers = submit_each(w.n1, s, w.n1.host:status().term)
     w:advance(300)
-    assert.same(REFUSED, answers())
+    assert.same(REJECTED, answers())
   end)
 end)

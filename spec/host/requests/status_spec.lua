@@ -7,8 +7,8 @@ local done = members.done
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
-describe("status", function()
-  it("of an uninitialized node says that it is one", function()
+describe("the status", function()
+  it("of an uninitialized node has the role 'uninitialized' and no cluster", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     local s = w.n1.host:status()
@@ -20,7 +20,7 @@ describe("status", function()
     assert.are.equal(0, #w.n1.host:members())
   end)
 
-  it("has the chain of a term's first entry after that entry has left the memory", function()
+  it("has the chain hash of a term's first entry after that entry leaves the cache", function()
     local function terms(log_cache_bytes_max)
       local w <close> =
         world.elected { nodes = 3, settings = { log_cache_bytes_max = log_cache_bytes_max } }
@@ -33,7 +33,7 @@ describe("status", function()
     assert.are.same(terms(1 << 20)[#kept], kept[#kept])
   end)
 
-  it("names roles, indexes, the app and the leader", function()
+  it("reports roles, indexes, the app and the leader", function()
     local w <close> = world.elected { nodes = 3 }
     w.n1:submit "x"
     w:advance(150)
@@ -71,18 +71,18 @@ describe("status", function()
     )
     assert.are.equal(0, #follower.peers)
     assert.is_false(leader.disk_full)
-    -- nothing takes time in this world
+    -- Nothing takes time in this world.
     assert.same({ count = 2, p50_us = 0, p99_us = 0 }, leader.commit_latency)
     assert.equal(base.null, follower.commit_latency)
-    w:advance(10000) -- only of the last seconds
+    w:advance(10000) -- The latency covers only the last few seconds.
     assert.equal(base.null, w.n1.host:status().commit_latency)
     assert.is_true(leader.ready)
     assert.are.equal(w.n1.host:hello().incarnation, tonumber(leader.incarnation, 16))
   end)
 end)
 
-describe("members", function()
-  it("are the configuration's, with what the leader knows of each", function()
+describe("the list of members", function()
+  it("has the configuration's servers, and on the leader their progress", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     w:elect "n2"
@@ -97,12 +97,13 @@ describe("members", function()
     assert.is_true(listed[1].contact_ms < listed[3].contact_ms)
     local elsewhere = w.n1.host:members()
     assert.are.equal("leader", elsewhere[2].state)
-    assert.are.equal("userdata", type(elsewhere[2].match)) -- null: only the leader knows
+    -- The value is null, because only the leader knows it.
+    assert.are.equal("userdata", type(elsewhere[2].match))
   end)
 end)
 
-describe("a port", function()
-  it("that raises, raises in the call it was in", function()
+describe("an error in a port of the test world", function()
+  it("is raised by the host call that invoked the port", function()
     local w <close> = world.lone()
     w.n1.on_query = function() error "here" end
     w.n1:query "q"
@@ -111,7 +112,7 @@ describe("a port", function()
 end)
 
 describe("the status", function()
-  it("says when the leader was heard last, in milliseconds from 1 on", function()
+  it("reports the time since the last contact with the leader as at least 1 ms", function()
     local w <close> = world.cluster()
     w.n1:submit "x"
     w:settle()
@@ -124,7 +125,7 @@ describe("the status", function()
       { 1, 1, 1, 2, 45 },
       { contact(0), contact(999), contact(1999), contact(2000), contact(45678) }
     )
-    assert.equal(1, contact(-5)) -- a clock that goes back
+    assert.equal(1, contact(-5)) -- The clock goes backwards.
     assert.equal(0, w.n1.host:status().last_contact_ms)
   end)
 
@@ -145,7 +146,7 @@ describe("the status", function()
     assert.same({ "voter", "learner", "voter", "voter" }, roles)
   end)
 
-  it("is that of nobody where there is no cluster yet", function()
+  it("has no servers and no last contact before a cluster exists", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     local status = w.n1.host:status()
@@ -165,25 +166,22 @@ describe("the leader's list of members", function()
     return { list[1].heard, list[2].heard, list[3].heard }
   end
 
-  it(
-    "counts a server as heard for less than an election timeout, and not after it has lost entries",
-    function()
-      local w <close> = world.cluster()
-      w.n3:crash()
-      table.remove(w.n3.disk.entries)
-      w.n3:start()
-      w:connect_all()
-      w:advance(500)
-      w.n1:submit "x"
-      w:settle()
-      w:pass(999)
-      assert.same({ true, true, false }, heard(w))
-      w:pass(1)
-      assert.same({ true, false, false }, heard(w))
-    end
-  )
+  it("shows a server as heard for an election timeout, unless it has lost entries", function()
+    local w <close> = world.cluster()
+    w.n3:crash()
+    table.remove(w.n3.disk.entries)
+    w.n3:start()
+    w:connect_all()
+    w:advance(500)
+    w.n1:submit "x"
+    w:settle()
+    w:pass(999)
+    assert.same({ true, true, false }, heard(w))
+    w:pass(1)
+    assert.same({ true, false, false }, heard(w))
+  end)
 
-  it("shows the operator's labels, but not those of the program", function()
+  it("shows the operator's labels, but not internal ones", function()
     local w <close> = world.cluster()
     admin(w, "add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
     assert.is_nil(w.n1.host:members()[4].labels)

@@ -1,5 +1,5 @@
--- Stopping: the leader transfers leadership, new requests are refused, waiting ones are answered,
--- and the disk finishes.
+-- Tests stopping a node: the leader transfers leadership, new requests are rejected, waiting
+-- requests are answered, and pending writes complete.
 local base = require "native.base"
 local formats = require "native.formats"
 local wire = require "native.wire"
@@ -8,8 +8,7 @@ local world = require "host.world"
 local cluster = world.cluster
 local lone, restarted = world.lone, world.restarted
 
--- n1 is the only voter, n2 a learner: there is another server, and nobody to transfer leadership
--- to.
+-- Returns a cluster in which n1 is the only voter and n2 is a learner, so n1 has no successor.
 local function with_a_learner(settings)
   local w = world.new { nodes = 2, settings = settings }
   local made = { previous = 0, outgoing = {}, servers = {} }
@@ -33,7 +32,7 @@ local function with_a_learner(settings)
   return w
 end
 
--- Milliseconds from now until the node has stopped, which is less than `max`.
+-- Returns the milliseconds until the node has stopped. Raises an error after `max`.
 local function stops_after(w, node, max)
   for ms = 0, max do
     if node.stopped > 0 then return ms end
@@ -44,8 +43,8 @@ end
 
 local function cluster_with(settings) return world.cluster { settings = settings } end
 
-describe("stopping", function()
-  it("answers what is under way, refuses what is new, and ends once", function()
+describe("a stopping node", function()
+  it("answers pending requests, rejects new ones, and reports the stop once", function()
     local w <close> = world.cluster()
     local t = w.n1:submit "x"
     w.n1:turn()
@@ -65,7 +64,7 @@ describe("stopping", function()
     assert.are.equal(1, w.n1:logged "stopping")
   end)
 
-  it("waits for the disk, and only for so long", function()
+  it("waits for pending writes, but no longer than stop_timeout_ms", function()
     local w <close> = world.cluster { settings = { stop_timeout_ms = 1000 } }
     w.n2.held = true
     w.n1:submit "x"
@@ -91,7 +90,7 @@ describe("stopping", function()
     assert.are.equal(1, w.n3.stopped)
   end)
 
-  it("tells those whose command may be in the log that the outcome is unknown", function()
+  it("reports an unknown outcome for commands that may be in the log", function()
     local w <close> = world.cluster { settings = { stop_timeout_ms = 2000 } }
     w:isolate "n1"
     local t = w.n1:submit("x", { timeout_ms = 60000 })
@@ -109,7 +108,7 @@ describe("stopping", function()
     assert.are.equal(1, w.n1.stopped)
   end)
 
-  it("tells a follower's clients the same of what the leader has", function()
+  it("reports an unknown outcome for commands that it has forwarded", function()
     local w <close> = world.cluster { settings = { stop_timeout_ms = 2000 } }
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     local q = w.n2:query("q", { timeout_ms = 60000 })
@@ -122,7 +121,7 @@ describe("stopping", function()
     assert.are.equal(1, w.n2.stopped)
   end)
 
-  it("does not wait to hand leadership over when all others have ended", function()
+  it("does not wait for a successor if all other nodes have ended", function()
     local w <close> = world.cluster()
     w.n1.host:stop()
     w.n1:turn()
@@ -134,7 +133,7 @@ describe("stopping", function()
     assert.are.equal(1, w.n1.stopped)
   end)
 
-  it("refuses at once what was never proposed", function()
+  it("rejects at once a command that was never proposed", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
@@ -145,28 +144,25 @@ describe("stopping", function()
     assert.are.equal(1, w.n1.stopped)
   end)
 
-  it(
-    "of an uninitialized node is at once; while it stores its first configuration, after that",
-    function()
-      local w <close> = world.new { nodes = 2 }
-      w.n1:start()
-      w.n1.host:stop()
-      w.n1:turn()
-      assert.are.equal(1, w.n1.stopped)
-      w.n1:restart()
-      w.n2:start()
-      w:connect_all()
-      w.n1.host:stop()
-      w.n1:turn()
-      assert.are.equal(0, w.n1.stopped)
-      w.n1:flush()
-      w.n1:turn()
-      assert.are.equal(1, w.n1.stopped)
-      assert.are_not.equal(0, w.n1.disk.cluster)
-    end
-  )
+  it("that is uninitialized stops at once, or after storing its first configuration", function()
+    local w <close> = world.new { nodes = 2 }
+    w.n1:start()
+    w.n1.host:stop()
+    w.n1:turn()
+    assert.are.equal(1, w.n1.stopped)
+    w.n1:restart()
+    w.n2:start()
+    w:connect_all()
+    w.n1.host:stop()
+    w.n1:turn()
+    assert.are.equal(0, w.n1.stopped)
+    w.n1:flush()
+    w.n1:turn()
+    assert.are.equal(1, w.n1.stopped)
+    assert.are_not.equal(0, w.n1.disk.cluster)
+  end)
 
-  it("leaves a node that takes no part: it neither votes nor campaigns", function()
+  it("neither votes nor campaigns after it has stopped", function()
     local w <close> = world.cluster()
     w.n1.host:stop()
     w:settle()
@@ -176,7 +172,7 @@ describe("stopping", function()
     assert.is_true(w.n2.host:is_leader() or w.n3.host:is_leader())
   end)
 
-  it("gives every request's memory back", function()
+  it("frees the memory of every request", function()
     local before = world.host.blobs()
     do
       local w <close> = world.cluster()
@@ -192,7 +188,7 @@ end)
 
 describe("a leader that stops", function()
   it(
-    "looks for a successor for an election timeout, once a heartbeat, and goes without one then",
+    "looks for a successor once per heartbeat, and gives up after an election timeout",
     function()
       local w <close> = with_a_learner { stop_timeout_ms = 10000 }
       local began, steps = w.now, w.n1:counters().steps
@@ -213,14 +209,14 @@ describe("a leader that stops", function()
     end
   )
 
-  it("wakes for that by itself", function()
+  it("sets its own timer to end the search for a successor", function()
     local w <close> = with_a_learner { stop_timeout_ms = 10000 }
     w.n1.host:stop()
     local ms = stops_after(w, w.n1, 2000)
     assert.is_true(ms >= 1000 and ms <= 1100, ms .. " ms")
   end)
 
-  it("transfers leadership as soon as somebody is fit, though nobody was at first", function()
+  it("transfers leadership as soon as a follower becomes eligible", function()
     local w <close> = cluster()
     for _, id in ipairs { "n2", "n3" } do
       w:isolate(id)
@@ -237,7 +233,7 @@ describe("a leader that stops", function()
   end)
 
   it(
-    "has half of its time to answer and to transfer leadership, and the rest for its disk",
+    "spends half of its time on requests and the transfer, and the rest on its disk",
     function()
       local w <close> = with_a_learner { stop_timeout_ms = 500 }
       w.n1.held = true
@@ -257,37 +253,37 @@ describe("a leader that stops", function()
     end
   )
 
+  it("no longer steps its Raft core while it waits only for the disk", function()
+    local w <close> = with_a_learner { stop_timeout_ms = 500 }
+    w.n1.held = true
+    w.n1:submit("x", { timeout_ms = 60000 })
+    w.n1:turn()
+    w.n1.host:stop()
+    w:advance(250)
+    local steps = w.n1:counters().steps
+    w:advance(200)
+    w.n1:turn()
+    assert.equal(steps, w.n1:counters().steps)
+    w.n1:flush()
+    w.n1:turn()
+    assert.equal(1, w.n1.stopped)
+  end)
+
   it(
-    "leaves its core alone while its disk is busy, also if it was still looking for a successor",
+    "reports an unknown outcome for an unfinished transfer that an operator requested",
     function()
-      local w <close> = with_a_learner { stop_timeout_ms = 500 }
-      w.n1.held = true
-      w.n1:submit("x", { timeout_ms = 60000 })
+      local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
+      w:isolate "n3"
+      local t = w.n1:admin("transfer", { id = "n3" })
       w.n1:turn()
       w.n1.host:stop()
-      w:advance(250)
-      local steps = w.n1:counters().steps
-      w:advance(200)
-      w.n1:turn()
-      assert.equal(steps, w.n1:counters().steps)
-      w.n1:flush()
-      w.n1:turn()
+      w:advance(600)
       assert.equal(1, w.n1.stopped)
+      assert.equal("timeout", (w.n1:reply_to(t)))
     end
   )
 
-  it("cannot say how a transfer ends that an operator asked for before", function()
-    local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
-    w:isolate "n3"
-    local t = w.n1:admin("transfer", { id = "n3" })
-    w.n1:turn()
-    w.n1.host:stop()
-    w:advance(600)
-    assert.equal(1, w.n1.stopped)
-    assert.equal("timeout", (w.n1:reply_to(t)))
-  end)
-
-  it("tells the operator who leads now, if that is known by then", function()
+  it("reports the new leader for an operator's transfer that finishes in time", function()
     local w <close> = cluster()
     local t = w.n1:admin("transfer", { id = "n3" })
     w.n1:turn()
@@ -299,7 +295,7 @@ describe("a leader that stops", function()
   end)
 
   it(
-    "and gives up in the same turn has given up: it has not stopped, and hands nothing over",
+    "neither stops cleanly nor hands over after a fatal error in the same iteration",
     function()
       local w <close> = cluster()
       w.n1:submit "exhausts"
@@ -316,13 +312,14 @@ describe("a leader that stops", function()
         { 0, 0 },
         { w.n1.stopped, #w:take(function(p) return p.name == "timeout_now" end) }
       )
-      assert.is_true(w.n1:counters().steps <= steps + 2) -- what became durable, what was applied
+      -- one step for the durable write, and one for the applied entry
+      assert.is_true(w.n1:counters().steps <= steps + 2)
     end
   )
 end)
 
 describe("a follower that stops", function()
-  it("waits for the answers that are on their way, and only for those", function()
+  it("waits for the replies to its forwarded requests, and for nothing else", function()
     local w <close> = cluster()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     w.n2:turn()
@@ -334,11 +331,11 @@ describe("a follower that stops", function()
     assert.equal(1, w.n2.stopped)
     w.n3.host:stop()
     w.n3:turn()
-    -- at once: there is nothing to transfer leadership and nobody to answer
+    -- n3 has no leadership to transfer and no request to answer, so it stops at once.
     assert.equal(1, w.n3.stopped)
   end)
 
-  it("and gives up in the same turn has given up", function()
+  it("does not report a clean stop after a fatal error in the same iteration", function()
     local w <close> = cluster()
     w.n1:submit "exhausts"
     w.n1:turn()
@@ -367,8 +364,8 @@ describe("a follower that stops", function()
   end)
 end)
 
-describe("a node that has given up", function()
-  it("answers nobody, is not ready, and leaves its core alone", function()
+describe("a fatal error", function()
+  it("leaves a node that answers no request, is not ready, and does not step Raft", function()
     local w <close> = cluster()
     assert.is_true(w.n1.host:ready())
     w.n1:submit "x"
@@ -384,7 +381,7 @@ describe("a node that has given up", function()
     )
   end)
 
-  it("has done so for a configuration that a newer program wrote", function()
+  it("is raised for a configuration that a newer program wrote", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local newer, count = w.n1.disk.configuration:gsub("version\1", "version\2")
@@ -420,7 +417,7 @@ describe("a node that has given up", function()
     assert.equal("version", w.n1.fatal and w.n1.fatal.code)
   end)
 
-  it("ignores every call", function()
+  it("makes the host ignore every later call", function()
     local w <close> = cluster()
     w.n1:submit "x"
     w.n1:turn()
@@ -448,7 +445,7 @@ describe("a node that has given up", function()
       { steps, 0, "io_error" },
       { w.n1:counters().steps, w.n1.stopped, w.n1.fatal.code }
     )
-    -- One that gives up as it starts has them closed as well.
+    -- The same holds for a node that fails while it starts.
     local v <close> = world.new { nodes = 1 }
     v.n1:start { peers = {} }
     assert.equal("usage", v.n1.fatal.code)
@@ -456,7 +453,7 @@ describe("a node that has given up", function()
     assert.is_false(v.n1.host:turn())
   end)
 
-  it("sets no timer any more", function()
+  it("keeps the host from setting its timer again", function()
     local w <close> = cluster()
     w.n1:submit "x"
     w.n1:turn()
@@ -468,7 +465,7 @@ describe("a node that has given up", function()
 end)
 
 describe("a node that stops", function()
-  it("has only the time it was given at first, however often it is told", function()
+  it("does not extend its deadline when it is told to stop again", function()
     local w <close> = world.elected { nodes = 3, settings = { stop_timeout_ms = 1000 } }
     w:isolate "n1"
     w.n1:submit("x", { timeout_ms = 60000 })
@@ -483,13 +480,13 @@ describe("a node that stops", function()
     assert.equal(0, w.n1.timer)
   end)
 
-  it("does not tell its core of a full disk any more, nor of a log that was read", function()
+  it("no longer reports a full disk or a completed log read to its Raft core", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
     w.n1.host:stop()
     w.now = w.now + 600000
-    w.n1:turn() -- its core is left alone, a write is out
+    w.n1:turn() -- The Raft core is shut down, and a write is pending.
     local steps = w.n1:counters().steps
     assert.equal(0, w.n1.stopped)
     w.n1:refuse()
@@ -497,7 +494,7 @@ describe("a node that stops", function()
     assert.same({ steps, nil }, { w.n1:counters().steps, w.n1.fatal })
   end)
 
-  it("leads no more once its core is left alone, and is gone for any client", function()
+  it("is not the leader once its Raft core is shut down, and is silent when stopped", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
@@ -514,30 +511,27 @@ describe("a node that stops", function()
     assert.is_nil(w.n1:answer(late))
   end)
 
-  it(
-    "says so to any client, whatever is asked, and to those whose query is being confirmed",
-    function()
-      local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
-      w:isolate "n1"
-      local q = w.n1:query("q", { timeout_ms = 60000 })
-      w.n1:turn()
-      assert.is_false(w.n1.host:status().stopping)
-      w.n1.host:stop()
-      assert.is_true(w.n1.host:status().stopping)
-      local large = w.n1:submit(("x"):rep(20000000))
-      w.n1:turn()
-      assert.equal("shutting_down", w.n1:answer(large))
-      assert.is_nil(w.n1:answer(q))
-      w.now = w.now + 600000
-      w.n1:turn()
-      assert.equal("shutting_down", w.n1:answer(q))
-    end
-  )
+  it("answers shutting_down to any new request, and to unconfirmed queries", function()
+    local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
+    w:isolate "n1"
+    local q = w.n1:query("q", { timeout_ms = 60000 })
+    w.n1:turn()
+    assert.is_false(w.n1.host:status().stopping)
+    w.n1.host:stop()
+    assert.is_true(w.n1.host:status().stopping)
+    local large = w.n1:submit(("x"):rep(20000000))
+    w.n1:turn()
+    assert.equal("shutting_down", w.n1:answer(large))
+    assert.is_nil(w.n1:answer(q))
+    w.now = w.now + 600000
+    w.n1:turn()
+    assert.equal("shutting_down", w.n1:answer(q))
+  end)
 
-  it("brings no app into the cluster any more", function()
+  it("does not deploy its app to the cluster", function()
     local w <close> = world.new { nodes = 1 }
     w.n1:start()
-    for _ = 1, 10 do -- until the first entry of its term is durable
+    for _ = 1, 10 do -- Run until the first entry of its term is durable.
       w.n1.host:turn()
       w.n1:flush()
       if w.n1.host:status().last_index == 1 then break end
@@ -548,7 +542,7 @@ describe("a node that stops", function()
     assert.same({ 0, 1 }, { #w.n1.writes, w.n1.host:status().last_index })
   end)
 
-  it("waits for the log that it is reading", function()
+  it("waits for a pending read of the log", function()
     local w <close> = restarted(20)
     w.n1.host:stop()
     w.n1.host:turn()
@@ -558,7 +552,7 @@ describe("a node that stops", function()
     assert.equal(1, w.n1.stopped)
   end)
 
-  it("applies no more once its core is left alone", function()
+  it("applies no more entries once its Raft core is shut down", function()
     local w <close> = lone { apply_slice_us = 10, settings = { stop_timeout_ms = 1000 } }
     w.n1.on_apply = function() w.now = w.now + 10 end
     for i = 1, 5 do
@@ -579,7 +573,7 @@ describe("a node that stops", function()
 end)
 
 describe("a leader that begins to stop", function()
-  it("rejects at once a request that is waiting for a server to add", function()
+  it("rejects at once a request that waits for a new server to connect", function()
     local w <close> = world.new { nodes = 1, settings = { stop_timeout_ms = 100 } }
     w.n1:start()
     w:settle()
@@ -592,8 +586,8 @@ describe("a leader that begins to stop", function()
   end)
 end)
 
-describe("a leader whose time to stop is over", function()
-  it("tells who waits for another to lead that it may yet", function()
+describe("a leader whose stop timeout expires", function()
+  it("reports an unknown outcome for a pending leadership transfer", function()
     local w <close> = cluster_with { stop_timeout_ms = 1000 }
     w:isolate "n3"
     local t = w.n1:admin("transfer", { id = "n3" })
@@ -607,13 +601,14 @@ describe("a leader whose time to stop is over", function()
   end)
 end)
 
-describe("a node that ends while requests wait on it", function()
-  it("gives back what they brought", function()
+describe("a node that is freed while requests are waiting", function()
+  it("frees the memory of these requests", function()
     collectgarbage()
     local before = world.host.blobs()
     do
       local w <close> = world.new { nodes = 1 }
-      w.n1:start { peers = { "127.0.0.1:5001", "127.0.0.1:5002" } } -- uninitialized: nobody to ask
+      -- The node is uninitialized, so it has no leader to forward to.
+      w.n1:start { peers = { "127.0.0.1:5001", "127.0.0.1:5002" } }
       for i = 1, 40 do
         w.n1:submit(("x"):rep(i * 300))
       end

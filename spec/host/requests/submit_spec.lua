@@ -1,5 +1,5 @@
--- Admitting and routing requests: malformed requests, limits, and leaders that cannot take a
--- request now.
+-- Tests how requests are admitted and routed: malformed requests, limits, and leaders that cannot
+-- accept a request at the moment.
 local sessions = require "native.sessions"
 local world = require "host.world"
 
@@ -23,8 +23,8 @@ local function open(w, node)
   return require("native.base").unpack(w[node].replies[request_id].body).session
 end
 
-describe("a sequence", function()
-  it("that is none is refused on arrival, and costs no entry", function()
+describe("a sequence number", function()
+  it("that is not positive is rejected on arrival, without a log entry", function()
     local w <close> = cluster_with()
     local s = open(w, "n1")
     local proposals = w.n1:counters().proposals
@@ -35,7 +35,7 @@ describe("a sequence", function()
     assert.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = math.maxinteger }))
   end)
 
-  it("is whatever it is in the hash of a key, and in a query that has no use for it", function()
+  it("is not validated in the hash of an idempotency key, or in a query", function()
     local w <close> = cluster_with()
     local highest = 0
     for i = 1, 8 do
@@ -50,8 +50,9 @@ describe("a sequence", function()
   end)
 end)
 
-describe("a command under a key", function()
-  -- Forwarded by n2 to a leader that is silent from then on.
+describe("a command with an idempotency key", function()
+  -- Has n2 forward a command to the leader, and takes the packet off the wire. Returns the world,
+  -- the request id and the packet.
   local function asked(idempotency_ms, options)
     local w = cluster_with { idempotency_min_ms = idempotency_ms }
     local t = w.n2:submit("x", options or keyed "key")
@@ -59,45 +60,42 @@ describe("a command under a key", function()
     return w, t, w:take_forwards("n2")[1]
   end
 
-  it(
-    "is sent again until half of the time that keys are kept is over, not at that moment",
-    function()
-      for idempotency_ms, count in pairs { [2000] = 1, [2002] = 2 } do
-        local w <close> = (asked(idempotency_ms))
-        w.now = w.now + 1000000 -- an election timeout
-        w.n2:turn()
-        assert.equal(count, w.n2:counters().forwards)
-      end
+  it("is retried only before half of idempotency_min_ms has passed", function()
+    for idempotency_ms, count in pairs { [2000] = 1, [2002] = 2 } do
+      local w <close> = (asked(idempotency_ms))
+      w.now = w.now + 1000000 -- an election timeout
+      w.n2:turn()
+      assert.equal(count, w.n2:counters().forwards)
     end
-  )
+  end)
 
-  it("that is too old to be sent again waits on for its answer", function()
+  it("keeps waiting for its reply when it is too old to be retried", function()
     local world_of, t, packet = asked(2000)
     local w <close> = world_of
     w:advance(1500)
     assert.is_nil(w.n2:answer(t))
-    w:deliver(packet) -- slow
+    w:deliver(packet) -- The packet arrives late.
     w:settle()
     assert.equal("ok done 1 x", w.n2:answer(t))
     assert.equal(1, w.n2:counters().forwards)
   end)
 
-  it("has that limit; one in a session has none but its deadline", function()
+  it("has a retry limit that does not apply to a command in a session", function()
     local w <close> = cluster_with { idempotency_min_ms = 2000 }
     local s = open(w, "n2")
     w:settle()
     local before = w.n2:counters().forwards
     w.n2:submit("x", { session = s, sequence = 1, timeout_ms = 60000 })
-    for count, ms in ipairs { 0, 1000, 2000, 4000 } do -- twice as long each time
+    for count, ms in ipairs { 0, 1000, 2000, 4000 } do -- The delay doubles each time.
       w.now = w.now + ms * 1000
       w.n2:turn()
       assert.equal(before + count, w.n2:counters().forwards)
     end
   end)
 
-  it("is sent once by who does not know yet how long keys are kept", function()
+  it("is not retried by a node that does not know idempotency_min_ms yet", function()
     local w <close> = world.new { nodes = 3 }
-    w.n1.options.bundle = "" -- it leads, and has no app to bring
+    w.n1.options.bundle = "" -- n1 is the leader, and has no app to deploy.
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
@@ -113,43 +111,40 @@ describe("a command under a key", function()
   end)
 end)
 
-describe("a leader that has no capacity for more", function()
-  local large = ("x"):rep(2048 - 72) -- and an entry's header
+describe("a busy leader", function()
+  local large = ("x"):rep(2048 - 72) -- An entry's header adds 72 bytes.
 
-  it(
-    "tells a command that is new so, and keeps one that may have been done, until there is space",
-    function()
-      local w <close> = cluster_with { uncommitted_bytes_max = 4096 }
-      local s = open(w, "n2")
-      local perhaps = {}
-      for i = 1, 3 do
-        perhaps[i] = w.n2:submit(large, { session = s, sequence = i, timeout_ms = 60000 })
-      end
-      w.n2:turn()
-      assert.equal(3, #w:take_forwards("n2")) -- n1 may have done them: nobody knows
-      w:kill "n1"
-      local deliver = w.deliver
-      function w:deliver(packet) -- n3 is cut off as soon as n2 has proposed a command.
-        if w.n2.host:status().uncommitted_bytes >= 2048 then w:isolate "n3" end
-        return deliver(self, packet)
-      end
-      w:elect "n2"
-      w.deliver = deliver
-      local new = w.n2:submit(large, { session = s, sequence = 4 })
-      w:advance(600)
-      assert.equal("overloaded", w.n2:answer(new))
-      for i = 1, 3 do
-        assert.is_nil(w.n2:answer(perhaps[i]))
-      end
-      w:heal "n3"
-      w:advance(300)
-      for i = 1, 3 do
-        assert.equal(("ok done %d %s"):format(i, large), w.n2:answer(perhaps[i]))
-      end
+  it("rejects a new command at its limit, but keeps one that may have been applied", function()
+    local w <close> = cluster_with { uncommitted_bytes_max = 4096 }
+    local s = open(w, "n2")
+    local perhaps = {}
+    for i = 1, 3 do
+      perhaps[i] = w.n2:submit(large, { session = s, sequence = i, timeout_ms = 60000 })
     end
-  )
+    w.n2:turn()
+    assert.equal(3, #w:take_forwards("n2")) -- n2 cannot know whether n1 has proposed them.
+    w:kill "n1"
+    local deliver = w.deliver
+    function w:deliver(packet) -- n3 is cut off as soon as n2 has proposed a command.
+      if w.n2.host:status().uncommitted_bytes >= 2048 then w:isolate "n3" end
+      return deliver(self, packet)
+    end
+    w:elect "n2"
+    w.deliver = deliver
+    local new = w.n2:submit(large, { session = s, sequence = 4 })
+    w:advance(600)
+    assert.equal("overloaded", w.n2:answer(new))
+    for i = 1, 3 do
+      assert.is_nil(w.n2:answer(perhaps[i]))
+    end
+    w:heal "n3"
+    w:advance(300)
+    for i = 1, 3 do
+      assert.equal(("ok done %d %s"):format(i, large), w.n2:answer(perhaps[i]))
+    end
+  end)
 
-  it("takes sixty-four commands of a turn in one step", function()
+  it("proposes 64 commands of one event loop iteration in one step", function()
     local w <close> = cluster_with()
     local before = w.n1:counters()
     for i = 1, 64 do
@@ -167,7 +162,7 @@ describe("a leader that has no capacity for more", function()
 end)
 
 describe("a leader that transfers leadership", function()
-  it("counts what it does not take as proposed nowhere", function()
+  it("does not propose or count a command until the transfer has failed", function()
     local w <close> = cluster_with()
     w:isolate "n3"
     local transfer = w.n1:admin("transfer", { id = "n3" })
@@ -181,15 +176,15 @@ describe("a leader that transfers leadership", function()
       { after.proposals, after.propose_steps }
     )
     assert.is_nil(w.n1:answer(t))
-    w:advance(2000) -- n3 does not take over: n1 leads on
+    w:advance(2000) -- n3 does not take over, so n1 stays the leader.
     assert.equal("unavailable", (w.n1:reply_to(transfer)))
     assert.equal("ok done 1 x", w.n1:answer(t))
     assert.equal(before.proposals + 1, w.n1:counters().proposals)
   end)
 end)
 
-describe("a limit", function()
-  local half = ("x"):rep(2048 - 72) -- and an entry's header
+describe("the limit", function()
+  local half = ("x"):rep(2048 - 72) -- An entry's header adds 72 bytes.
   local function names(w, request_id, limit)
     local _, err = w.n1:reply_to(request_id)
     assert.truthy(err.message:find(limit, 1, true), err.message)
@@ -197,26 +192,29 @@ describe("a limit", function()
 
   local function with(settings) return world.cluster { nodes = 3, settings = settings } end
 
-  it("of what waits, or is uncommitted, keeps out commands, and no operator", function()
-    for _, settings in ipairs { { waiting_requests_max = 2 }, { uncommitted_bytes_max = 4096 } } do
-      local w <close> = with(settings)
-      w:isolate "n2"
-      w:isolate "n3"
-      for _ = 1, 2 do
-        w.n1:submit(half)
-        w.n1:turn()
+  it(
+    "on waiting requests or uncommitted bytes rejects commands, but no admin request",
+    function()
+      for _, settings in ipairs { { waiting_requests_max = 2 }, { uncommitted_bytes_max = 4096 } } do
+        local w <close> = with(settings)
+        w:isolate "n2"
+        w:isolate "n3"
+        for _ = 1, 2 do
+          w.n1:submit(half)
+          w.n1:turn()
+        end
+        local crowd, order =
+          w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
+        w:advance(600)
+        assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
+        w:heal "n2"
+        w:advance(500)
+        assert.equal("ok", (w.n1:reply_to(order)))
       end
-      local crowd, order =
-        w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
-      w:advance(600)
-      assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
-      w:heal "n2"
-      w:advance(500)
-      assert.equal("ok", (w.n1:reply_to(order)))
     end
-  end)
+  )
 
-  it("of uncommitted bytes is met by what fills it to the byte", function()
+  it("on uncommitted bytes admits commands that fill it exactly, and no more", function()
     local w <close> = with { uncommitted_bytes_max = 4096 }
     local function wait_in_vain()
       w:pass(500)
@@ -249,7 +247,7 @@ describe("a limit", function()
     )
   end)
 
-  it("of waiting bytes is met by what fills it to the byte", function()
+  it("on waiting bytes admits requests that fill it exactly, and no more", function()
     local w <close> = world.new { nodes = 3, settings = { client_memory_max = 65536 } }
     w:bootstrap()
     local a, b = w.n1:submit(("x"):rep(60000)), w.n1:submit(("x"):rep(5536))
@@ -260,7 +258,7 @@ describe("a limit", function()
     assert.same({ 2, 65536 }, { w.n1.host:status().waiting, w.n1.host:status().waiting_bytes })
   end)
 
-  it("of an entry's bytes is met by what fills it to the byte", function()
+  it("on an entry's size admits a command of exactly that size, and no larger one", function()
     local w <close> = with { entry_bytes_max = 1024 }
     local a, b = w.n1:submit(("x"):rep(1024)), w.n1:submit(("x"):rep(1025))
     w:settle()
@@ -272,8 +270,8 @@ describe("a limit", function()
   end)
 end)
 
-describe("what is not known", function()
-  it("is cancelled, lost or answered without harm", function()
+describe("the host", function()
+  it("ignores a cancellation, a lost peer or a reply that names an unknown id", function()
     local w <close> = cluster()
     w.n1.host:cancel(987654321)
     w.n1.host:peer_lost "n77"
@@ -281,7 +279,7 @@ describe("what is not known", function()
     assert.is_nil(w.n1.fatal)
   end)
 
-  it("is not believed: a message in another's name", function()
+  it("ignores a Raft message whose sender does not match the connection", function()
     local w <close> = cluster()
     w.n3:submit "x"
     w:elect "n1"
@@ -290,7 +288,7 @@ describe("what is not known", function()
     w.n1:turn()
     local packet = w:take(function(p) return p.kind == "message" and p.to == "n2" end)[1]
     local steps = w.n2:counters().steps
-    w.n2.host:receive(w.n3:identity(), packet.frame) -- n1's words over n3's connection
+    w.n2.host:receive(w.n3:identity(), packet.frame) -- n1's message arrives on n3's connection.
     assert.equal(steps, w.n2:counters().steps)
     w.n2.host:receive(w.n1:identity(), packet.frame)
     assert.equal(steps + 1, w.n2:counters().steps)

@@ -1,8 +1,8 @@
--- What the transport reports about peers reaches the core.
+-- Tests that the transport's reports about peers reach the Raft core.
 local world = require "host.world"
 
 describe("a peer that refuses connections", function()
-  it("is replaced at once if it led", function()
+  it("is replaced at once if it was the leader", function()
     local w <close> = world.cluster()
     w:kill "n1"
     for _, id in ipairs { "n3", "n1", "" } do
@@ -13,7 +13,7 @@ describe("a peer that refuses connections", function()
     assert.same({ "leader", 1 }, { w.n2.role, w.n2:logged "refuses connections" })
   end)
 
-  it("is nothing to a node that stops, or has stopped", function()
+  it("is ignored by a node that is stopping or has stopped", function()
     local w <close> = world.cluster()
     w.n2.held = true
     w.n1:request "x"
@@ -28,8 +28,8 @@ describe("a peer that refuses connections", function()
   end)
 end)
 
-describe("a peer that is reached", function()
-  it("hears from the leader at once", function()
+describe("a peer that has just been connected", function()
+  it("gets a message from the leader at once", function()
     local w <close> = world.cluster()
     w.n2:restart()
     w:connect_all()

@@ -1,14 +1,15 @@
--- How long idempotency keys are kept, and that millions of them cost little memory and no long
--- step.
+-- Tests how long idempotency keys are kept, and that large numbers of keys need little memory and
+-- cause no long pause.
 local base = require "native.base"
 local expect = require "support.expect"
 local sessions = require "native.sessions"
 
 local SECOND, MINUTE, DAY, MIB = 1000, 60000, 86400000, 1 << 20
 local REPLY = base.pack { revision = 1000000 }
-local COST = 47 + #REPLY -- of one key
+local COST = 47 + #REPLY -- the bytes that one key counts for
 
--- Keys with a clock. They are numbered from 0 in the order in which they are sent.
+-- A store of idempotency keys with its own clock. Keys are numbered from 0 in the order in which
+-- they are sent.
 local store = {}
 store.__index = store
 
@@ -30,7 +31,7 @@ function store:wait(ms, step_ms)
   end
 end
 
--- Sends new keys. Returns how many were taken.
+-- Sends new keys. Returns how many were accepted.
 function store:send(count, reply)
   local ran = self.s:fill { from = self.sent, count = count, reply = reply or REPLY }
   self.sent = self.sent + count
@@ -45,7 +46,7 @@ end
 function store:count() return self.s:figures().keys end
 
 describe("idempotency keys", function()
-  it("are kept for a day while there is room", function()
+  it("are kept for a day while there is free space", function()
     local keys = new()
     keys:send(3)
     keys:wait(DAY - 10 * SECOND, 10 * SECOND)
@@ -57,7 +58,7 @@ describe("idempotency keys", function()
     assert.same({ 0, 0 }, { keys:count(), keys.s:keys().reach_ms })
   end)
 
-  it("make room for new ones, oldest first, but only after their minimum", function()
+  it("are evicted for new keys, oldest first, but only after idempotency_min_ms", function()
     local keys = new { idempotency_bytes_max = 1000 * COST }
     keys:send(600)
     keys:wait(MINUTE)
@@ -69,22 +70,25 @@ describe("idempotency keys", function()
     assert.same({ 500, 400 }, { keys:send(501), keys:retry(600, 400) })
   end)
 
-  -- A hundredth of the rate in a hundredth of the room.
-  it("come at 5,000 a second for ever with the defaults, and draw no warning", function()
-    local room = base.settings {}.idempotency_bytes_max // 100
-    local keys = new { idempotency_bytes_max = room }
-    for second = 1, 30 * 60 do
-      keys:wait(SECOND)
-      assert.equal(50, keys:send(50))
-      assert.equal(math.min(second, 300) * 50 * COST, keys.s:keys().promised_bytes)
+  -- The test uses a hundredth of the rate and a hundredth of the capacity.
+  it(
+    "can arrive at 5,000 per second indefinitely with the defaults, without a warning",
+    function()
+      local capacity = base.settings {}.idempotency_bytes_max // 100
+      local keys = new { idempotency_bytes_max = capacity }
+      for second = 1, 30 * 60 do
+        keys:wait(SECOND)
+        assert.equal(50, keys:send(50))
+        assert.equal(math.min(second, 300) * 50 * COST, keys.s:keys().promised_bytes)
+      end
+      assert.is_true(keys.s:keys().promised_bytes < 0.6 * capacity)
+      assert.equal(capacity // COST, keys:count())
+      assert.equal(capacity // COST // 50, keys.s:keys().reach_ms // SECOND)
+      assert.equal(keys:count(), keys:retry(keys.sent - keys:count(), keys:count()))
     end
-    assert.is_true(keys.s:keys().promised_bytes < 0.6 * room)
-    assert.equal(room // COST, keys:count())
-    assert.equal(room // COST // 50, keys.s:keys().reach_ms // SECOND)
-    assert.equal(keys:count(), keys:retry(keys.sent - keys:count(), keys:count()))
-  end)
+  )
 
-  it("take no more in a snapshot and in the index than they count", function()
+  it("take no more space in a snapshot and the index than they are counted for", function()
     local keys = new()
     keys:send(200000)
     assert.equal(200000 * COST, keys.s:figures().key_bytes)
@@ -127,9 +131,9 @@ describe("idempotency keys", function()
   end)
 end)
 
-describe("a lowered setting", function()
+describe("lowering", function()
   it(
-    "of bytes forgets no key within its minimum, and refuses new keys until there is room",
+    "idempotency_bytes_max forgets no key early, and rejects new keys until they fit",
     function()
       local keys = new()
       keys:send(100)
@@ -141,7 +145,7 @@ describe("a lowered setting", function()
     end
   )
 
-  it("of the longest time forgets no key within its minimum", function()
+  it("idempotency_max_ms forgets no key before idempotency_min_ms", function()
     local keys = new { idempotency_max_ms = SECOND }
     keys:send(1)
     keys:wait(5 * MINUTE - SECOND)
@@ -150,7 +154,7 @@ describe("a lowered setting", function()
     assert.equal(0, keys:count())
   end)
 
-  it("of the minimum comes into force after the old minimum, or after five minutes", function()
+  it("idempotency_min_ms takes effect after the old value, or five minutes at most", function()
     local lowered = { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = SECOND }
     for old_ms, grace_ms in pairs { [MINUTE] = MINUTE, [DAY] = 5 * MINUTE } do
       local keys = new { idempotency_min_ms = old_ms, idempotency_max_ms = SECOND }
@@ -168,8 +172,8 @@ describe("a lowered setting", function()
   end)
 end)
 
-describe("the bytes of keys", function()
-  local REJECTED = 1 -- the number of the error
+describe("the encoding of idempotency keys", function()
+  local REJECTED = 1 -- the error's code
   local RECORD = ("n"):rep(16) .. ("\0"):rep(14) .. "\1r"
   local BLOCK = ("\0"):rep(8) .. RECORD
 
@@ -180,7 +184,7 @@ describe("the bytes of keys", function()
     )
   end
 
-  it("have this record for a key", function()
+  it("has a frozen record format", function()
     local s = sessions.new()
     s:advance(7)
     s:command {
@@ -197,7 +201,7 @@ describe("the bytes of keys", function()
     assert.equal(("\0"):rep(8) .. name .. rest, base.unpack(s:encode()).key_head:sub(81))
   end)
 
-  it("must have blocks that lead from the oldest key to the newest", function()
+  it("is rejected unless its blocks cover all keys from the oldest to the newest", function()
     assert.is_truthy(decode(0, 64, BLOCK, { [0] = BLOCK }))
     for _, case in ipairs {
       { 0, 65, BLOCK, { [0] = BLOCK } },
@@ -214,7 +218,7 @@ describe("the bytes of keys", function()
     end
   end)
 
-  it("that are forged within a full block are forgotten like an old key", function()
+  it("tolerates a forged record in a full block, and forgets it like an old key", function()
     local s = assert(decode(0, 64, BLOCK, { [0] = BLOCK:sub(1, -3) .. "\xFFr" }))
     assert.equal(1, (s:fill { from = 1, count = 1, reply = "r" }))
     assert.is_true(s:keys().reach_ms < DAY)

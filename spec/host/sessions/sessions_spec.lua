@@ -1,16 +1,16 @@
--- Exactly once: the rules of sessions and keys, without a host. requests/retry_spec.lua has hosts
--- that lose leaders.
+-- Tests the rules of sessions and idempotency keys (exactly-once execution) without a host.
+-- requests/retry_spec.lua tests them with hosts that lose their leaders.
 local base = require "native.base"
 local expect = require "support.expect"
 local sessions = require "native.sessions"
 
 local SECOND = 1000
 local OPEN, CLOSE = sessions.body "open", sessions.body "close"
--- What counts beside the replies' own bytes (sessions.h).
+-- The bytes that are counted in addition to the replies themselves (sessions.h).
 local SESSION, REPLY, KEY = 256, 64, 47
-local NO_KEYS = "\xD9\x50" .. ("\0"):rep(80) -- the head of keys that were never used (keys.c)
+local NO_KEYS = "\xD9\x50" .. ("\0"):rep(80) -- the header of an unused key store (keys.c)
 
--- Sessions at a clock, with the settings given and small limits.
+-- Returns new sessions with these settings, at a clock of 1,000 seconds.
 local function machine(settings)
   local s = sessions.new(settings)
   s:advance(1000 * SECOND)
@@ -23,7 +23,7 @@ local function open(s, index)
   return base.unpack(reply)
 end
 
--- "ok reply" where it was run, "ok reply again" where it was answered from what is kept.
+-- Returns "ok REPLY" if the command ran, and "ok REPLY again" if its stored reply was returned.
 local function command(s, session, sequence, body, reply, code)
   local c, r, ran = s:command {
     session = session,
@@ -51,7 +51,7 @@ end
 
 local function try_open(s, index) return (s:session { index = index, body = OPEN }) end
 
--- "ok" where it was run, "ok again" where it was answered from what is kept; else the code.
+-- Returns "ok" if the command ran, "ok again" if its stored reply was returned, or the error code.
 local function command_code(s, session, sequence, reply)
   local code, _, ran =
     s:command { session = session, sequence = sequence, body = "b", reply = reply or "r" }
@@ -71,13 +71,13 @@ local function keyed_code(s, text, reply)
 end
 
 describe("a session", function()
-  it("is asked for in these bytes", function()
+  it("is opened, renewed and closed by requests in a frozen format", function()
     assert.are.equal("\x91\xA4open", sessions.body "open")
     assert.are.equal("\x92\xA5renew\xCC\x80", sessions.body("renew", 128))
     assert.are.equal("\x91\xA5close", sessions.body "close")
   end)
 
-  it("is named after its entry, and says how long it lives and how much it keeps", function()
+  it("has its entry's index as its id, and reports its timeout and its window", function()
     local s = machine { session_timeout_ms = 5000, session_window = 9 }
     assert.are.same(
       { session = 17, timeout_ms = 5000, window = 9, expires_ms = 1005 * SECOND },
@@ -86,7 +86,7 @@ describe("a session", function()
     assert.are.same({ open = 1, bytes = 256, keys = 0, key_bytes = 0 }, s:figures())
   end)
 
-  it("runs a sequence once: again it is answered with the same bytes and code", function()
+  it("runs a sequence once, and answers a retry with the same reply and code", function()
     local s = machine()
     open(s, 3)
     assert.are.equal("ok r1", command(s, 3, 1))
@@ -96,7 +96,7 @@ describe("a session", function()
     assert.are.equal("ok  again", (command(s, 3, 3, "b3", "") and command(s, 3, 3, "b3", "x")))
   end)
 
-  it("keeps sessions apart, and commands without one alone", function()
+  it("does not affect other sessions, or commands without a session", function()
     local s = machine()
     open(s, 3)
     open(s, 4)
@@ -106,10 +106,10 @@ describe("a session", function()
     assert.are.equal("ok d", command(s, 0, 0, "b", "d"))
   end)
 
-  it("takes sequences in any order within its window, and no older ones", function()
+  it("accepts sequences in any order within its window, but no older ones", function()
     local s = machine { session_window = 4 }
     open(s, 3)
-    assert.are.equal("ok r6", command(s, 3, 6)) -- 2 is forgotten, unused
+    assert.are.equal("ok r6", command(s, 3, 6)) -- Sequence 2 leaves the window without being used.
     assert.are.equal("sequence_too_old", command(s, 3, 2))
     assert.are.equal("ok r3", command(s, 3, 3))
     assert.are.equal("ok r5", command(s, 3, 5))
@@ -123,7 +123,7 @@ describe("a session", function()
     assert.are.equal(256 + 64 * 2 + #"r1000" + #"r997", s:figures().bytes)
   end)
 
-  it("refuses a sequence that was used for another command", function()
+  it("rejects a sequence that was used for another command", function()
     local s = machine()
     open(s, 3)
     command(s, 3, 1, "put a")
@@ -131,7 +131,7 @@ describe("a session", function()
     assert.are.equal("ok r1 again", command(s, 3, 1, "put a"))
   end)
 
-  it("refuses sequences that are none", function()
+  it("rejects a sequence that is not positive", function()
     local s = machine()
     open(s, 3)
     for _, sequence in ipairs { 0, -1, math.mininteger } do
@@ -141,7 +141,7 @@ describe("a session", function()
     assert.are.equal("ok r" .. math.maxinteger .. " again", command(s, 3, math.maxinteger))
   end)
 
-  it("that was never opened, or was closed, is refused", function()
+  it("rejects commands if it was never opened or has been closed", function()
     local s = machine()
     assert.are.equal("session_expired", command(s, 3, 1))
     open(s, 3)
@@ -162,29 +162,23 @@ describe("a session", function()
     assert.are.same({ open = 0, bytes = 0, keys = 0, key_bytes = 0 }, s:figures())
   end)
 
-  it(
-    "expires at the first entry whose clock is its timeout after its last use, not one before",
-    function()
-      local s = machine { session_timeout_ms = 10 * SECOND }
-      open(s, 3)
-      s:advance(1000 * SECOND + 9999)
-      assert.are.equal("ok r1", command(s, 3, 1)) -- and is renewed by it
-      s:advance(1000 * SECOND + 9999 + 9999)
-      assert.are.equal("ok r1 again", command(s, 3, 1)) -- a retry renews it, too
-      s:advance(1000 * SECOND + 3 * 9999)
-      assert.are.equal("bad_request", command(s, 3, 0)) -- and a mistake
-      s:advance(1000 * SECOND + 4 * 9999)
-      assert.are.equal(
-        "ok",
-        (s:session { index = 9, session = 3, body = sessions.body "renew" })
-      )
-      s:advance(1000 * SECOND + 4 * 9999 + 10000)
-      assert.are.equal(0, s:figures().open)
-      assert.are.equal("session_expired", command(s, 3, 1))
-    end
-  )
+  it("expires at the first entry that is a full timeout after its last use", function()
+    local s = machine { session_timeout_ms = 10 * SECOND }
+    open(s, 3)
+    s:advance(1000 * SECOND + 9999)
+    assert.are.equal("ok r1", command(s, 3, 1)) -- The command renews the session.
+    s:advance(1000 * SECOND + 9999 + 9999)
+    assert.are.equal("ok r1 again", command(s, 3, 1)) -- A retry renews it too.
+    s:advance(1000 * SECOND + 3 * 9999)
+    assert.are.equal("bad_request", command(s, 3, 0)) -- So does an invalid command.
+    s:advance(1000 * SECOND + 4 * 9999)
+    assert.are.equal("ok", (s:session { index = 9, session = 3, body = sessions.body "renew" }))
+    s:advance(1000 * SECOND + 4 * 9999 + 10000)
+    assert.are.equal(0, s:figures().open)
+    assert.are.equal("session_expired", command(s, 3, 1))
+  end)
 
-  it("expires by itself: the others live on", function()
+  it("expires independently of other sessions", function()
     local s = machine { session_timeout_ms = 10 * SECOND }
     for i = 1, 5 do
       s:advance((1000 + i) * SECOND)
@@ -200,7 +194,7 @@ describe("a session", function()
     assert.are.same({ false, true, false, true, true }, alive)
   end)
 
-  it("expires, and nothing is done twice, when a clock jumps; it does not go back", function()
+  it("expires if the clock jumps ahead, and stays expired if the clock goes back", function()
     local s = machine { session_timeout_ms = 10 * SECOND }
     open(s, 3)
     command(s, 3, 1)
@@ -210,7 +204,7 @@ describe("a session", function()
     assert.are.equal("session_expired", command(s, 3, 2))
   end)
 
-  it("releases the replies that its client says it has", function()
+  it("releases the replies that its client has acknowledged", function()
     local s = machine()
     open(s, 3)
     for i = 1, 10 do
@@ -231,24 +225,20 @@ describe("a session", function()
     assert.are.equal("ok r11", command(s, 3, 11))
   end)
 
-  it(
-    "evicts the least recently used one at sessions_max, whose commands are refused "
-      .. "and not done again",
-    function()
-      local s = machine { sessions_max = 2 }
-      open(s, 3)
-      open(s, 4)
-      assert.are.equal("ok r1", command(s, 4, 1))
-      s:advance(1000 * SECOND + 1)
-      assert.are.equal("ok r1", command(s, 3, 1))
-      s:advance(1005 * SECOND)
-      open(s, 5)
-      assert.are.same(
-        { "session_expired", "ok r1 again" },
-        { command(s, 4, 1), command(s, 3, 1) }
-      )
-    end
-  )
+  it("is evicted at sessions_max if least recently used, and then rejects commands", function()
+    local s = machine { sessions_max = 2 }
+    open(s, 3)
+    open(s, 4)
+    assert.are.equal("ok r1", command(s, 4, 1))
+    s:advance(1000 * SECOND + 1)
+    assert.are.equal("ok r1", command(s, 3, 1))
+    s:advance(1005 * SECOND)
+    open(s, 5)
+    assert.are.same(
+      { "session_expired", "ok r1 again" },
+      { command(s, 4, 1), command(s, 3, 1) }
+    )
+  end)
 
   it("is not evicted within a second of its last use", function()
     local s = machine { sessions_max = 1 }
@@ -259,74 +249,68 @@ describe("a session", function()
     assert.are.equal("ok", try_open(s, 5))
   end)
 
-  it(
-    "is evicted in the same order after a snapshot, among those that were used in one millisecond",
-    function()
-      local before = machine { sessions_max = 3 }
-      for id = 3, 5 do
-        open(before, id)
-      end
-      before:advance(1001 * SECOND)
-      for _, id in ipairs { 5, 3, 4 } do
-        command(before, id, 1)
-      end
-      for _, s in ipairs {
-        assert(sessions.decode(before:encode(), { sessions_max = 3 })),
-        before,
-      } do
-        s:advance(1005 * SECOND)
-        for i, id in ipairs { 5, 3 } do
-          open(s, 10 + i)
-          assert.are.equal("session_expired", command(s, id, 1))
-        end
-        assert.are.equal("ok r1 again", command(s, 4, 1))
-      end
+  it("is evicted in the same order after a snapshot, even if last uses are tied", function()
+    local before = machine { sessions_max = 3 }
+    for id = 3, 5 do
+      open(before, id)
     end
-  )
-
-  it(
-    "evicts as many idle ones as its command or its opening needs at session_bytes_max",
-    function()
-      local s = machine()
-      for id = 1, 5 do
-        open(s, id)
-        command(s, id, 1, "b", ("x"):rep(30000))
-      end
-      s:configure { session_bytes_max = 65536 }
+    before:advance(1001 * SECOND)
+    for _, id in ipairs { 5, 3, 4 } do
+      command(before, id, 1)
+    end
+    for _, s in ipairs {
+      assert(sessions.decode(before:encode(), { sessions_max = 3 })),
+      before,
+    } do
       s:advance(1005 * SECOND)
-      assert.are.equal("ok", command_code(s, 1, 2, ("x"):rep(30000)))
-      assert.are.equal(2, s:figures().open)
-      open(s, 6)
-      assert.are.same(
-        { "ok again", "session_expired" },
-        { command_code(s, 1, 1), command_code(s, 5, 1) }
-      )
+      for i, id in ipairs { 5, 3 } do
+        open(s, 10 + i)
+        assert.are.equal("session_expired", command(s, id, 1))
+      end
+      assert.are.equal("ok r1 again", command(s, 4, 1))
     end
-  )
+  end)
+
+  it("evicts as many idle sessions as it needs to at session_bytes_max", function()
+    local s = machine()
+    for id = 1, 5 do
+      open(s, id)
+      command(s, id, 1, "b", ("x"):rep(30000))
+    end
+    s:configure { session_bytes_max = 65536 }
+    s:advance(1005 * SECOND)
+    assert.are.equal("ok", command_code(s, 1, 2, ("x"):rep(30000)))
+    assert.are.equal(2, s:figures().open)
+    open(s, 6)
+    assert.are.same(
+      { "ok again", "session_expired" },
+      { command_code(s, 1, 1), command_code(s, 5, 1) }
+    )
+  end)
 
   it(
-    "among busy ones past session_bytes_max runs nothing new, but answers retries, "
-      .. "and makes its own space",
+    "runs only retries and commands that free space if busy sessions fill the limit",
     function()
       local s = machine { session_bytes_max = 65536, session_window = 2 }
       open(s, 3)
       open(s, 4)
       local large = ("x"):rep(33000)
       assert.are.equal("ok " .. large, command(s, 3, 1, "b", large))
-      -- looked at before it runs: it may go past
+      -- The limit is checked before a command runs, so this reply may exceed it.
       assert.are.equal("ok " .. large, command(s, 4, 1, "b", large))
       assert.are.equal("overloaded", command(s, 4, 2))
       assert.are.equal("overloaded", (s:session { index = 5, body = OPEN }))
       assert.are.equal("ok " .. large .. " again", command(s, 4, 1, "b"))
-      assert.are.equal("ok r3", command(s, 4, 3)) -- 1 falls out of the window
-      assert.are.equal("ok r2", command(s, 4, 2)) -- refused before, it was not done, and is now
+      assert.are.equal("ok r3", command(s, 4, 3)) -- Sequence 1 leaves the window.
+      -- This was rejected before without running, so it runs now.
+      assert.are.equal("ok r2", command(s, 4, 2))
       assert.are.equal("ok r2", command(s, 3, 2))
     end
   )
 end)
 
 describe("an idempotency key", function()
-  it("has its command run once", function()
+  it("makes its command run only once", function()
     local s = machine()
     assert.are.equal("ok one", keyed(s, "k", "b", "one"))
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
@@ -334,13 +318,13 @@ describe("an idempotency key", function()
     assert.are.same({ open = 0, bytes = 0, keys = 2, key_bytes = 2 * (KEY + 3) }, s:figures())
   end)
 
-  it("with another command is refused", function()
+  it("is rejected if it is reused for another command", function()
     local s = machine()
     keyed(s, "k", "put a", "one")
     assert.are.equal("idempotency_conflict", keyed(s, "k", "put b", "two"))
   end)
 
-  it("is a hash of its bytes and of its place among a request's commands", function()
+  it("is hashed from its text and the command's position in the request", function()
     local seen = {}
     for _, text in ipairs { "a", "b", "a\0", ("a"):rep(255) } do
       for nth = 0, 3 do
@@ -356,7 +340,7 @@ describe("an idempotency key", function()
     end
   end)
 
-  it("has this hash for ever, by whatever node a retry comes in", function()
+  it("has a frozen hash, so a retry is recognized through any node", function()
     local function hex(text, nth) return ("%016x %016x"):format(sessions.key(text, nth)) end
     -- The expected values were computed with Python's hashlib.sha256.
     assert.are.equal("d0e2e825da65252f 7544856786d10d6a", hex("order-17", 0))
@@ -364,7 +348,7 @@ describe("an idempotency key", function()
     assert.are.equal("f35e94f195fe1cb0 2d49215bd775ab43", hex(("a"):rep(255), 0))
   end)
 
-  it("is kept for its time and then forgotten, by entries that come often enough", function()
+  it("is kept for exactly its retention time if entries arrive often enough", function()
     local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
     keyed(s, "k", "b", "one")
     for i = 1, 15 do
@@ -378,25 +362,22 @@ describe("an idempotency key", function()
     assert.are.equal("ok two", keyed(s, "k", "b", "two"))
   end)
 
-  it(
-    "survives a leader's clock that jumps: a gap counts as a sixteenth of the time at most",
-    function()
-      local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
-      keyed(s, "k", "b", "one")
-      s:advance(1 << 50)
-      assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
-      for i = 1, 14 do
-        s:advance((1 << 50) + i * SECOND)
-      end
-      assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
-      s:advance((1 << 50) + 15 * SECOND)
-      assert.are.equal("ok two", keyed(s, "k", "b", "two"))
+  it("survives a jump of the clock, which counts as 1/16 of its retention at most", function()
+    local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
+    keyed(s, "k", "b", "one")
+    s:advance(1 << 50)
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    for i = 1, 14 do
+      s:advance((1 << 50) + i * SECOND)
     end
-  )
+    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+    s:advance((1 << 50) + 15 * SECOND)
+    assert.are.equal("ok two", keyed(s, "k", "b", "two"))
+  end)
 end)
 
-describe("a refusal", function()
-  it("is kept unless it means 'try again'", function()
+describe("a rejection by the app", function()
+  it("is stored for retries, unless its status means 'try again'", function()
     local s = machine()
     open(s, 3)
     for status, kept in pairs {
@@ -428,7 +409,7 @@ end)
 describe("an owner", function()
   local ANN, BOB = -5, 7
 
-  it("is alone with its session, also after a snapshot", function()
+  it("is the only one who can use its session, also after a snapshot", function()
     local before = machine { session_timeout_ms = 10 * SECOND }
     before:session { index = 3, body = OPEN, owner = ANN }
     before:command { session = 3, sequence = 1, body = "b", reply = "secret", owner = ANN }
@@ -449,11 +430,11 @@ describe("an owner", function()
       base.unpack(select(2, s:session { session = 3, body = CLOSE, owner = BOB }))
     )
     assert.are.equal(hash, s:hash())
-    s:advance(1010 * SECOND) -- the other owner has not kept it alive
+    s:advance(1010 * SECOND) -- The other owner has not kept the session alive.
     assert.are.equal(0, s:figures().open)
   end)
 
-  it("has its own keys", function()
+  it("has idempotency keys that are separate from those of other owners", function()
     local s = machine()
     local function order(owner, reply)
       return select(
@@ -475,36 +456,33 @@ describe("an owner", function()
 end)
 
 describe("a command of a handler", function()
-  it(
-    "is a retry if its request is the same, and so are its bytes or the handler's inputs",
-    function()
-      local s = machine()
-      local function send(body, request, inputs)
-        return (
-          s:command {
-            session = 1,
-            sequence = 1,
-            keyed = true,
-            body = body,
-            reply = "r",
-            request_hash = request,
-            inputs_hash = inputs,
-          }
-        )
-      end
-      send("salt 1", 10, 11)
-      assert.are.same({ "ok", "ok" }, { send("salt 2", 10, 11), send("salt 1", 10, 13) })
-      assert.are.same(
-        { "idempotency_conflict", "idempotency_conflict", "idempotency_conflict" },
-        { send("salt 2", 10, 13), send("salt 1", 20, 21), send "salt 1" }
+  it("is a retry if the request matches, and its body or the handler's inputs do", function()
+    local s = machine()
+    local function send(body, request, inputs)
+      return (
+        s:command {
+          session = 1,
+          sequence = 1,
+          keyed = true,
+          body = body,
+          reply = "r",
+          request_hash = request,
+          inputs_hash = inputs,
+        }
       )
-      assert.are.equal(1, s:figures().keys)
     end
-  )
+    send("salt 1", 10, 11)
+    assert.are.same({ "ok", "ok" }, { send("salt 2", 10, 11), send("salt 1", 10, 13) })
+    assert.are.same(
+      { "idempotency_conflict", "idempotency_conflict", "idempotency_conflict" },
+      { send("salt 2", 10, 13), send("salt 1", 20, 21), send "salt 1" }
+    )
+    assert.are.equal(1, s:figures().keys)
+  end)
 end)
 
-describe("sessions as bytes", function()
-  it("have these", function()
+describe("encoded sessions", function()
+  it("have a frozen format", function()
     local s = sessions.new { session_window = 2 }
     assert.are.equal(
       "\x85\xA8clock_ms\x00\xA8key_head" .. NO_KEYS .. "\xA4keys\x80\xA4open\x80\xA7version\x01",
@@ -529,7 +507,7 @@ describe("sessions as bytes", function()
     )
   end)
 
-  -- One step of a random history on several machines at once: all must answer alike.
+  -- Applies one random entry to several copies of the sessions, and asserts that all answer alike.
   local function random_step(random, clock, index, machines)
     local roll = random(100)
     local answers = {}
@@ -582,59 +560,56 @@ describe("sessions as bytes", function()
     return answers[1]
   end
 
-  it(
-    "read back answer everything that follows as the ones that wrote them, "
-      .. "and write the same bytes",
-    function()
-      local settings = {
-        session_timeout_ms = 3000,
-        session_window = 6,
-        sessions_max = 12,
-        idempotency_min_ms = 2000,
-        idempotency_max_ms = 3000,
-        idempotency_bytes_max = 1500,
-        session_bytes_max = 65536,
-      }
-      local kinds = {}
-      for seed = 1, 60 do
-        math.randomseed(seed)
-        local random, clock, index = math.random, 10000, 100
-        local machines = { sessions.new(settings) }
-        for step = 1, 300 do
-          index = index + 1
-          if random(3) == 1 then clock = clock + random(0, random(10) == 1 and 2500 or 60) end
-          local answer = random_step(random, clock, index, machines)
-          local kind = answer:match " (.-)|" .. answer:match "|(%a*)$"
-          kinds[kind] = (kinds[kind] or 0) + 1
-          if step % 25 == 0 then
-            local bytes = machines[1]:encode()
-            local again = assert(sessions.decode(bytes, settings))
-            assert.are.equal(bytes, again:encode())
-            assert.are.equal(machines[1]:hash(), again:hash())
-            assert.are.same(machines[1]:figures(), again:figures())
-            machines = { machines[1], again, machines[2] } -- and the one read before goes on, too
-          end
-        end
-        for i = 2, #machines do
-          assert.are.equal(machines[1]:encode(), machines[i]:encode())
+  it("behave like the original when decoded, and encode to the same bytes", function()
+    local settings = {
+      session_timeout_ms = 3000,
+      session_window = 6,
+      sessions_max = 12,
+      idempotency_min_ms = 2000,
+      idempotency_max_ms = 3000,
+      idempotency_bytes_max = 1500,
+      session_bytes_max = 65536,
+    }
+    local kinds = {}
+    for seed = 1, 60 do
+      math.randomseed(seed)
+      local random, clock, index = math.random, 10000, 100
+      local machines = { sessions.new(settings) }
+      for step = 1, 300 do
+        index = index + 1
+        if random(3) == 1 then clock = clock + random(0, random(10) == 1 and 2500 or 60) end
+        local answer = random_step(random, clock, index, machines)
+        local kind = answer:match " (.-)|" .. answer:match "|(%a*)$"
+        kinds[kind] = (kinds[kind] or 0) + 1
+        if step % 25 == 0 then
+          local bytes = machines[1]:encode()
+          local again = assert(sessions.decode(bytes, settings))
+          assert.are.equal(bytes, again:encode())
+          assert.are.equal(machines[1]:hash(), again:hash())
+          assert.are.same(machines[1]:figures(), again:figures())
+          -- The previously decoded copy continues too.
+          machines = { machines[1], again, machines[2] }
         end
       end
-      -- the histories did meet what there is to meet
-      for _, kind in ipairs {
-        "oktrue",
-        "okfalse",
-        "rejectedtrue",
-        "rejectedfalse",
-        "session_expiredfalse",
-        "sequence_too_oldfalse",
-        "idempotency_conflictfalse",
-        "overloadedfalse",
-        "overloadednil",
-      } do
-        assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
+      for i = 2, #machines do
+        assert.are.equal(machines[1]:encode(), machines[i]:encode())
       end
     end
-  )
+    -- The random histories must have covered every kind of outcome.
+    for _, kind in ipairs {
+      "oktrue",
+      "okfalse",
+      "rejectedtrue",
+      "rejectedfalse",
+      "session_expiredfalse",
+      "sequence_too_oldfalse",
+      "idempotency_conflictfalse",
+      "overloadedfalse",
+      "overloadednil",
+    } do
+      assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
+    end
+  end)
 
   local function example()
     local s = machine { session_window = 8 }
@@ -650,39 +625,35 @@ describe("sessions as bytes", function()
     return s:encode()
   end
 
-  it(
-    "that end early, or have a byte changed, are refused or are others: "
-      .. "never a crash, never the same",
-    function()
-      local bytes = example()
-      for size = 0, #bytes - 1 do
-        expect.failure("corrupt", sessions.decode(bytes:sub(1, size)))
-      end
-      for at = 1, #bytes do
-        for _, flip in ipairs { 0x01, 0x80, 0xFF } do
-          local changed = bytes:sub(1, at - 1)
-            .. string.char(bytes:byte(at) ~ flip)
-            .. bytes:sub(at + 1)
-          local s, code = sessions.decode(changed)
-          if s then
-            assert.are.equal(changed, s:encode())
-          else
-            assert.is_true(code == "corrupt" or code == "version", code)
-          end
+  it("are rejected or decode differently if they are truncated or a byte is changed", function()
+    local bytes = example()
+    for size = 0, #bytes - 1 do
+      expect.failure("corrupt", sessions.decode(bytes:sub(1, size)))
+    end
+    for at = 1, #bytes do
+      for _, flip in ipairs { 0x01, 0x80, 0xFF } do
+        local changed = bytes:sub(1, at - 1)
+          .. string.char(bytes:byte(at) ~ flip)
+          .. bytes:sub(at + 1)
+        local s, code = sessions.decode(changed)
+        if s then
+          assert.are.equal(changed, s:encode())
+        else
+          assert.is_true(code == "corrupt" or code == "version", code)
         end
       end
-      assert.is_nil((sessions.decode(bytes .. "\0")))
     end
-  )
+    assert.is_nil((sessions.decode(bytes .. "\0")))
+  end)
 
-  it("of another format level say so", function()
+  it("of another format level are rejected with that level in the message", function()
     local changed, count = example():gsub("\xA7version\x01", "\xA7version\x02")
     assert.are.equal(1, count)
     local text = expect.failure("version", sessions.decode(changed))
     assert.is_truthy(text:find("format level 2", 1, true))
   end)
 
-  it("that are not what sessions look like are refused", function()
+  it("are rejected if their structure is invalid", function()
     local function whole(keys, opened, clock)
       return "\x85\xA8clock_ms"
         .. (clock or "\x09")
@@ -747,23 +718,20 @@ describe("sessions as bytes", function()
   end)
 end)
 
-describe("a limit of bytes", function()
+describe("a byte limit", function()
   local MOST = 65536
 
-  it(
-    "lets a command run in a session while a single byte is free, and none when all is taken",
-    function()
-      for _, free in ipairs { 1, 0 } do
-        local s = machine { session_bytes_max = MOST }
-        try_open(s, 3)
-        assert.equal("ok", command_code(s, 3, 1, ("x"):rep(MOST - SESSION - REPLY - free)))
-        assert.equal(MOST - free, s:figures().bytes)
-        assert.equal(free == 1 and "ok" or "overloaded", command_code(s, 3, 2))
-      end
+  it("admits a session's command while one byte is free, and not when none is", function()
+    for _, free in ipairs { 1, 0 } do
+      local s = machine { session_bytes_max = MOST }
+      try_open(s, 3)
+      assert.equal("ok", command_code(s, 3, 1, ("x"):rep(MOST - SESSION - REPLY - free)))
+      assert.equal(MOST - free, s:figures().bytes)
+      assert.equal(free == 1 and "ok" or "overloaded", command_code(s, 3, 2))
     end
-  )
+  end)
 
-  it("counts what the command itself lets fall out of its window as free", function()
+  it("counts the replies that a command pushes out of its window as free", function()
     for _, free in ipairs { 1, 0 } do
       local s = machine { session_bytes_max = MOST, session_window = 1 }
       try_open(s, 3)
@@ -775,7 +743,7 @@ describe("a limit of bytes", function()
     end
   end)
 
-  it("lets a session be opened while a single byte is free", function()
+  it("admits a new session while one byte is free", function()
     for _, free in ipairs { 1, 0 } do
       local s = machine { session_bytes_max = MOST }
       try_open(s, 3)
@@ -784,7 +752,7 @@ describe("a limit of bytes", function()
     end
   end)
 
-  it("lets a key be taken while a single byte is free", function()
+  it("admits a new idempotency key while one byte is free", function()
     for _, free in ipairs { 1, 0 } do
       local s = machine { idempotency_bytes_max = MOST }
       assert.equal("ok", keyed_code(s, "k", ("x"):rep(MOST - KEY - 4 - free)))
@@ -795,14 +763,15 @@ describe("a limit of bytes", function()
 end)
 
 describe("a session's window", function()
-  it("does not fall back below what its client has acknowledged", function()
+  it("does not accept sequences that its client has acknowledged", function()
     local s = machine { session_window = 8 }
     try_open(s, 3)
     for i = 1, 10 do
       command_code(s, 3, i)
     end
     assert.equal("ok", (s:session { index = 9, session = 3, body = sessions.body("renew", 7) }))
-    assert.equal("ok", command_code(s, 3, 11)) -- the window begins at 4 now, what is kept at 8
+    -- The window now begins at 4, but the stored replies begin at 8.
+    assert.equal("ok", command_code(s, 3, 11))
     for i = 1, 7 do
       assert.equal("sequence_too_old", command_code(s, 3, i), i)
     end
@@ -813,7 +782,7 @@ describe("a session's window", function()
   end)
 end)
 
-describe("a refusal", function()
+describe("an idempotency conflict", function()
   local function text_of(entry)
     local s = machine()
     try_open(s, entry.session)
@@ -825,7 +794,7 @@ describe("a refusal", function()
     return base.unpack(reply).message
   end
 
-  it("says whether it was a sequence or a key that was used for something else", function()
+  it("says whether a sequence or a key was reused", function()
     assert.matches("^this sequence was used", text_of { session = 3, sequence = 1 })
     assert.matches(
       "^this idempotency key was used",
@@ -834,8 +803,8 @@ describe("a refusal", function()
   end)
 end)
 
-describe("keys", function()
-  it("are kept whatever their hash is, be half of it zero", function()
+describe("idempotency keys", function()
+  it("are kept even if half or all of their hash is zero", function()
     local s = machine()
     for _, name in ipairs { { 0, 5 }, { 5, 0 }, { 0, 0 } } do
       local entry =
@@ -847,11 +816,11 @@ describe("keys", function()
     assert.equal(3, s:figures().keys)
   end)
 
-  it("are forgotten in the order they came, however many came and went", function()
+  it("are forgotten in the order of their arrival, under a growing load", function()
     local s = machine { idempotency_min_ms = 1600, idempotency_max_ms = 1600 }
     local clock, taken, kept = 1000000, 0, {}
     local function take(count)
-      clock = clock + 100 -- a sixteenth of the time: a key is kept for 16 of these
+      clock = clock + 100 -- This is 1/16 of the retention time, so a key is kept for 16 steps.
       s:advance(clock)
       for _ = 1, count do
         taken = taken + 1
@@ -868,7 +837,7 @@ describe("keys", function()
     end
     for _ = 1, 20 do
       take(3)
-    end -- the oldest are no longer where the list began
+    end -- The oldest keys are no longer at the start of the list.
     for round = 1, 40 do
       take(round)
       assert.same(
@@ -880,11 +849,11 @@ describe("keys", function()
       assert.equal("ok again", keyed_code(s, "key " .. taken))
     end
     local forgotten = taken - expected()
-    assert.equal("ok", keyed_code(s, "key " .. forgotten)) -- is new again
+    assert.equal("ok", keyed_code(s, "key " .. forgotten)) -- The key counts as new again.
   end)
 end)
 
-describe("the bytes of sessions", function()
+describe("encoded sessions", function()
   local kept = "\xB2" .. ("\0"):rep(16) .. "\0\0"
 
   local function whole(keys, opened, change)
@@ -920,7 +889,7 @@ describe("the bytes of sessions", function()
     end
   end
 
-  it("may hold a session with the number 1, alone or among others", function()
+  it("may contain a session with the id 1, alone or among others", function()
     for what, opened in pairs {
       alone = "\x91" .. GOOD,
       among = "\x82\x01" .. GOOD .. "\x07" .. GOOD,
@@ -932,7 +901,7 @@ describe("the bytes of sessions", function()
   end)
 
   it(
-    "of another version that are damaged besides are damaged; a non-numeric version is damage, too",
+    "are reported as corrupt if their version is invalid, or is newer but has damage",
     function()
       local other = whole("\x90", "\x90", { version = "\x02" })
       assert.equal("version", select(2, sessions.decode(other)))
@@ -947,7 +916,7 @@ describe("the bytes of sessions", function()
     end
   )
 
-  it("have the things that sessions have, each of its kind, and no others", function()
+  it("are rejected if a field is missing, unknown or of the wrong type", function()
     local float = "\xCB" .. ("\0"):rep(8)
     refused {
       ["one thing more"] = "\x86\xA8clock_ms\x09\xA8key_head"
@@ -986,11 +955,11 @@ describe("the bytes of sessions", function()
     } do
       refused {
         [what] = whole("\x90", "\x81\x03" .. one),
-        [what .. ", before a sound session"] = whole(
+        [what .. ", before a valid session"] = whole(
           "\x90",
           "\x82\x03" .. one .. "\x07" .. GOOD
         ),
-        [what .. ", behind a sound session"] = whole(
+        [what .. ", behind a valid session"] = whole(
           "\x90",
           "\x82\x03" .. GOOD .. "\x07" .. one
         ),
@@ -999,41 +968,38 @@ describe("the bytes of sessions", function()
   end)
 end)
 
-describe("a user's share of the room for keys", function()
-  it(
-    "survives a snapshot, counts keys that the app has chosen, and is new in the next period",
-    function()
-      local settings =
-        { idempotency_bytes_max = 17 * 10 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
-      local function send(s, id, number)
-        local session, sequence = sessions.key(id .. number)
-        return (
-          s:command {
-            session = session,
-            sequence = sequence,
-            keyed = true,
-            owner = 2,
-            reply = "r",
-            body = base.pack { "say", {}, { id = id } },
-          }
-        )
-      end
-      local s = machine(settings)
-      for number = 1, 11 do
-        assert.equal("ok", send(s, "ann", number))
-      end
-      local restored = assert(sessions.decode(s:encode(), settings))
-      for _, copy in ipairs { s, restored } do
-        assert.same(
-          { "overloaded", "ok", "ok" },
-          { send(copy, "ann", 12), send(copy, "ann", 11), send(copy, "bob", 1) }
-        )
-        for second = 1, 16 do
-          copy:advance((1000 + second) * SECOND)
-        end
-        assert.equal("ok", send(copy, "ann", 12))
-      end
-      assert.equal(s:hash(), restored:hash())
+describe("a user's share of the capacity for idempotency keys", function()
+  it("survives a snapshot, counts keys chosen by the app, and resets each period", function()
+    local settings =
+      { idempotency_bytes_max = 17 * 10 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
+    local function send(s, id, number)
+      local session, sequence = sessions.key(id .. number)
+      return (
+        s:command {
+          session = session,
+          sequence = sequence,
+          keyed = true,
+          owner = 2,
+          reply = "r",
+          body = base.pack { "say", {}, { id = id } },
+        }
+      )
     end
-  )
+    local s = machine(settings)
+    for number = 1, 11 do
+      assert.equal("ok", send(s, "ann", number))
+    end
+    local restored = assert(sessions.decode(s:encode(), settings))
+    for _, copy in ipairs { s, restored } do
+      assert.same(
+        { "overloaded", "ok", "ok" },
+        { send(copy, "ann", 12), send(copy, "ann", 11), send(copy, "bob", 1) }
+      )
+      for second = 1, 16 do
+        copy:advance((1000 + second) * SECOND)
+      end
+      assert.equal("ok", send(copy, "ann", 12))
+    end
+    assert.equal(s:hash(), restored:hash())
+  end)
 end)
