@@ -495,6 +495,8 @@ function Node:work(max)
       self.host:disk_measured(
         files.free_bytes(self.disk, self.disk_bytes or self.world.options.disk_bytes)
       )
+    elseif job.kind == "receive" and self.rejects_chunks and #(job.bytes or "") > 0 then
+      self.host:snapshot_done { kind = job.kind, token = job.token, code = "disk_full" }
     elseif job.kind == "tables" then
       self.host:tables_done(job.tables.handle, files.carry_out_tables(self.disk, job.tables))
     else

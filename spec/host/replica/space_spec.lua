@@ -114,6 +114,32 @@ describe("a follower below its free-space threshold", function()
   end)
 end)
 
+describe("a follower without space for the leader's snapshot", function()
+  it("reports the shortage, and catches up when it has space", function()
+    local w <close> = world.cluster {
+      disk_bytes = LARGE_DISK,
+      settings = {
+        snapshot_log_bytes = 1 << 40,
+        trailing_entries = 0,
+        disk_reserve_bytes = RESERVE,
+      },
+    }
+    w:isolate "n3"
+    support.write(w, 5, 10000)
+    assert.equal("ok", (w.n1:run_admin "snapshot"))
+    resize(w, w.n3, 2 * RESERVE)
+    assert.is_false(is_below(w.n3))
+    w.n3.rejects_chunks = true
+    w:heal "n3"
+    w:advance(5000)
+    assert.same({ 0, true }, { #w.n3.machine.commands, is_below(w.n3) })
+    w.n3.rejects_chunks = false
+    resize(w, w.n3, LARGE_DISK)
+    w:advance(3000)
+    assert.same({ 5, false }, { #w.n3.machine.commands, is_below(w.n3) })
+  end)
+end)
+
 describe("a node near its free-space threshold", function()
   it("takes a snapshot early, and keeps no trailing entries or history", function()
     local w <close> = on_large_disks()

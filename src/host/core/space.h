@@ -4,7 +4,8 @@
  * Only a snapshot makes the log shorter, and a new snapshot is written before the old one is
  * deleted. So a node needs free space for its next snapshot at all times. The threshold is the
  * estimated size of that snapshot, an eighth more, and the setting disk_reserve_bytes. It is the
- * limit `disk`, so `health` warns when it is near.
+ * limit `disk`, so `health` warns when it is near. If a follower's disk was too full for the
+ * leader's snapshot, then that is its next snapshot, however small its own state is.
  *
  * Near the threshold, the node frees what it can: it takes snapshots early, and keeps neither a
  * history nor trailing entries.
@@ -41,6 +42,9 @@ struct space {
     uint64_t next_bytes;         /* the estimated size of the next snapshot */
     uint64_t begun_memory_bytes; /* for the sample of the snapshot that is being written */
     uint64_t written_bytes;      /* of that snapshot; 0 if there is none */
+
+    uint64_t incoming_bytes; /* the size of the last snapshot that a leader has sent */
+    bool incoming_failed; /* the disk was too full for that snapshot, and no other has followed */
 };
 
 /* Requests a measurement if one is due. space_wakes_us returns when that will be, or 0. */

@@ -422,6 +422,7 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.max_bytes = effect->chunk.max_bytes;
     else
         chunk.bytes = effect->chunk.bytes;
+    if (!reads) host->space.incoming_bytes = chunk.meta.size;
     if (reads && !divergence_allows_send(host, chunk.meta.index))
         chunk.meta.index = UINT64_MAX; /* the read fails, and the core retries */
     job(host, &chunk);
@@ -589,6 +590,7 @@ void snapshot_reported(struct host *host, const struct host_snapshot_report *rep
             chunk_reported(host, report, RAFT_EVENT_CHUNK_READ);
         break;
     case HOST_SNAPSHOT_RECEIVE:
+        if (report->code == ERROR_DISK_FULL) host->space.incoming_failed = true;
         chunk_reported(host, report,
                        refusal ? RAFT_EVENT_SNAPSHOT_FAILED : RAFT_EVENT_CHUNK_WRITTEN);
         break;

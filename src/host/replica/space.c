@@ -45,6 +45,7 @@ void space_snapshot_ended(struct host *host, uint64_t bytes, bool finished)
         space->sample = (struct space_sample){bytes, space->begun_memory_bytes};
         space->next_bytes = bytes;
     }
+    if (finished) space->incoming_failed = false;
     space->written_bytes = 0;
     space->outdated = true;
 }
@@ -80,6 +81,8 @@ static uint64_t threshold(const struct host *host)
 {
     uint64_t next = host->space.next_bytes, reserve = host->settings.disk_reserve_bytes;
     uint64_t unused = tables_unused_bytes(host);
+    if (host->space.incoming_failed && host->space.incoming_bytes > next)
+        next = host->space.incoming_bytes;
     return next + next / 8 + reserve - (unused < reserve / 2 ? unused : reserve / 2);
 }
 
