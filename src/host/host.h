@@ -353,7 +353,7 @@ void host_receive_state_note(struct host *host, const struct identity *from, str
 void host_receive_clock_request(struct host *host, const struct identity *from);
 /* The connection to that node broke. */
 void host_peer_lost(struct host *host, const struct raft_id *id);
-/* No connection to or from that node is left, and its address rejects a new one: its process seems
+/* No connection to or from that node is left, and its address refuses a new one: its process seems
  * to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
 /* A new connection to it is open. */

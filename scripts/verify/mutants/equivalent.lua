@@ -22,11 +22,7 @@ local ELECTED = "a leader's term and leader change only after it has stepped dow
 
 return {
   -- ---- host ----
-  ["host/members/admin.c admin_turn remove: host_runs(host)"] = "who stops has answered everyone by the time its core "
-    .. "is left alone, "
-    .. "and none of these steps ends a node",
-  ["host/members/admin.c admin_turn remove: host->role == RAFT_LEADER"] = "only a leader's status has peers, who may catch up",
-  ["host/members/admin.c promote_one remove: host->roster->learner_count == 0"] = SPEED,
+  ["host/members/admin.c admin_promote remove: host->roster->learner_count == 0"] = SPEED,
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
   ["host/divergence/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
   ["host/divergence/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
@@ -99,10 +95,7 @@ return {
   ["host/replica/propose.c propose_poll remove: host_runs(host)"] = "a proposal cannot end the node",
   ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
   ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
-  ["host/requests/reads.c run_query never: !host->app_loaded"] = "both ways here pass one who asks whether "
-    .. "the app is loaded",
   ["host/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
-  ["host/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
   ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
   ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
   ['host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
@@ -135,7 +128,7 @@ return {
   ["host/replica/propose.c batch_refused remove: temporary"] = "a leader with a full disk leads no more: "
     .. "the code is OVERLOADED",
   ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
-  ["host/requests/reads.c reads_ask remove: !host_runs(host)"] = "queries gather with one who runs; "
+  ["host/requests/reads.c ask remove: !host_runs(host)"] = "queries gather with one who runs; "
     .. "one that stops has told them",
   ["host/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
   ["host/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
@@ -164,15 +157,13 @@ return {
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,
   ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
-  ["host/members/bootstrap.c choose_state_limit remove: smallest == 0 (2)"] = "the result is 0, which is the default",
-  ["host/members/bootstrap.c choose_state_limit bound: limit > MIB"] = EQUAL,
+  ["host/members/bootstrap.c choose_limits bound: limit > MIB"] = EQUAL,
   ["host/replica/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
   ["host/replica/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
   ["host/effects.c on_role remove: !was_leader"] = ELECTED,
-  ["host/requests/reads.c reads_run bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
   ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
   ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
   ["host/members/admin.c take_labels remove: mp_read(&reader, &item)"] = WHOLE,
@@ -186,7 +177,7 @@ return {
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
-  ["host/host.c apply_poll bound: host->apply->reported >= host->committed"] = SPEED,
+  ["host/replica/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
