@@ -1,4 +1,5 @@
--- Admin requests: their arguments, changes of membership by an operator, and leadership transfers.
+-- Tests admin requests: their arguments, membership changes by an operator, and leadership
+-- transfers.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -7,11 +8,11 @@ local world = require "host.world"
 
 local newcomer, roles, done = members.newcomer, members.roles, members.done
 local cluster = world.cluster
-local CONFIGURATION = 1 -- a type of entries
+local CONFIGURATION = 1 -- an entry type
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
--- The configuration that a node's disk ends with, its servers by id, and its index.
+-- Returns the latest configuration on the node's disk, and its index.
 local function configuration(node)
   for i = #node.disk.entries, 1, -1 do
     local entry = formats.entry_decode(node.disk.entries[i])
@@ -37,14 +38,14 @@ end
 local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
 
 describe("an operator", function()
-  it("adds a server that waits to join, as a learner that stays one", function()
+  it("can add a joining server as a learner, and then promote and demote it", function()
     local w <close> = cluster()
     local t = w.n2:admin(
       "add",
       { id = "n5", address = "127.0.0.1:5005", learner = true, labels = { zone = "a" } }
     )
     w:advance(200)
-    assert.is_nil(w.n2:reply_to(t)) -- nobody knows who n5 is yet
+    assert.is_nil(w.n2:reply_to(t)) -- The incarnation of n5 is not known yet.
     w:add("n5", { address = "127.0.0.1:5005", join = { w.peers[1] } })
     w.n5:start()
     assert(w:connect("n1", "n5"))
@@ -61,25 +62,22 @@ describe("an operator", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
   end)
 
-  it(
-    "who adds a server that is not there is told so in the end, by whichever node is asked",
-    function()
-      local w <close> = cluster()
-      for _, node in ipairs { w.n1, w.n2 } do
-        local t = node:admin(
-          "add",
-          { id = "n5", address = "127.0.0.1:5005" },
-          { timeout_ms = 1000 }
-        )
-        w:advance(1200)
-        local code, body = node:reply_to(t)
-        assert.are.equal("unavailable", code)
-        assert.matches("start it with %-%-join", body.message)
-      end
+  it("gets an error from any node when adding a server that never connects", function()
+    local w <close> = cluster()
+    for _, node in ipairs { w.n1, w.n2 } do
+      local t = node:admin(
+        "add",
+        { id = "n5", address = "127.0.0.1:5005" },
+        { timeout_ms = 1000 }
+      )
+      w:advance(1200)
+      local code, body = node:reply_to(t)
+      assert.are.equal("unavailable", code)
+      assert.matches("start it with %-%-join", body.message)
     end
-  )
+  end)
 
-  it("removes a follower, which is told, stops and is refused when it comes back", function()
+  it("can remove a follower, which stops and is rejected when it returns", function()
     local w <close> = cluster()
     local t = w.n2:admin("remove", { id = "n3" })
     assert.are.equal("ok", (done(w, w.n2, t)))
@@ -93,7 +91,7 @@ describe("an operator", function()
     assert.are.equal(1, w.n3.stopped)
   end)
 
-  it("tells a removed server that was away and heard nothing of it", function()
+  it("can remove a server that is down, which learns of it when it returns", function()
     local w <close> = cluster()
     w.n3:crash()
     local t = w.n1:admin("remove", { id = "n3" })
@@ -104,21 +102,18 @@ describe("an operator", function()
     assert.are.equal(1, w.n3.stopped)
   end)
 
-  it(
-    "tells a removed server that was cut off, over a connection that lived through it",
-    function()
-      local w <close> = cluster()
-      w:isolate "n3"
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
-      w:advance(70000)
-      w:heal "n3"
-      w:advance(20000)
-      assert.are.equal(1, w.n3.stopped)
-      assert.are.equal(1, w.n3:logged "was removed from the cluster")
-    end
-  )
+  it("can remove an isolated server, which learns of it over its old connection", function()
+    local w <close> = cluster()
+    w:isolate "n3"
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
+    w:advance(70000)
+    w:heal "n3"
+    w:advance(20000)
+    assert.are.equal(1, w.n3.stopped)
+    assert.are.equal(1, w.n3:logged "was removed from the cluster")
+  end)
 
-  it("removes the leader, and another one takes over", function()
+  it("can remove the leader, and another node takes over", function()
     local w <close> = cluster()
     local t = w.n1:admin("remove", { id = "n1" })
     assert.are.equal("ok", (done(w, w.n1, t)))
@@ -129,22 +124,19 @@ describe("an operator", function()
     assert.are.equal("n2 voter, n3 voter", roles(leader))
   end)
 
-  it(
-    "removes a leader that was restarted once, which need not ask the others about it",
-    function()
-      local w <close> = cluster()
-      w:kill "n2"
-      w.n2:start()
-      w:connect_all()
-      w:advance(500)
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
-      assert.are.equal("ok", (done(w, w.n2, w.n2:admin("remove", { id = "n2" }))))
-      w:advance(4000)
-      assert.are.equal(1, w.n2.stopped)
-    end
-  )
+  it("can remove a restarted leader, which stops without asking the others", function()
+    local w <close> = cluster()
+    w:kill "n2"
+    w.n2:start()
+    w:connect_all()
+    w:advance(500)
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
+    assert.are.equal("ok", (done(w, w.n2, w.n2:admin("remove", { id = "n2" }))))
+    w:advance(4000)
+    assert.are.equal(1, w.n2.stopped)
+  end)
 
-  it("replaces several at once, through a joint configuration", function()
+  it("can replace several voters at once, through a joint configuration", function()
     local w <close> = cluster()
     for _, id in ipairs { "n4", "n5" } do
       newcomer(w, id)
@@ -165,54 +157,48 @@ describe("an operator", function()
     assert.are.equal("ok done 1 z", w.n5:answer(t))
   end)
 
-  it(
-    "takes no vote away where the voters that are left could decide nothing, unless it is forced",
-    function()
-      local w <close> = cluster { nodes = 5 }
-      w:advance(1000)
-      for _, id in ipairs { "n4", "n5" } do
-        w[id]:crash()
-        w:lose("n1", id)
-      end
-      for _, request in ipairs {
-        { "remove", { id = "n3" } },
-        { "demote", { id = "n2" } },
-        { "set", { voters = { "n1", "n5" } } },
-      } do
-        local code, body = done(w, w.n1, w.n1:admin(table.unpack(request)))
-        assert.are.equal("membership_denied", code)
-        assert.matches(
-          "of them answers?: the cluster could decide nothing any more",
-          body.message
-        )
-      end
-      -- three of four answer
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" }))))
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n5 voter", roles(w.n1))
-      w.n1:admin("set", { voters = { "n1", "n5" }, force = true })
-      w:advance(100) -- what is not forced waits for n5 now
-      assert.are.equal("n1 voter, n2 learner, n3 learner, n5 voter", roles(w.n1))
+  it("needs `force` to remove a vote if no responsive majority would remain", function()
+    local w <close> = cluster { nodes = 5 }
+    w:advance(1000)
+    for _, id in ipairs { "n4", "n5" } do
+      w[id]:crash()
+      w:lose("n1", id)
     end
-  )
-
-  it(
-    "gives the voters time to answer a leader that began while the change waited for one",
-    function()
-      local w <close> = cluster()
-      w:advance(1000)
-      w.n1:crash()
-      for _, id in ipairs { "n2", "n3" } do
-        w:lose("n1", id)
-      end
-      local t = w.n2:admin("remove", { id = "n1" })
-      w:pass(5000)
-      w:elect "n2"
-      assert.are.equal("ok", (done(w, w.n2, t)))
-      assert.are.equal("n2 voter, n3 voter", roles(w.n2))
+    for _, request in ipairs {
+      { "remove", { id = "n3" } },
+      { "demote", { id = "n2" } },
+      { "set", { voters = { "n1", "n5" } } },
+    } do
+      local code, body = done(w, w.n1, w.n1:admin(table.unpack(request)))
+      assert.are.equal("membership_denied", code)
+      assert.matches(
+        "of them answers?: the cluster could decide nothing any more",
+        body.message
+      )
     end
-  )
+    -- Three of the four remaining voters answer.
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" }))))
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 voter", roles(w.n1))
+    w.n1:admin("set", { voters = { "n1", "n5" }, force = true })
+    w:advance(100) -- The forced change now waits for n5.
+    assert.are.equal("n1 voter, n2 learner, n3 learner, n5 voter", roles(w.n1))
+  end)
 
-  it("is refused with a reason what cannot be", function()
+  it("can request a change during an election, and the voters get time to answer", function()
+    local w <close> = cluster()
+    w:advance(1000)
+    w.n1:crash()
+    for _, id in ipairs { "n2", "n3" } do
+      w:lose("n1", id)
+    end
+    local t = w.n2:admin("remove", { id = "n1" })
+    w:pass(5000)
+    w:elect "n2"
+    assert.are.equal("ok", (done(w, w.n2, t)))
+    assert.are.equal("n2 voter, n3 voter", roles(w.n2))
+  end)
+
+  it("gets an error with a reason for a change that is impossible", function()
     local w <close> = cluster()
     local function refused(action, arguments, code, pattern)
       local got, body = done(w, w.n1, w.n1:admin(action, arguments))
@@ -230,7 +216,7 @@ describe("an operator", function()
     refused("frobnicate", {}, "no_such_command", "no such action")
   end)
 
-  it("hears that another change is under way", function()
+  it("gets an error if another change is in progress", function()
     local w <close> = cluster()
     w:isolate "n2"
     w:isolate "n3"
@@ -247,23 +233,20 @@ describe("an operator", function()
 end)
 
 describe("leadership", function()
-  it(
-    "is handed to whom the operator names, and commands meanwhile go to the next leader",
-    function()
-      local w <close> = cluster()
-      local t = w.n2:admin("transfer", { id = "n3" })
-      w.n2:turn()
-      w:deliver_all()
-      w.n1:turn()
-      local c = w.n1:submit "x"
-      w:advance(500)
-      assert.are.equal("ok", (w.n2:reply_to(t)))
-      assert.is_true(w.n3.host:is_leader())
-      assert.are.equal("ok done 1 x", w.n1:answer(c))
-    end
-  )
+  it("moves to the named node, and commands during the transfer follow it", function()
+    local w <close> = cluster()
+    local t = w.n2:admin("transfer", { id = "n3" })
+    w.n2:turn()
+    w:deliver_all()
+    w.n1:turn()
+    local c = w.n1:submit "x"
+    w:advance(500)
+    assert.are.equal("ok", (w.n2:reply_to(t)))
+    assert.is_true(w.n3.host:is_leader())
+    assert.are.equal("ok done 1 x", w.n1:answer(c))
+  end)
 
-  it("stays where the target does not answer, and the operator is told", function()
+  it("stays, and the operator gets an error, if the target does not answer", function()
     local w <close> = cluster()
     w:isolate "n3"
     local t = w.n1:admin("transfer", { id = "n3" })
@@ -277,7 +260,7 @@ describe("leadership", function()
     assert.are.equal("ok done 1 x", w.n1:answer(c))
   end)
 
-  it("is transferred by a leader that stops, before it goes", function()
+  it("is transferred by a leader before it stops", function()
     local w <close> = cluster()
     local c = w.n2:submit "x"
     w.n1.host:stop()
@@ -288,7 +271,7 @@ describe("leadership", function()
     assert.are.equal("ok done 1 x", w.n2:answer(c))
   end)
 
-  it("is handed to exactly the one that is named, no matter who else is fit", function()
+  it("moves to exactly the named node, even if others are eligible", function()
     for _, id in ipairs { "n2", "n3" } do
       local w <close> = cluster()
       local code, answer = admin(w, "transfer", { id = id })
@@ -297,7 +280,7 @@ describe("leadership", function()
     end
   end)
 
-  it("that the named one has already is not transferred", function()
+  it("is not transferred if the named node is already the leader", function()
     local w <close> = cluster()
     local t = w.n1:admin("transfer", { id = "n1" })
     w.n1:turn()
@@ -307,7 +290,7 @@ describe("leadership", function()
     assert.is_true(w.n1.host:is_leader())
   end)
 
-  it("is not handed to two at a time, nor to nobody", function()
+  it("is not transferred during another transfer, or without another voter", function()
     local w <close> = cluster()
     w:isolate "n3"
     local first = w.n1:admin("transfer", { id = "n3" })
@@ -324,80 +307,71 @@ describe("leadership", function()
 end)
 
 describe("an admin request", function()
-  it(
-    "is [action, arguments] and nothing else: what is not is refused, and nothing is done",
-    function()
-      local w <close> = cluster()
-      local transfer = base.pack { "transfer", base.object {} }
-      for _, body in ipairs {
-        base.pack "transfer",
-        base.pack { "transfer" },
-        base.pack { "transfer", base.object {}, base.object {} },
-        base.pack { 5, base.object {} },
-        transfer:sub(1, -2),
-        "",
-      } do
-        local t = w.n1:submit(body, { kind = "admin", timeout_ms = 60000 })
-        local code, answer = done(w, w.n1, t)
+  it("is rejected without effect unless it has the form [action, arguments]", function()
+    local w <close> = cluster()
+    local transfer = base.pack { "transfer", base.object {} }
+    for _, body in ipairs {
+      base.pack "transfer",
+      base.pack { "transfer" },
+      base.pack { "transfer", base.object {}, base.object {} },
+      base.pack { 5, base.object {} },
+      transfer:sub(1, -2),
+      "",
+    } do
+      local t = w.n1:submit(body, { kind = "admin", timeout_ms = 60000 })
+      local code, answer = done(w, w.n1, t)
+      assert.equal("bad_request", code)
+      assert.matches("an action is %[name, arguments%]", answer.message)
+    end
+    w:advance(500)
+    assert.is_true(w.n1.host:is_leader())
+    local code, answer = admin(w, "transfers")
+    assert.equal("no_such_command", code)
+    assert.matches("no such action", answer.message)
+  end)
+
+  it("is rejected if its id is invalid, even if the id is optional", function()
+    local w <close> = cluster()
+    for _, id in ipairs { 5, true, "", "a b", "n3\0", ("i"):rep(65), ("i"):rep(9000) } do
+      for _, action in ipairs { "remove", "promote", "transfer" } do
+        local code, answer = admin(w, action, { id = id })
         assert.equal("bad_request", code)
-        assert.matches("an action is %[name, arguments%]", answer.message)
+        assert.matches("`id` must name a server", answer.message)
       end
-      w:advance(500)
-      assert.is_true(w.n1.host:is_leader())
-      local code, answer = admin(w, "transfers")
-      assert.equal("no_such_command", code)
-      assert.matches("no such action", answer.message)
     end
-  )
+    assert.equal("bad_request", (admin(w, "remove", { id = base.null })))
+    w:advance(500)
+    assert.is_true(w.n1.host:is_leader())
+    assert.equal(0, w.n1.host:status().configuration_index)
+    assert.equal("not_found", (admin(w, "remove", { id = ("i"):rep(64) })))
+    -- Without an id, any eligible node may take over.
+    assert.equal("ok", (admin(w, "transfer", { id = base.null })))
+    assert.is_false(w.n1.host:is_leader())
+  end)
 
-  it(
-    "that names what cannot be a server is refused, also where it need not name one",
-    function()
-      local w <close> = cluster()
-      for _, id in ipairs { 5, true, "", "a b", "n3\0", ("i"):rep(65), ("i"):rep(9000) } do
-        for _, action in ipairs { "remove", "promote", "transfer" } do
-          local code, answer = admin(w, action, { id = id })
-          assert.equal("bad_request", code)
-          assert.matches("`id` must name a server", answer.message)
-        end
+  it("is rejected, not run with a default, if an argument has the wrong type", function()
+    local w <close> = cluster()
+    for key, values in pairs {
+      expected = { "3", -1, 1.5, true },
+      incarnation = { "abc", -1 },
+      force = { "yes", 1 },
+      learner = { "no", 0 },
+    } do
+      for _, value in ipairs(values) do
+        local code, answer = admin(w, "demote", { id = "n3", [key] = value })
+        assert.equal("bad_request", code)
+        assert.matches("`" .. key .. "` is", answer.message)
       end
-      assert.equal("bad_request", (admin(w, "remove", { id = base.null })))
-      w:advance(500)
-      assert.is_true(w.n1.host:is_leader())
-      assert.equal(0, w.n1.host:status().configuration_index)
-      assert.equal("not_found", (admin(w, "remove", { id = ("i"):rep(64) })))
-      -- not given: any node that is fit
-      assert.equal("ok", (admin(w, "transfer", { id = base.null })))
-      assert.is_false(w.n1.host:is_leader())
     end
-  )
+    assert.equal("voter", role(w.n1, "n3"))
+    assert.equal(
+      "ok",
+      (admin(w, "demote", { id = "n3", expected = base.null, force = base.null }))
+    )
+    assert.equal("learner", role(w.n1, "n3"))
+  end)
 
-  it(
-    "with an argument of the wrong kind is refused, and not carried out as if it had none",
-    function()
-      local w <close> = cluster()
-      for key, values in pairs {
-        expected = { "3", -1, 1.5, true },
-        incarnation = { "abc", -1 },
-        force = { "yes", 1 },
-        learner = { "no", 0 },
-      } do
-        for _, value in ipairs(values) do
-          local code, answer = admin(w, "demote", { id = "n3", [key] = value })
-          assert.equal("bad_request", code)
-          assert.matches("`" .. key .. "` is", answer.message)
-        end
-      end
-      assert.equal("voter", role(w.n1, "n3"))
-      assert.equal(
-        "ok",
-        (admin(w, "demote", { id = "n3", expected = base.null, force = base.null }))
-      )
-      assert.equal("learner", role(w.n1, "n3"))
-    end
-  )
-
-  it("with an argument that there is not is refused, and not carried out without it", function()
+  it("is rejected if it has an unknown argument", function()
     local w <close> = cluster()
     for action, message in pairs {
       demote = "there is no argument `forse`: there are id, expected, force",
@@ -409,7 +383,7 @@ describe("an admin request", function()
     assert.equal("voter", role(w.n1, "n3"))
   end)
 
-  it("is carried out where the configuration is the expected one, and only there", function()
+  it("with `expected` is carried out only if the configuration has that index", function()
     local w <close> = cluster()
     local code, answer = admin(w, "priority", { id = "n2", priority = 7, expected = 0 })
     assert.equal("ok", code)
@@ -424,21 +398,18 @@ describe("an admin request", function()
     assert.equal(9, server(w.n1, "n2").priority)
   end)
 
-  it(
-    "that changes nothing is done already: it is told the configuration there is, at once",
-    function()
-      local w <close> = cluster()
-      assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
-      local index = w.n1.host:status().configuration_index
-      local t = w.n1:admin("priority", { id = "n2", priority = 7 })
-      w.n1:turn()
-      local code, answer = w.n1:reply_to(t)
-      assert.same({ "ok", index }, { code, answer and answer.index })
-      assert.equal(index, w.n1.host:status().configuration_index)
-    end
-  )
+  it("that changes nothing returns the current configuration's index at once", function()
+    local w <close> = cluster()
+    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
+    local index = w.n1.host:status().configuration_index
+    local t = w.n1:admin("priority", { id = "n2", priority = 7 })
+    w.n1:turn()
+    local code, answer = w.n1:reply_to(t)
+    assert.same({ "ok", index }, { code, answer and answer.index })
+    assert.equal(index, w.n1.host:status().configuration_index)
+  end)
 
-  it("takes an address that others can reach, and no other", function()
+  it("accepts only an address that other nodes can connect to", function()
     local w <close> = cluster()
     for _, bad in ipairs {
       5,
@@ -458,20 +429,23 @@ describe("an admin request", function()
     end
     assert.equal("bad_request", (admin(w, "address", { id = "n3" })))
     assert.equal("not_found", (admin(w, "address", { id = "n9", address = address "n9" })))
-    w.n3:crash() -- while it is there, it is called where it says it is
+    w.n3:crash() -- While n3 is connected, the address in its hello takes precedence.
     w:lose("n1", "n3")
     assert.equal("ok", (admin(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
     assert.equal(5333, server(w.n1, "n3").addresses[1].port)
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2])
   end)
 
-  it("refuses the address of another member, however it is written", function()
+  it("rejects the address of another member, however it is written", function()
     local w <close> = cluster()
     for action, id in pairs { add = "n9", address = "n3" } do
       for _, taken in ipairs { "127.0.0.1:5002", "127.0.0.1:05002" } do
         local code, answer = admin(w, action, { id = id, address = taken })
         assert.same(
-          { "conflict", "127.0.0.1:5002 is the address of n2: move or remove that member first" },
+          {
+            "conflict",
+            "127.0.0.1:5002 is the address of n2: move or remove that member first",
+          },
           { code, answer.message }
         )
       end
@@ -479,7 +453,7 @@ describe("an admin request", function()
     assert.equal("ok", (admin(w, "address", { id = "n2", address = "127.0.0.1:5002" })))
   end)
 
-  it("takes every priority that fits, and no other", function()
+  it("accepts only a priority that is an unsigned 32-bit integer", function()
     local w <close> = cluster()
     for _, bad in ipairs { "high", -1, 1.5, 0x100000000, base.null } do
       local code, answer = admin(w, "priority", { id = "n3", priority = bad })
@@ -491,7 +465,7 @@ describe("an admin request", function()
     assert.equal(0xffffffff, server(w.n1, "n3").priority)
   end)
 
-  it("to a leader that is new waits until that may change something", function()
+  it("waits until a new leader is allowed to change the configuration", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     while not w.n1.host:is_leader() do
@@ -504,12 +478,12 @@ describe("an admin request", function()
     end
     local t = w.n1:admin("priority", { id = "n2", priority = 3 })
     w.n1:turn()
-    assert.is_nil(w.n1:reply_to(t)) -- its own first entry is not committed
+    assert.is_nil(w.n1:reply_to(t)) -- The leader's first entry is not committed yet.
     assert.equal("ok", (done(w, w.n1, t)))
     assert.equal(3, server(w.n1, "n2").priority)
   end)
 
-  it("that waits at a leader goes to the next one", function()
+  it("that is waiting at a deposed leader is forwarded to the next leader", function()
     local w <close> = cluster()
     local t = w.n1:admin("add", { id = "n5", address = address "n5", learner = true })
     w:advance(100)
@@ -525,7 +499,7 @@ describe("an admin request", function()
     assert.equal("learner", role(w.n2, "n5"))
   end)
 
-  it("that waits at a leader which stops is refused: it was not done", function()
+  it("that is waiting at a stopping leader is rejected as not applied", function()
     local w <close> = cluster()
     local t = w.n1:admin("add", { id = "n5", address = address "n5" })
     w:advance(100)
@@ -539,8 +513,8 @@ describe("an admin request", function()
   end)
 end)
 
-describe("a change that leaves no majority that answers", function()
-  it("is refused after exactly an election timeout", function()
+describe("a change that leaves no responsive majority", function()
+  it("is rejected after exactly an election timeout", function()
     local w <close> = world.cluster()
     w:lose("n1", "n3")
     local request_id = w.n1:admin("remove", { id = "n2" })
@@ -551,7 +525,7 @@ describe("a change that leaves no majority that answers", function()
     assert.equal("membership_denied", w.n1:answer(request_id))
   end)
 
-  it("is proposed if it takes no vote away", function()
+  it("is proposed if it removes no vote", function()
     local w <close> = world.cluster()
     assert.equal("ok", (admin(w, "demote", { id = "n3" })))
     local index = w.n1.host:status().last_index

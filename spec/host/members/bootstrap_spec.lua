@@ -1,4 +1,4 @@
--- How a cluster begins, and which nodes it accepts.
+-- Tests how a cluster is bootstrapped, and which nodes it accepts.
 local base = require "native.base"
 local expect = require "support.expect"
 local merged = require "support.merged"
@@ -7,39 +7,36 @@ local world = require "host.world"
 local cluster, lone = world.cluster, world.lone
 
 describe("an uninitialized cluster", function()
-  it(
-    "begins once every listed node has said hello, with one configuration and one name",
-    function()
-      local w <close> = world.new { nodes = 3 }
-      for _, node in ipairs(w.nodes) do
-        node:start()
-      end
-      assert.are.same(
-        { { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } },
-        w.n1.peers
-      )
-      assert(w:connect("n1", "n2"))
-      w:settle()
-      assert.are.equal(0, w.n1.disk.cluster)
-      assert.are.equal(0, w.n2.disk.cluster)
-      assert(w:connect("n2", "n3"))
-      w:settle()
-      assert.are_not.equal(0, w.n2.disk.cluster) -- it has heard both
-      assert(w:connect("n1", "n3"))
-      w:settle()
-      for _, node in ipairs(w.nodes) do
-        assert.are_not.equal(0, node.disk.cluster)
-        assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
-        assert.are.equal(w.n1.disk.configuration, node.disk.configuration)
-      end
-      assert.are.same({ "n2", "n3" }, { w.n1.peers[1].id, w.n1.peers[2].id })
-      w:elect "n2"
-      assert.are.equal("n2", w.n1.leader)
-      assert.are.equal("n2", w.n3.leader)
+  it("forms with one configuration and one id once all listed nodes have said hello", function()
+    local w <close> = world.new { nodes = 3 }
+    for _, node in ipairs(w.nodes) do
+      node:start()
     end
-  )
+    assert.are.same(
+      { { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } },
+      w.n1.peers
+    )
+    assert(w:connect("n1", "n2"))
+    w:settle()
+    assert.are.equal(0, w.n1.disk.cluster)
+    assert.are.equal(0, w.n2.disk.cluster)
+    assert(w:connect("n2", "n3"))
+    w:settle()
+    assert.are_not.equal(0, w.n2.disk.cluster) -- n2 has heard both other nodes.
+    assert(w:connect("n1", "n3"))
+    w:settle()
+    for _, node in ipairs(w.nodes) do
+      assert.are_not.equal(0, node.disk.cluster)
+      assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
+      assert.are.equal(w.n1.disk.configuration, node.disk.configuration)
+    end
+    assert.are.same({ "n2", "n3" }, { w.n1.peers[1].id, w.n1.peers[2].id })
+    w:elect "n2"
+    assert.are.equal("n2", w.n1.leader)
+    assert.are.equal("n2", w.n3.leader)
+  end)
 
-  it("does not begin while one is missing, however long it takes", function()
+  it("does not form while a node is missing, however long that takes", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     w.n2:start()
@@ -50,14 +47,14 @@ describe("an uninitialized cluster", function()
     assert.is_false(w.n1.host:ready())
   end)
 
-  it("of one node needs nobody", function()
+  it("of one node forms at once", function()
     local w <close> = world.lone()
     assert.is_true(w.n1.host:is_leader())
     assert.is_true(w.n1.host:ready())
     assert.are.equal("ok done 1 x", w.n1:request "x")
   end)
 
-  it("takes lists with ids and without for the same", function()
+  it("treats lists of peers with and without ids as equal", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start { peers = { "n1=" .. w.peers[1], "n2=" .. w.peers[2] } }
     w.n2:start { peers = { w.peers[2], w.peers[1] } }
@@ -67,7 +64,7 @@ describe("an uninitialized cluster", function()
     assert.are.equal(w.n1.disk.cluster, w.n2.disk.cluster)
   end)
 
-  it("does not begin with differing lists, and says whose differ", function()
+  it("does not form if the lists of peers differ, and logs whose lists they are", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     w.n2:start { peers = { w.peers[1], w.peers[2], "127.0.0.1:5003" } }
@@ -77,7 +74,7 @@ describe("an uninitialized cluster", function()
     end
     assert.are.equal(0, w.n1.disk.cluster)
     assert.are.equal(0, w.n2.disk.cluster)
-    -- once
+    -- It is logged only once.
     assert.are.equal(1, w.n2:logged "n1 at 127.0.0.1:5001 and n2 at 127.0.0.1:5002 .* differ")
     w.n2:restart()
     assert(w:connect("n1", "n2"))
@@ -86,39 +83,36 @@ describe("an uninitialized cluster", function()
     assert.are.equal(w.n1.disk.cluster, w.n2.disk.cluster)
   end)
 
-  it(
-    "counts the newest hello of a peer that was wiped before anybody had stored anything",
-    function()
-      local w <close> = world.new { nodes = 3 }
-      for _, node in ipairs(w.nodes) do
-        node:start()
-      end
-      w:connect("n1", "n2")
-      w.n2:crash()
-      w.n2:wipe()
-      w.n2:start()
-      w:connect_all()
-      w:settle()
-      for _, node in ipairs(w.nodes) do
-        assert.are_not.equal(0, node.disk.cluster)
-        assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
-      end
-      w:elect "n2"
+  it("uses the newest hello of a peer that was wiped before the cluster formed", function()
+    local w <close> = world.new { nodes = 3 }
+    for _, node in ipairs(w.nodes) do
+      node:start()
     end
-  )
+    w:connect("n1", "n2")
+    w.n2:crash()
+    w.n2:wipe()
+    w.n2:start()
+    w:connect_all()
+    w:settle()
+    for _, node in ipairs(w.nodes) do
+      assert.are_not.equal(0, node.disk.cluster)
+      assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
+    end
+    w:elect "n2"
+  end)
 
-  it("survives a crash between one node's storing and the next's", function()
+  it("forms even if nodes crash after only one has stored the configuration", function()
     local w <close> = world.new { nodes = 3 }
     for _, node in ipairs(w.nodes) do
       node:start()
     end
     w:connect_all()
-    w.n1:flush() -- n1 has stored; n2 and n3 have not
+    w.n1:flush() -- n1 has stored the configuration; n2 and n3 have not.
     assert.are_not.equal(0, w.n1.disk.cluster)
     w.n2:crash()
     w.n3:crash()
     assert.are.equal(0, w.n2.disk.cluster)
-    w.n2:start() -- uninitialized, and hears only of n1, a member
+    w.n2:start() -- n2 is uninitialized, and hears only from n1, which is a member.
     assert(w:connect("n2", "n1"))
     w:settle()
     assert.are.equal(w.n1.disk.configuration, w.n2.disk.configuration)
@@ -131,7 +125,7 @@ describe("an uninitialized cluster", function()
     assert.are.equal("n1", w.n3.leader)
   end)
 
-  it("counts messages only of those whose hello named the cluster", function()
+  it("accepts Raft messages only from nodes whose hello named the cluster", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     w.n2:start()
@@ -139,7 +133,7 @@ describe("an uninitialized cluster", function()
     w.n1:flush()
     w.n2:flush()
     w.n1.says_hello_again = false
-    w.n2.says_hello_again = false -- what n1 knows of n2 is that it was uninitialized
+    w.n2.says_hello_again = false -- n1 still knows n2 as uninitialized.
     for _ = 1, 20 do
       w.n1:fire_timer()
       w:settle()
@@ -150,7 +144,7 @@ describe("an uninitialized cluster", function()
     w:elect "n1"
   end)
 
-  it("tries again when the disk was full", function()
+  it("retries storing its first configuration if the disk was full", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     w.n2:start()
@@ -164,7 +158,7 @@ describe("an uninitialized cluster", function()
     assert.are.equal(w.n2.disk.cluster, w.n1.disk.cluster)
   end)
 
-  it("stops when the disk fails", function()
+  it("stops a node whose disk fails while it stores the first configuration", function()
     local w <close> = world.new { nodes = 1 }
     w.n1:start()
     w.n1.host:bootstrapped("io_error", "the sync failed")
@@ -179,21 +173,21 @@ describe("a list of peers", function()
     return w.n1.fatal
   end
 
-  it("has to name this node", function()
+  it("must include this node", function()
     local fatal = start { peers = { "127.0.0.1:5002" } }
     assert.are.equal("usage", fatal.code)
     assert.is_truthy(fatal.text:find("127.0.0.1:5001", 1, true))
   end)
 
-  it("has to be there", function() assert.are.equal("usage", start({ peers = {} }).code) end)
+  it("must not be empty", function() assert.are.equal("usage", start({ peers = {} }).code) end)
 
-  it("names nobody twice", function()
+  it("must not contain an address twice", function()
     local fatal = start { peers = { "127.0.0.1:5001", "127.0.0.1:5002", "n3=127.0.0.1:5002" } }
     assert.are.equal("usage", fatal.code)
     assert.is_truthy(fatal.text:find("127.0.0.1:5002", 1, true))
   end)
 
-  it("consists of addresses, with valid ids or none", function()
+  it("must consist of valid addresses, with optional valid ids", function()
     for _, bad in ipairs {
       "127.0.0.1",
       "127.0.0.1:0",
@@ -206,13 +200,13 @@ describe("a list of peers", function()
     end
   end)
 
-  it("calls this node by its name", function()
+  it("must not give this node another id", function()
     local fatal = start { peers = { "nx=127.0.0.1:5001", "127.0.0.1:5002" } }
     assert.are.equal("usage", fatal.code)
     assert.is_truthy(fatal.text:find("nx", 1, true) and fatal.text:find("n1", 1, true))
   end)
 
-  it("calls the others by theirs, or says so and waits", function()
+  it("that gives another node the wrong id is logged, and no cluster forms", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start { peers = { w.peers[1], "nx=" .. w.peers[2] } }
     w.n2:start()
@@ -224,24 +218,21 @@ describe("a list of peers", function()
     assert.are.equal(0, w.n1.disk.cluster)
   end)
 
-  it(
-    "says to a node that is a member already where to look, until it has heard the others",
-    function()
-      local w <close> = world.new { nodes = 2 }
-      w:bootstrap()
-      w.n1:restart { peers = { "127.0.0.1:7777" } }
-      assert.is_nil(w.n1.fatal)
-      local known = { id = "n2", address = w.peers[2] }
-      assert.are.same({ known, { id = "", address = "127.0.0.1:7777" } }, w.n1.peers)
-      w:connect_all()
-      assert.are.same({ known }, w.n1.peers)
-      w:elect "n1"
-    end
-  )
+  it("only gives an existing member addresses to try until it has heard the others", function()
+    local w <close> = world.new { nodes = 2 }
+    w:bootstrap()
+    w.n1:restart { peers = { "127.0.0.1:7777" } }
+    assert.is_nil(w.n1.fatal)
+    local known = { id = "n2", address = w.peers[2] }
+    assert.are.same({ known, { id = "", address = "127.0.0.1:7777" } }, w.n1.peers)
+    w:connect_all()
+    assert.are.same({ known }, w.n1.peers)
+    w:elect "n1"
+  end)
 end)
 
 describe("two nodes with one id", function()
-  it("do not become a cluster", function()
+  it("do not form a cluster", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     w.n2:start()
@@ -268,54 +259,52 @@ describe("a wiped node", function()
     return w
   end
 
-  it("is refused under its old id and told to join again", function()
+  it("is rejected under its old id, and is told to join again", function()
     local w <close> = wiped()
     local text = expect.failure("wiped", w:connect("n3", "n1"))
     assert.is_truthy(text:find "lost its data")
     assert.are.equal(1, w.n3:logged "error .*n3, lost its data.* Remove n3 .* join again")
     w:connect("n3", "n2")
-    assert.are.equal(1, w.n3:logged "lost its data") -- once
+    assert.are.equal(1, w.n3:logged "lost its data") -- It is logged only once.
   end)
 
-  it("finds out by itself from a member's hello", function()
+  it("detects its loss of data from a member's hello", function()
     local w <close> = wiped()
     local ok, code, text = w:hello("n1", "n3")
     assert.is_nil(ok)
-    assert.are.equal("id_mismatch", code) -- not "wiped": that would mean n1
+    assert.are.equal("id_mismatch", code) -- The code "wiped" would mean that n1 is wiped.
     assert.is_truthy(text:find("n3 lost its data", 1, true))
     assert.are.equal(1, w.n3:logged "lost its data")
     assert.is_true(w.n3.host:status().wiped)
   end)
 
-  it(
-    "that learns of it while it stores, or waits for space to store, still takes no part",
-    function()
-      for _, full in ipairs { true, false } do
-        local w <close> = world.new { nodes = 2 }
-        w.n1:start()
-        w.n2:start()
-        local uninitialized = w.n2.host:hello()
-        w:connect_all()
-        w:settle()
-        w.n1:crash()
-        w.n1:wipe()
-        w.n1:start()
-        assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
-        assert.are.equal(1, #w.n1.writes)
-        local t = w.n1:submit("x", { timeout_ms = 2000 })
-        if full then w.n1:refuse() end
-        assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
-        assert.are.equal(1, w.n1:logged "lost its data")
-        w:advance(10000)
-        assert.is_nil(w.n1.fatal)
-        assert.are.equal("unavailable", w.n1:answer(t))
-        assert.are.equal("uninitialized", w.n1.host:status().role)
-        assert.are.equal(full, w.n1.disk.cluster == 0)
-      end
+  it("takes no part even if it learns of its loss while storing a configuration", function()
+    for _, full in ipairs { true, false } do
+      local w <close> = world.new { nodes = 2 }
+      w.n1:start()
+      w.n2:start()
+      local uninitialized = w.n2.host:hello()
+      w:connect_all()
+      w:settle()
+      w.n1:crash()
+      w.n1:wipe()
+      w.n1:start()
+      -- This hello was delayed since before n2 became a member.
+      assert(w.n1.host:receive_hello(uninitialized))
+      assert.are.equal(1, #w.n1.writes)
+      local t = w.n1:submit("x", { timeout_ms = 2000 })
+      if full then w.n1:refuse() end
+      assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
+      assert.are.equal(1, w.n1:logged "lost its data")
+      w:advance(10000)
+      assert.is_nil(w.n1.fatal)
+      assert.are.equal("unavailable", w.n1:answer(t))
+      assert.are.equal("uninitialized", w.n1.host:status().role)
+      assert.are.equal(full, w.n1.disk.cluster == 0)
     end
-  )
+  end)
 
-  it("takes nobody with it: a member that is called wiped goes on", function()
+  it("cannot stop a healthy member by calling it wiped", function()
     local w <close> = wiped()
     w:connect("n3", "n1")
     w:connect("n3", "n2")
@@ -326,7 +315,7 @@ describe("a wiped node", function()
     assert.is_false(w.n2.host:status().wiped)
   end)
 
-  it("never campaigns, is never ready, and refuses requests", function()
+  it("never campaigns, is never ready, and rejects requests", function()
     local w <close> = wiped()
     w:connect("n3", "n1")
     local t = w.n3:submit "x"
@@ -341,8 +330,8 @@ describe("a wiped node", function()
     local w <close> = wiped()
     w.n2:crash()
     w:lose("n1", "n2")
-    -- n3 speaks Raft all the same, as a faulty one might, and n1 hears it: with the incarnation of
-    -- its new disk.
+    -- n3 sends Raft messages anyway, as a faulty node might. n1 receives them with the incarnation
+    -- of n3's new disk.
     w.n3:crash()
     w.n3.disk.cluster, w.n3.disk.configuration = w.n1.disk.cluster, w.n1.disk.configuration
     w.n3:start()
@@ -360,8 +349,8 @@ describe("a wiped node", function()
   end)
 end)
 
-describe("a stranger", function()
-  it("of another cluster is refused, by members and by the uninitialized", function()
+describe("an unknown node", function()
+  it("of another cluster is rejected by members and by uninitialized nodes", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     local other <close> = world.new { nodes = 2 }
@@ -377,7 +366,7 @@ describe("a stranger", function()
     assert.are.equal(0, #uninitialized.n7.writes)
   end)
 
-  it("that is uninitialized and not a member is refused by a member", function()
+  it("that is uninitialized and not in the configuration is rejected by a member", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } })
@@ -385,7 +374,7 @@ describe("a stranger", function()
     expect.failure("id_mismatch", w:connect("n9", "n1"))
   end)
 
-  it("with a first configuration that is not what it says is not believed", function()
+  it("is rejected if its first configuration does not match its cluster id", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     w.n2:crash()
@@ -400,7 +389,7 @@ describe("a stranger", function()
     assert.are.equal(1, #w.n2.writes)
   end)
 
-  it("whose program differs too much is refused, and a little is said", function()
+  it("is rejected if it is incompatible, but only logged for another Lua release", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     local function say(change) return select(2, w:hello("n2", "n1", change)) end
@@ -427,7 +416,7 @@ describe("a list of peers", function()
     return w.n1.fatal
   end
 
-  it("that is wrong is said to be wrong where it is", function()
+  it("that is invalid is rejected with a message that names the problem", function()
     assert.truthy(fatal { peers = {} }.text:find("data folder is empty", 1, true))
     assert.truthy(
       fatal { peers = { "x", "y", "127.0.0.1:5001" } }.text:find(
@@ -441,7 +430,7 @@ describe("a list of peers", function()
     )
   end)
 
-  it("takes ids and addresses as long as they may be", function()
+  it("accepts ids and addresses up to their maximum length", function()
     local id, host = ("i"):rep(64), ("h"):rep(200)
     while #id > 1 and fatal { peers = { "127.0.0.1:5001", id .. "=127.0.0.1:5002" } } do
       id = id:sub(2)
@@ -464,34 +453,31 @@ describe("an uninitialized node", function()
     return w
   end
 
-  it(
-    "names both lists where they differ, with commas, and says it once for each who has another",
-    function()
-      local w <close> = two()
-      local sent = w.n2.host:hello()
-      sent.peers_hash = sent.peers_hash + 1
-      for _ = 1, 2 do
-        local _, code, text = w.n1.host:receive_hello(sent)
-        assert.equal("id_mismatch", code)
-        assert.truthy(
-          text:find("n1 has 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003)", 1, true),
-          text
-        )
-      end
-      assert.equal(1, w.n1:logged "differ")
-      sent.address = "127.0.0.1:5999"
-      for _ = 1, 2 do
-        assert.is_nil(w.n1.host:receive_hello(sent))
-      end
-      assert.equal(2, w.n1:logged "differ")
-      sent.id = "n1x"
-      sent.address = "127.0.0.1:5002"
-      assert.is_nil(w.n1.host:receive_hello(sent))
-      assert.equal(3, w.n1:logged "differ")
+  it("logs both lists of peers if they differ, once for each differing node", function()
+    local w <close> = two()
+    local sent = w.n2.host:hello()
+    sent.peers_hash = sent.peers_hash + 1
+    for _ = 1, 2 do
+      local _, code, text = w.n1.host:receive_hello(sent)
+      assert.equal("id_mismatch", code)
+      assert.truthy(
+        text:find("n1 has 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003)", 1, true),
+        text
+      )
     end
-  )
+    assert.equal(1, w.n1:logged "differ")
+    sent.address = "127.0.0.1:5999"
+    for _ = 1, 2 do
+      assert.is_nil(w.n1.host:receive_hello(sent))
+    end
+    assert.equal(2, w.n1:logged "differ")
+    sent.id = "n1x"
+    sent.address = "127.0.0.1:5002"
+    assert.is_nil(w.n1.host:receive_hello(sent))
+    assert.equal(3, w.n1:logged "differ")
+  end)
 
-  it("does not take in an address that is not on the list, whatever list that has", function()
+  it("rejects a node whose address is not in its list, even if the lists match", function()
     local w <close> = two()
     local sent = w.n2.host:hello()
     sent.address = "127.0.0.1:5999"
@@ -500,7 +486,7 @@ describe("an uninitialized node", function()
     assert.truthy(text:find("differ", 1, true))
   end)
 
-  it("complains of the list before it complains of an id", function()
+  it("reports differing lists of peers before it reports a duplicate id", function()
     local w <close> = two()
     assert(w:hello("n2", "n1"))
     local sent = w.n2.host:hello()
@@ -509,7 +495,7 @@ describe("an uninitialized node", function()
     assert.truthy(text:find("--peers that differ", 1, true))
   end)
 
-  it("says once that another is there", function()
+  it("logs each peer that it finds once", function()
     local w <close> = two()
     for _ = 1, 3 do
       assert(w:hello("n2", "n1"))
@@ -520,7 +506,7 @@ describe("an uninitialized node", function()
     assert.equal(0, alone.n1:logged "waits")
   end)
 
-  it("that was told it is wiped stores nothing any more, no matter who says hello", function()
+  it("that was told it is wiped stores no configuration, whoever says hello", function()
     local w <close> = two()
     w.n3:start()
     w.n1.host:refused("n2", "wiped", "it lost its data")
@@ -532,12 +518,12 @@ describe("an uninitialized node", function()
     w:connect("n2", "n3")
     assert(w:hello("n1", "n2"))
     assert(w:hello("n1", "n3"))
-    w.n2:flush() -- n2 and n3 begin with n1 among them
+    w.n2:flush() -- n2 and n3 form a cluster that includes n1.
     assert(w:hello("n2", "n1"))
     assert.equal(0, #w.n1.writes)
   end)
 
-  it("that is wiped refuses requests at once", function()
+  it("that is wiped rejects requests at once", function()
     local w <close> = two()
     w.n1.host:refused("n2", "wiped", "it lost its data")
     local t = w.n1:submit("x", { timeout_ms = 60000 })
@@ -545,7 +531,7 @@ describe("an uninitialized node", function()
     assert.equal("unavailable", w.n1:answer(t))
   end)
 
-  it("believes a member's first configuration only under the name that it has", function()
+  it("accepts a member's first configuration only if it matches the cluster id", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     w.n2:crash()
@@ -564,7 +550,7 @@ describe("an uninitialized node", function()
     assert.same({ 0, false }, { #w.n2.writes, w.n2.host:status().wiped })
   end)
 
-  it("asks as much of another's program as a member does", function()
+  it("applies the same compatibility checks to a hello as a member does", function()
     local w <close> = two()
     local function say(change) return select(2, w:hello("n2", "n1", change)) end
     assert.equal("version", say { lua_release = "5.3.6" })
@@ -572,19 +558,19 @@ describe("an uninitialized node", function()
     assert.equal("bad_request", say { incarnation = 0 })
     w.n3:start()
     assert(w:hello("n3", "n1"))
-    assert.equal(0, #w.n1.writes) -- n2 does not count
+    assert.equal(0, #w.n1.writes) -- The rejected hellos of n2 do not count.
     assert.is_nil(say { lua_release = "5.4.6" })
     assert.equal(1, #w.n1.writes)
   end)
 
-  it("takes no requests from another", function()
+  it("ignores forwarded requests", function()
     local w <close> = two()
     assert(w:hello("n2", "n1"))
     w.n1.host:forwarded(w.n2:identity(), 1, { kind = "command", body = "x" })
     assert.equal(0, w.n1.host:status().waiting)
   end)
 
-  it("that is a stranger to a cluster has not lost anything", function()
+  it("that never belonged to a cluster is not considered wiped", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } })
@@ -596,7 +582,7 @@ describe("an uninitialized node", function()
 end)
 
 describe("a member", function()
-  it("does not take another for itself", function()
+  it("rejects a hello with its own id", function()
     local w <close> = cluster()
     local sent = w.n2.host:hello()
     sent.id = "n1"
@@ -604,7 +590,7 @@ describe("a member", function()
     assert.equal("id_mismatch", code)
   end)
 
-  it("begins to probe whose connection broke", function()
+  it("that is the leader probes a follower whose connection broke", function()
     local w <close> = cluster()
     assert.equal("replicate", w.n1.host:status().peers[1].progress)
     w.n1.host:peer_lost "n2"
@@ -612,14 +598,14 @@ describe("a member", function()
   end)
 end)
 
-describe("a server that the configuration does not name yet", function()
-  it("may say hello and speak, if it is of the cluster", function()
+describe("a server that is not in the configuration yet", function()
+  it("may say hello and forward requests if it belongs to the cluster", function()
     local w <close> = cluster()
     local sent = w.n2.host:hello()
     sent.id, sent.incarnation, sent.address = "n9", 99, "127.0.0.1:5009"
     local _, was = w.n1.host:receive_hello(sent)
-    assert.equal("removed", was) -- it says that it was a member once
-    sent.member_until, sent.term = 0, sent.term + 1 -- a later leader has let it in
+    assert.equal("removed", was) -- Its hello says that it was a member once.
+    sent.member_until, sent.term = 0, sent.term + 1 -- A later leader has admitted it.
     assert(w.n1.host:receive_hello(sent))
     w.n1.host:forwarded(
       { id = "n9", incarnation = 99, cluster = sent.cluster },
@@ -637,7 +623,7 @@ describe("a server that the configuration does not name yet", function()
 end)
 
 describe("a data folder", function()
-  it("of another cluster ends the node", function()
+  it("whose cluster id does not match its configuration stops the node", function()
     local w <close> = lone()
     w.n1:crash()
     w.n1.disk.cluster = w.n1.disk.cluster + 1

@@ -1,5 +1,5 @@
--- Contacts outside the configuration: nodes that ask to join, servers that an operator expects, and
--- removed servers.
+-- Tests contacts outside the configuration: guests (nodes that ask to join), servers that an
+-- operator wants to add, and removed servers.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -9,7 +9,8 @@ local MINUTE = 60000
 
 local function cluster(nodes) return world.cluster { nodes = nodes } end
 
--- Whom a node's transport is to be connected with, in order; each once.
+-- Returns the sorted peers that the node's transport connects to, and asserts that none is
+-- repeated.
 local function calls(node)
   local list, seen = {}, {}
   for _, peer in ipairs(node.peers) do
@@ -22,8 +23,8 @@ local function calls(node)
   return table.concat(list, ", ")
 end
 
--- An uninitialized node that is to join says hello to `node`: nothing of it is there but what it
--- says.
+-- Gives `node` the hello of an uninitialized node that wants to join. No such node exists in the
+-- world.
 local function greets(node, id, fields)
   local sent = node.host:hello()
   sent.id, sent.incarnation, sent.cluster, sent.joining = id, 7, 0, true
@@ -34,7 +35,8 @@ local function greets(node, id, fields)
   return node.host:receive_hello(sent)
 end
 
--- What `node` answers to a request of somebody outside; nil: nothing.
+-- Gives `node` a forwarded request from a non-member. Returns the reply's code, or nil if there is
+-- no reply.
 local function asks(node, identity, kind)
   local w = node.world
   w.request_id = w.request_id + 1
@@ -55,7 +57,7 @@ local function asks(node, identity, kind)
   return answers[1] and answers[1].code
 end
 
--- A change of membership that changes nobody's address.
+-- Makes a membership change that does not affect any address.
 local function change(w)
   w.changes = (w.changes or 0) + 1
   assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
@@ -63,13 +65,13 @@ end
 
 local function remove(w, id) assert.equal("ok", (w.n1:run_admin("remove", { id = id }))) end
 
-describe("a node that was let in and removed before it heard of either", function()
-  it("asks on over the same connection, is told that it was removed, and stops", function()
+describe("a node that was admitted and removed before it learned of either", function()
+  it("asks again over the same connection, learns of its removal, and stops", function()
     local w <close> = world.cluster { nodes = 3 }
     local n4 = w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1] } })
     n4:start()
     w:connect("n4", "n1")
-    for _ = 1, 20 do -- everything but the answer
+    for _ = 1, 20 do -- Deliver everything except the reply.
       w:take(function(p) return p.kind == "forward_reply" and p.to == "n4" end)
       for _, node in ipairs(w.nodes) do
         node:persist()
@@ -81,7 +83,7 @@ describe("a node that was let in and removed before it heard of either", functio
     assert.are.equal(0, n4.disk.cluster)
     assert.are.equal("ok", (w.n1:run_admin("remove", { id = "n4" })))
     assert.are.equal(3, #w.n1.host:members())
-    w:advance(5000) -- at the latest after four election timeouts it asks again
+    w:advance(5000) -- n4 asks again after at most four election timeouts.
     assert.are.same(
       { 0, 1, 1 },
       { n4.disk.cluster, n4.stopped, n4:logged "was removed from the cluster" }
@@ -90,7 +92,7 @@ describe("a node that was let in and removed before it heard of either", functio
   end)
 end)
 
-describe("a node that was let in, and removed before it stored a term", function()
+describe("a node that was admitted, and removed before it stored a term,", function()
   local function hello(w, fields)
     local sent = { cluster = w.n1.disk.cluster, joining = false, term = 0, leads_until = 0 }
     local ok, code = greets(w.n1, "n4", merged(sent, fields))
@@ -98,12 +100,15 @@ describe("a node that was let in, and removed before it stored a term", function
     return ok or code
   end
 
-  it("is told by a leader that has committed an entry since its hello", function()
-    local w <close> = cluster()
-    assert.same({ true, "removed" }, { hello(w), hello(w) })
-  end)
+  it(
+    "is told of its removal by a leader that has committed an entry since its hello",
+    function()
+      local w <close> = cluster()
+      assert.same({ true, "removed" }, { hello(w), hello(w) })
+    end
+  )
 
-  it("is not told because of the hello of another node with its id", function()
+  it("is not told of a removal because of a hello from another node with its id", function()
     local w <close> = cluster()
     hello(w)
     w:isolate "n1"
@@ -113,7 +118,7 @@ describe("a node that was let in, and removed before it stored a term", function
     )
   end)
 
-  it("is the only one whose hello costs an entry", function()
+  it("is the only kind of node whose hello makes the leader append an entry", function()
     local w <close> = cluster()
     local entries = #w.n1.disk.entries
     hello(w, { lua_release = "5.3.0" })
@@ -123,37 +128,36 @@ describe("a node that was let in, and removed before it stored a term", function
     assert.equal(entries, #w.n1.disk.entries)
   end)
 
-  it("is not told by a leader that may have been replaced, and costs it one entry", function()
-    local w <close> = cluster()
-    local entries = #w.n1.disk.entries
-    w:isolate "n1"
-    assert.same({ true, true, true }, { hello(w), hello(w), hello(w) })
-    assert.equal(entries + 1, #w.n1.disk.entries)
-  end)
-end)
-
-describe("a guest", function()
   it(
-    "is called at the address it says: told to the transport once, "
-      .. "and again when that or its data change",
+    "is not told of its removal by a leader that cannot commit, and costs one entry",
     function()
       local w <close> = cluster()
-      local told = w.n2.peers_updates
-      local function after(fields, count, expected)
-        assert.is_true(greets(w.n2, "n4", fields))
-        assert.same({ count, expected }, { w.n2.peers_updates - told, calls(w.n2) })
-      end
-      after({}, 1, "n1 5001, n3 5003, n4 6001")
-      after({}, 1, "n1 5001, n3 5003, n4 6001")
-      after({ address = "127.0.0.1:6002" }, 2, "n1 5001, n3 5003, n4 6002")
-      after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
-      after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
+      local entries = #w.n1.disk.entries
+      w:isolate "n1"
+      assert.same({ true, true, true }, { hello(w), hello(w), hello(w) })
+      assert.equal(entries + 1, #w.n1.disk.entries)
     end
   )
+end)
 
-  it("may ask to be let in, and nothing else, and nobody may in its name", function()
+describe("a node that asks to join", function()
+  it("is passed to the transport once, and again if its address or data changes", function()
     local w <close> = cluster()
-    assert.is_nil(asks(w.n2, { id = "n4" })) -- it has not said hello
+    local told = w.n2.peers_updates
+    local function after(fields, count, expected)
+      assert.is_true(greets(w.n2, "n4", fields))
+      assert.same({ count, expected }, { w.n2.peers_updates - told, calls(w.n2) })
+    end
+    after({}, 1, "n1 5001, n3 5003, n4 6001")
+    after({}, 1, "n1 5001, n3 5003, n4 6001")
+    after({ address = "127.0.0.1:6002" }, 2, "n1 5001, n3 5003, n4 6002")
+    after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
+    after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
+  end)
+
+  it("may send only a request to join, and only under its own identity", function()
+    local w <close> = cluster()
+    assert.is_nil(asks(w.n2, { id = "n4" })) -- n4 has not said hello.
     greets(w.n2, "n4")
     assert.equal("not_leader", asks(w.n2, { id = "n4" }))
     for _, kind in ipairs { "command", "query", "session", "keyed" } do
@@ -164,65 +168,54 @@ describe("a guest", function()
     assert.is_nil(asks(w.n2, { id = "n5" }))
   end)
 
-  it(
-    "that was let in and has not heard of it may ask again; "
-      .. "one with other data under its id may not",
-    function()
-      local w <close> = cluster()
-      assert.equal(
-        "ok",
-        (
-          w.n1:run_admin(
-            "add",
-            { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true }
-          )
+  it("may ask again after it was admitted, but only with the same incarnation", function()
+    local w <close> = cluster()
+    assert.equal(
+      "ok",
+      (
+        w.n1:run_admin(
+          "add",
+          { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true }
         )
       )
-      assert.equal("not_leader", asks(w.n2, { id = "n4" }))
-      assert.is_nil(asks(w.n2, { id = "n4", incarnation = 8 }))
-    end
-  )
+    )
+    assert.equal("not_leader", asks(w.n2, { id = "n4" }))
+    assert.is_nil(asks(w.n2, { id = "n4", incarnation = 8 }))
+  end)
 
-  it(
-    "that was lost is called where it was let in from, for that is newer than what it said",
-    function()
-      for lost, expected in pairs {
-        [false] = "n1 5001, n3 5003, n4 6001",
-        [true] = "n1 5001, n3 5003, n4 6004",
-      } do
-        local w <close> = cluster()
-        assert.is_true(greets(w.n2, "n4"))
-        if lost then w.n2.host:peer_lost "n4" end
-        local t = w.n1:admin(
-          "add",
-          { id = "n4", address = "127.0.0.1:6004", incarnation = 7, learner = true }
-        )
-        w:settle()
-        assert.equal("ok", (w.n1:reply_to(t)))
-        assert.equal(expected, calls(w.n2))
-      end
-    end
-  )
-
-  it(
-    "that is silent for a minute is forgotten at the next change of membership; "
-      .. "one that asks on is not",
-    function()
+  it("is contacted at its configured address if its own connection was lost", function()
+    for lost, expected in pairs {
+      [false] = "n1 5001, n3 5003, n4 6001",
+      [true] = "n1 5001, n3 5003, n4 6004",
+    } do
       local w <close> = cluster()
-      greets(w.n2, "n5", { address = "127.0.0.1:6005" })
-      greets(w.n2, "n4")
-      for _ = 1, 6 do
-        w:advance(MINUTE // 6)
-        assert.equal("not_leader", asks(w.n2, { id = "n5" }))
-      end
-      change(w)
-      assert.equal("n1 5001, n3 5003, n5 6005", calls(w.n2))
-      assert.is_nil(asks(w.n2, { id = "n4" }))
+      assert.is_true(greets(w.n2, "n4"))
+      if lost then w.n2.host:peer_lost "n4" end
+      local t = w.n1:admin(
+        "add",
+        { id = "n4", address = "127.0.0.1:6004", incarnation = 7, learner = true }
+      )
+      w:settle()
+      assert.equal("ok", (w.n1:reply_to(t)))
+      assert.equal(expected, calls(w.n2))
+    end
+  end)
+
+  it("is forgotten at the next membership change after a minute of silence", function()
+    local w <close> = cluster()
+    greets(w.n2, "n5", { address = "127.0.0.1:6005" })
+    greets(w.n2, "n4")
+    for _ = 1, 6 do
+      w:advance(MINUTE // 6)
       assert.equal("not_leader", asks(w.n2, { id = "n5" }))
     end
-  )
+    change(w)
+    assert.equal("n1 5001, n3 5003, n5 6005", calls(w.n2))
+    assert.is_nil(asks(w.n2, { id = "n4" }))
+    assert.equal("not_leader", asks(w.n2, { id = "n5" }))
+  end)
 
-  it("is kept to the last microsecond of that minute", function()
+  it("is remembered until the last microsecond of its minute of silence", function()
     local w <close> = cluster()
     greets(w.n2, "n4")
     w:advance(MINUTE - 1)
@@ -231,7 +224,7 @@ describe("a guest", function()
     assert.equal("n1 5001, n3 5003, n4 6001", calls(w.n2))
   end)
 
-  it("has one of sixteen slots: the node that was silent longest is replaced", function()
+  it("gets one of 16 slots, and replaces the node that was silent longest", function()
     local w <close> = cluster()
     local function name(i) return ("g%02d"):format(i) end
     local function there(gone)
@@ -242,7 +235,7 @@ describe("a guest", function()
       return table.concat(list, ", ") .. ", n1 5001, n3 5003"
     end
     for i = 1, 16 do
-      if i ~= 4 then w.now = w.now + 1 end -- 3 and 4 come at the same moment
+      if i ~= 4 then w.now = w.now + 1 end -- 3 and 4 arrive at the same moment.
       greets(w.n2, name(i))
     end
     w.now = w.now + 1
@@ -251,33 +244,32 @@ describe("a guest", function()
     greets(w.n2, name(17))
     assert.equal(there { [2] = true, [18] = true }, calls(w.n2))
     greets(w.n2, name(18))
-    assert.equal(there { [2] = true, [3] = true }, calls(w.n2)) -- of two, the one that came first
+    -- In a tie, the earlier arrival is replaced.
+    assert.equal(there { [2] = true, [3] = true }, calls(w.n2))
   end)
 
-  it(
-    "that has become a member is called as one, and as nothing else when it is removed again",
-    function()
-      local w <close> = cluster()
-      for _, id in ipairs { "n4", "n5" } do
-        w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = { w.peers[1] } }):start()
-        assert(w:connect(id, "n1"))
-      end
-      w:advance(1000)
-      w:connect_all()
-      w:advance(5000)
-      assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1))
-      remove(w, "n5")
-      assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1)) -- to be told so
-      w.n4:crash()
-      w:lose("n1", "n4")
-      assert.equal("ok", (w.n1:run_admin("address", { id = "n4", address = "127.0.0.1:6004" })))
-      assert.equal("n2 5002, n3 5003, n4 6004, n5 5005", calls(w.n1))
+  it("is contacted only once after it has become a member, or has been removed", function()
+    local w <close> = cluster()
+    for _, id in ipairs { "n4", "n5" } do
+      w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = { w.peers[1] } }):start()
+      assert(w:connect(id, "n1"))
     end
-  )
+    w:advance(1000)
+    w:connect_all()
+    w:advance(5000)
+    assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1))
+    remove(w, "n5")
+    -- n5 must still be told of its removal.
+    assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1))
+    w.n4:crash()
+    w:lose("n1", "n4")
+    assert.equal("ok", (w.n1:run_admin("address", { id = "n4", address = "127.0.0.1:6004" })))
+    assert.equal("n2 5002, n3 5003, n4 6004, n5 5005", calls(w.n1))
+  end)
 end)
 
-describe("an uninitialized node that is to join", function()
-  it("goes on calling those of --join, no matter who answers", function()
+describe("an uninitialized node with --join", function()
+  it("keeps connecting to the addresses of --join, whoever answers", function()
     local w <close> = cluster()
     w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1], w.peers[2] } }):start()
     local before = w.n4.peers
@@ -290,8 +282,7 @@ end)
 
 describe("a server that an operator wants to add", function()
   it(
-    "is called at the address he says, told to the transport once, "
-      .. "and at another when he says another",
+    "is passed to the transport once, and again if the operator changes its address",
     function()
       local w <close> = cluster()
       local told = w.n1.peers_updates
@@ -310,20 +301,17 @@ describe("a server that an operator wants to add", function()
     end
   )
 
-  it(
-    "and who is called already, being one that was removed, is not told to the transport again",
-    function()
-      local w <close> = cluster()
-      w:isolate "n3"
-      remove(w, "n3")
-      local told = w.n1.peers_updates
-      w.n1:admin("add", { id = "n3", address = "127.0.0.1:5003" }, { timeout_ms = 1000 })
-      w:advance(1500)
-      assert.same({ 0, "n2 5002, n3 5003" }, { w.n1.peers_updates - told, calls(w.n1) })
-    end
-  )
+  it("is not passed to the transport again if it is still known as a removed server", function()
+    local w <close> = cluster()
+    w:isolate "n3"
+    remove(w, "n3")
+    local told = w.n1.peers_updates
+    w.n1:admin("add", { id = "n3", address = "127.0.0.1:5003" }, { timeout_ms = 1000 })
+    w:advance(1500)
+    assert.same({ 0, "n2 5002, n3 5003" }, { w.n1.peers_updates - told, calls(w.n1) })
+  end)
 
-  it("and who has become a member otherwise is called where the configuration says", function()
+  it("is contacted at its configured address once it has become a member", function()
     local w <close> = cluster()
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
     w:advance(1500)
@@ -341,7 +329,7 @@ describe("a server that an operator wants to add", function()
 end)
 
 describe("a server that was removed", function()
-  it("is called for a while, to be told so, and no longer", function()
+  it("is contacted for a limited time, so that it can learn of its removal", function()
     for ms, expected in pairs { [5999] = "n2 5002, n3 5003", [6000] = "n2 5002" } do
       local w <close> = cluster()
       w:isolate "n3"
@@ -354,7 +342,7 @@ describe("a server that was removed", function()
     end
   end)
 
-  it("is not a guest until it says hello as one", function()
+  it("cannot ask to join until it has said hello as a joining node", function()
     local w <close> = cluster()
     local incarnation = w.n3.disk.incarnation
     remove(w, "n3")
@@ -364,15 +352,15 @@ describe("a server that was removed", function()
     assert.equal("not_leader", asks(w.n2, { id = "n3" }))
   end)
 
-  it("by itself does not call itself", function()
+  it("does not contact itself if it is the leader that made the change", function()
     local w <close> = cluster()
     local t = w.n1:admin("remove", { id = "n1" })
     w.n1:turn()
-    assert.is_nil(w.n1:reply_to(t)) -- it leads until that is committed
+    assert.is_nil(w.n1:reply_to(t)) -- n1 stays the leader until the change is committed.
     assert.equal("n2 5002, n3 5003", calls(w.n1))
   end)
 
-  it("and has a successor that was met before: that one is called, where it is", function()
+  it("does not displace the address of a known successor with its id", function()
     local w <close> = cluster()
     w:isolate "n3"
     local successor = {
@@ -391,38 +379,34 @@ describe("a server that was removed", function()
     assert.equal("n2 5002, n3 5003", calls(w.n1))
   end)
 
-  it(
-    "and has come back with other data is called where that says it is, "
-      .. "not where its old incarnation was",
-    function()
-      for asked, expected in pairs { [false] = "n3 6003", [true] = "n3 6009" } do
-        local w <close> = cluster()
-        w:isolate "n3"
-        remove(w, "n3")
-        if asked then
-          assert.is_true(greets(w.n2, "n3", { incarnation = 6, address = "127.0.0.1:6009" }))
-        end
-        local t = w.n1:admin(
-          "add",
-          { id = "n3", address = "127.0.0.1:6003", incarnation = 7, learner = true }
-        )
-        w:settle()
-        assert.equal("ok", (w.n1:reply_to(t)))
-        -- one that has asked since may be who comes after
-        assert.equal(expected, calls(w.n2):match "n3 %d+")
-        assert.is_true(
-          greets(
-            w.n2,
-            "n3",
-            { cluster = w.n2.disk.cluster, joining = false, address = "127.0.0.1:6003" }
-          )
-        )
-        assert.equal("n1 5001, n3 6003", calls(w.n2))
+  it("and returns with new data is contacted at its new address, not its old one", function()
+    for asked, expected in pairs { [false] = "n3 6003", [true] = "n3 6009" } do
+      local w <close> = cluster()
+      w:isolate "n3"
+      remove(w, "n3")
+      if asked then
+        assert.is_true(greets(w.n2, "n3", { incarnation = 6, address = "127.0.0.1:6009" }))
       end
+      local t = w.n1:admin(
+        "add",
+        { id = "n3", address = "127.0.0.1:6003", incarnation = 7, learner = true }
+      )
+      w:settle()
+      assert.equal("ok", (w.n1:reply_to(t)))
+      -- A node that has asked to join since may be the successor.
+      assert.equal(expected, calls(w.n2):match "n3 %d+")
+      assert.is_true(
+        greets(
+          w.n2,
+          "n3",
+          { cluster = w.n2.disk.cluster, joining = false, address = "127.0.0.1:6003" }
+        )
+      )
+      assert.equal("n1 5001, n3 6003", calls(w.n2))
     end
-  )
+  end)
 
-  it("and had no address that is one, is not called: nobody was", function()
+  it("is not contacted if it had no valid address", function()
     for _, third in ipairs {
       { kind = "other", host = "127.0.0.1" },
       { kind = "node", host = ("h"):rep(300) },
@@ -453,8 +437,8 @@ describe("a server that was removed", function()
   end)
 end)
 
-describe("a change of membership that changes nobody's address", function()
-  it("is not told to the transport", function()
+describe("a membership change that affects no address", function()
+  it("does not update the transport", function()
     local w <close> = cluster()
     local told = { w.n1.peers_updates, w.n2.peers_updates }
     change(w)

@@ -1,4 +1,4 @@
--- Hellos, and refusals of hellos.
+-- Tests hellos, and what happens when they are rejected.
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
@@ -21,7 +21,8 @@ local function calls(node)
   return table.concat(list, ", ")
 end
 
--- The hello of a later member of the cluster of `node`, of which nothing else is there.
+-- Returns the hello of a member that joined the cluster of `node` later. No such node exists in the
+-- world.
 local function later_member(node, id)
   local hello = node.host:hello()
   hello.id, hello.incarnation, hello.address, hello.member_until = id, 7, "127.0.0.1:6001", 1000
@@ -31,13 +32,13 @@ end
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 describe("a node's hello", function()
-  it("asks to join while it is uninitialized and was started with --join, only", function()
+  it("asks to join only while the node is uninitialized and has --join", function()
     local w <close> = world.new { nodes = 1 }
     local other = w:add(
       "n2",
       { address = "127.0.0.1:5002", peers = { "127.0.0.1:5001", "127.0.0.1:5002" } }
     )
-    other:start() -- uninitialized: the other one of its list is not there
+    other:start() -- It stays uninitialized, because the other node in its list is not running.
     assert.is_false(other.host:hello().joining)
     w.n1:start()
     w:elect "n1"
@@ -51,27 +52,24 @@ describe("a node's hello", function()
 end)
 
 describe("an uninitialized node", function()
-  it(
-    "that hears from members while its first configuration is being stored will call them",
-    function()
-      local w <close> = cluster()
-      started_to_join(w, "n4").held = true
-      assert(w:connect("n4", "n1"))
-      w:settle()
-      assert.equal(1, #w.n4.writes)
-      assert.is_true(w.n4.host:receive_hello(later_member(w.n1, "n9")))
-      w.n4.held = false
-      w.n4:flush()
-      assert.matches("n9 6001", calls(w.n4))
-    end
-  )
+  it("connects to members that said hello while it stored its first configuration", function()
+    local w <close> = cluster()
+    started_to_join(w, "n4").held = true
+    assert(w:connect("n4", "n1"))
+    w:settle()
+    assert.equal(1, #w.n4.writes)
+    assert.is_true(w.n4.host:receive_hello(later_member(w.n1, "n9")))
+    w.n4.held = false
+    w.n4:flush()
+    assert.matches("n9 6001", calls(w.n4))
+  end)
 
-  it("of the first members does so, too, though whom it hears from came later", function()
+  it("that is a founding member also connects to a later member that says hello", function()
     local w <close> = world.new { nodes = 3 }
     for _, node in ipairs(w.nodes) do
       node:start()
     end
-    w.n3.held = true -- it has said hello, and stores nothing
+    w.n3.held = true -- n3 has said hello, but stores nothing.
     w:connect_all()
     w:settle()
     w.n3:crash()
@@ -82,7 +80,7 @@ describe("an uninitialized node", function()
     assert.equal("n1 5001, n2 5002, n9 6001", calls(w.n3))
   end)
 
-  it("does not keep in mind another that is uninitialized", function()
+  it("does not remember another uninitialized node", function()
     local w <close> = cluster()
     started_to_join(w, "n4").held = true
     started_to_join(w, "n5")
@@ -93,7 +91,7 @@ describe("an uninitialized node", function()
     assert.equal("n1 5001, n2 5002, n3 5003", calls(w.n4))
   end)
 
-  it("has not been removed from anything, no matter who says so", function()
+  it("ignores a claim that it was removed", function()
     local w <close> = cluster()
     started_to_join(w, "n4")
     w.n4.host:refused("n2", "removed", "it was removed")
@@ -104,7 +102,7 @@ describe("an uninitialized node", function()
     assert.not_equal(0, w.n4.disk.cluster)
   end)
 
-  it("calls those of its list for as long as it takes, and tells its transport once", function()
+  it("keeps connecting to its listed peers, and updates its transport only once", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     w:advance(60000)
@@ -116,59 +114,53 @@ describe("an uninitialized node", function()
 end)
 
 describe("a follower", function()
-  it(
-    "that hears its leader has no need to say hello again; one that hears none has, "
-      .. "and a leader never",
-    function()
-      local w <close> = cluster()
-      local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
-      w:advance(40000)
-      assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
-      w:isolate "n3" -- it asks for votes, and hears nothing
-      w:advance(20000)
-      assert.same({ told[1], told[2] }, { w.n1.peers_updates, w.n2.peers_updates })
-      assert.is_true(w.n3.peers_updates > told[3])
-    end
-  )
+  it("repeats its hello only if it hears no leader, and a leader never does", function()
+    local w <close> = cluster()
+    local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
+    w:advance(40000)
+    assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
+    w:isolate "n3" -- n3 asks for votes, and gets no answer.
+    w:advance(20000)
+    assert.same({ told[1], told[2] }, { w.n1.peers_updates, w.n2.peers_updates })
+    assert.is_true(w.n3.peers_updates > told[3])
+  end)
 end)
 
 describe("a learner", function()
-  it(
-    "that hears no leader wakes by itself to say hello again: it has no vote to ask for",
-    function()
-      local w <close> = cluster()
-      started_to_join(w, "n4")
-      assert(w:connect("n1", "n4"))
-      local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
-      w:advance(1000)
-      assert.equal("ok", (w.n1:reply_to(t)))
-      w:isolate "n4"
-      local told, now = w.n4.peers_updates, w.now
-      while w.n4.peers_updates == told do
-        assert.is_true(w.n4.timer > 0 and w.n4.timer <= now + 16000000)
-        w.now = math.max(w.now, w.n4.timer)
-        w.n4.timer = 0
-        w.n4.host:timer()
-        w.n4:turn()
-      end
-      assert.is_true(w.now - now >= 7000000) -- eight election timeouts after what it heard last
+  it("that hears no leader sets its own timer to repeat its hello", function()
+    local w <close> = cluster()
+    started_to_join(w, "n4")
+    assert(w:connect("n1", "n4"))
+    local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
+    w:advance(1000)
+    assert.equal("ok", (w.n1:reply_to(t)))
+    w:isolate "n4"
+    local told, now = w.n4.peers_updates, w.now
+    while w.n4.peers_updates == told do
+      assert.is_true(w.n4.timer > 0 and w.n4.timer <= now + 16000000)
+      w.now = math.max(w.now, w.n4.timer)
+      w.n4.timer = 0
+      w.n4.host:timer()
+      w.n4:turn()
     end
-  )
+    assert.is_true(w.now - now >= 7000000) -- eight election timeouts after the last message
+  end)
 end)
 
-describe("a leader that leads no more", function()
-  it("passes on what an operator asked of it, at once", function()
+describe("a deposed leader", function()
+  it("forwards a waiting admin request to the new leader at once", function()
     local w <close> = cluster()
-    local t = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" }) -- waits for n5
+    -- The request waits for n5.
+    local t = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
     w.n1:turn()
     w:isolate "n1"
     w:elect "n2"
     w:heal "n1"
-    repeat -- until n2 speaks to it
+    repeat -- Repeat until a message from n2 reaches n1.
       w.now = w.n2.timer
       w.n2.host:timer()
       w.n2:turn()
-      w.n1:turn() -- it believes that it leads, and has asked for n5 just now
+      w.n1:turn() -- n1 still believes that it is the leader, and has just looked for n5.
     until w:deliver_all(function(p) return p.to == "n1" and p.kind == "message" end)
     assert.equal("n2", w.n1.leader)
     assert.is_false(w.n1.host:turn())
@@ -189,7 +181,7 @@ describe("a node with the id of an earlier server", function()
     assert.is_nil(w.n1:answer(request_id))
   end)
 
-  it("inherits nothing from it, even if a follower learns of both changes at once", function()
+  it("inherits nothing from that server, even if both changes arrive together", function()
     local w <close> = world.cluster { nodes = 5 }
     assert(w:hello("n5", "n2", { committed = 900 }))
     w.n5:crash()
@@ -205,8 +197,8 @@ describe("a node with the id of an earlier server", function()
   end)
 end)
 
-describe("a refused hello", function()
-  it("reports no lost entries", function()
+describe("a rejected hello", function()
+  it("does not cause a report of lost entries", function()
     local w <close> = world.cluster()
     assert.equal(
       "bad_request",
@@ -215,30 +207,27 @@ describe("a refused hello", function()
     assert.equal(0, w.n1.host:status().lost_index)
   end)
 
-  it(
-    "names the node that a recovery has left out, on both sides, and only after a recovery",
-    function()
-      local w <close> = world.cluster()
-      local function restart(node, recovered_from)
-        local first = formats.configuration_decode(node.disk.configuration)
-        first.servers[1].labels =
-          { { "moonclave.recovered_from", ("%016x"):format(recovered_from) } }
-        node:crash()
-        node:wipe()
-        node.disk.configuration = formats.configuration_encode(first)
-        node.disk.cluster = base.hash(node.disk.configuration)
-        node:start()
-      end
-      restart(w.n2, w.n1.disk.cluster)
-      restart(w.n3, 5)
-      for _, row in ipairs {
-        { "recovered without n1", "n1", "n2" },
-        { "recovered without n1", "n2", "n1" },
-        { "^n3 belongs to", "n3", "n1" },
-        { "^n2 belongs to", "n2", "n1", { cluster = 5 } },
-      } do
-        assert.matches(row[1], (select(3, w:hello(table.unpack(row, 2)))))
-      end
+  it("names the node that a recovery left out, on both sides, only after a recovery", function()
+    local w <close> = world.cluster()
+    local function restart(node, recovered_from)
+      local first = formats.configuration_decode(node.disk.configuration)
+      first.servers[1].labels =
+        { { "moonclave.recovered_from", ("%016x"):format(recovered_from) } }
+      node:crash()
+      node:wipe()
+      node.disk.configuration = formats.configuration_encode(first)
+      node.disk.cluster = base.hash(node.disk.configuration)
+      node:start()
     end
-  )
+    restart(w.n2, w.n1.disk.cluster)
+    restart(w.n3, 5)
+    for _, row in ipairs {
+      { "recovered without n1", "n1", "n2" },
+      { "recovered without n1", "n2", "n1" },
+      { "^n3 belongs to", "n3", "n1" },
+      { "^n2 belongs to", "n2", "n1", { cluster = 5 } },
+    } do
+      assert.matches(row[1], (select(3, w:hello(table.unpack(row, 2)))))
+    end
+  end)
 end)

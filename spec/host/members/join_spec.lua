@@ -1,5 +1,5 @@
--- Joining: which member an uninitialized node asks, what it does with the answers, and when it
--- gives up.
+-- Tests joining a cluster: which member an uninitialized node asks, how it handles the replies, and
+-- when it gives up.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -9,10 +9,10 @@ local world = require "host.world"
 local newcomer, roles, done = members.newcomer, members.roles, members.done
 local cluster = world.cluster
 local ELECTION_MS, HEARTBEAT_MS = 1000, 100 -- as world.lua sets them
-local PATIENCE_MS = 4 * ELECTION_MS -- with one that does not answer
+local PATIENCE_MS = 4 * ELECTION_MS -- how long a node waits for a member that does not answer
 
--- A cluster, and n4, which is uninitialized and is to ask those of `join`. Nothing moves but what
--- the spec moves.
+-- Returns a cluster with an additional uninitialized node n4, which has `join` as its --join list.
+-- No packets are pending.
 local function joiner(join, options)
   local w = cluster(options)
   w:add("n4", { address = "127.0.0.1:5004", join = join or { w.peers[2], w.peers[3] } })
@@ -29,7 +29,7 @@ local function says_hello(w, id, change)
   return w.n4.host:receive_hello(hello)
 end
 
--- Whom n4 asks now, and under which request id; nil: nobody.
+-- Runs n4, and returns the node that it asks to join and the request id, or nil if it asks no node.
 local function asks(w)
   w.n4:turn()
   local packets = w:take(function(p) return p.from == "n4" end)
@@ -73,7 +73,7 @@ local function started_to_join(w, id, join)
 end
 
 describe("a node started with --join", function()
-  it("asks, is let in as a learner, catches up and becomes a voter", function()
+  it("is admitted as a learner, catches up and becomes a voter", function()
     local w <close> = cluster()
     assert.are.equal("ok done 1 x", w.n1:request "x")
     newcomer(w, "n4")
@@ -94,7 +94,7 @@ describe("a node started with --join", function()
     assert.are.equal("ok done 2 y", w.n4:answer(t))
   end)
 
-  it("that asks a follower is told where the leader is", function()
+  it("gets the leader's address if it asks a follower", function()
     local w <close> = cluster()
     newcomer(w, "n4", { join = { w.peers[2] } })
     assert(w:connect("n4", "n2"))
@@ -104,13 +104,13 @@ describe("a node started with --join", function()
     for _, peer in ipairs(w.n4.peers) do
       seen[peer.address] = true
     end
-    assert.is_true(seen[w.peers[1]]) -- it calls n1 now
+    assert.is_true(seen[w.peers[1]]) -- n4 now connects to n1.
     assert(w:connect("n4", "n1"))
     w:advance(150)
     assert.are.equal(w.n1.disk.cluster, w.n4.disk.cluster)
   end)
 
-  it("knows whom to answer though nobody of the first configuration is left", function()
+  it("can reply to the leader even if no founding member is left", function()
     local w <close> = cluster { nodes = 1 }
     newcomer(w, "n2", { join = { w.peers[1] } })
     w:connect_all()
@@ -133,9 +133,9 @@ describe("a node started with --join", function()
     assert.are.equal("n2 voter, n3 voter", roles(w.n3))
   end)
 
-  it("may crash between being let in and storing that, and asks again", function()
+  it("asks again if it crashes before it has stored its admission", function()
     local w <close> = cluster()
-    newcomer(w, "n4").held = true -- its disk does nothing
+    newcomer(w, "n4").held = true -- Its disk is stalled.
     w:connect_all()
     w:advance(200)
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
@@ -148,7 +148,7 @@ describe("a node started with --join", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n4))
   end)
 
-  it("under the id of a member with other data is told to be removed first", function()
+  it("with a member's id but other data is rejected until that member is removed", function()
     local w <close> = cluster()
     w.n3:crash()
     w.n3:wipe()
@@ -165,7 +165,7 @@ describe("a node started with --join", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n3))
   end)
 
-  it("under the id of a member asks on by itself until that one is removed", function()
+  it("with a member's id keeps asking, without a restart, until it is removed", function()
     local w <close> = cluster()
     w.n3:crash()
     w.n3:wipe()
@@ -179,43 +179,39 @@ describe("a node started with --join", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n3))
   end)
 
-  it(
-    "under an old id is heard as the leader by one that was away and knows its previous "
-      .. "incarnation only",
-    function()
-      local w <close> = cluster()
-      w.n2:crash()
-      w.n3:crash()
-      w.n3:wipe()
-      w.n2:start()
-      w:connect_all()
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
-      w.n3:start { join = { w.peers[1] } }
-      newcomer(w, "n4")
-      w:connect_all()
-      w:advance(3000)
-      w:connect_all()
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
-      w.n2:crash() -- and its disk is taken back to the time before the first change
-      local entries = w.n2.disk.entries
-      local first = 1
-      while formats.entry_decode(entries[first]).type ~= 1 do
-        first = first + 1
-      end
-      w.n2.disk.entries = table.move(entries, 1, first - 1, 1, {})
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n3" }))))
-      assert.is_true(w.n3.host:is_leader())
-      w.n1:crash()
-      w.n2:start()
-      assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
-      assert(w:connect("n3", "n2"))
-      w:connect_all()
-      w:advance(1000)
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n2))
+  it("with a reused id can lead a node that knows only its previous incarnation", function()
+    local w <close> = cluster()
+    w.n2:crash()
+    w.n3:crash()
+    w.n3:wipe()
+    w.n2:start()
+    w:connect_all()
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
+    w.n3:start { join = { w.peers[1] } }
+    newcomer(w, "n4")
+    w:connect_all()
+    w:advance(3000)
+    w:connect_all()
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
+    w.n2:crash() -- Its log is also reset to before the first membership change.
+    local entries = w.n2.disk.entries
+    local first = 1
+    while formats.entry_decode(entries[first]).type ~= 1 do
+      first = first + 1
     end
-  )
+    w.n2.disk.entries = table.move(entries, 1, first - 1, 1, {})
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n3" }))))
+    assert.is_true(w.n3.host:is_leader())
+    w.n1:crash()
+    w.n2:start()
+    assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
+    assert(w:connect("n3", "n2"))
+    w:connect_all()
+    w:advance(1000)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n2))
+  end)
 
-  it("goes on to another member where the one it asks has lost touch", function()
+  it("asks another member if the first one has lost contact with the cluster", function()
     local w <close> = cluster()
     w:lose("n1", "n2")
     w:lose("n2", "n3")
@@ -228,7 +224,7 @@ describe("a node started with --join", function()
     assert.are.equal(w.n1.disk.cluster, w.n4.disk.cluster)
   end)
 
-  it("stays uninitialized while the cluster has no leader, and says so once", function()
+  it("stays uninitialized while there is no leader, and logs that at most once", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     newcomer(w, "n4")
@@ -247,8 +243,8 @@ describe("a node started with --join", function()
   end)
 end)
 
-describe("a list of --join", function()
-  it("that is wrong is said to be wrong where it is", function()
+describe("a --join list", function()
+  it("that is invalid is rejected with a message that names the problem", function()
     local w <close> = world.new { nodes = 1 }
     for bad, text in pairs {
       x = "--join: 'x' is not host:port",
@@ -262,7 +258,7 @@ describe("a list of --join", function()
     end
   end)
 
-  it("says to a node that is a member already where to look, and no more", function()
+  it("only gives an existing member addresses to try until it has heard the others", function()
     local w <close> = cluster()
     w.n2:restart { join = { "127.0.0.1:7777" } }
     assert.is_false(w.n2.host:hello().joining)
@@ -273,7 +269,7 @@ describe("a list of --join", function()
 end)
 
 describe("a node that joins", function()
-  it("asks one that has said hello, at once, and waits for what it says", function()
+  it("asks the first member that says hello at once, and waits for its reply", function()
     local w <close> = joiner()
     assert.is_nil(asks(w))
     assert(says_hello(w, "n2"))
@@ -282,23 +278,19 @@ describe("a node that joins", function()
     assert.is_nil(asks_after(w, PATIENCE_MS - 1))
   end)
 
-  it(
-    "asks the same one again soon where that says hello again: before, "
-      .. "there was no way for its answer",
-    function()
-      local w <close> = joiner()
-      assert(says_hello(w, "n2"))
-      assert(says_hello(w, "n3"))
-      assert.equal("n2", (asks(w)))
-      assert(says_hello(w, "n2"))
-      assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
-      assert.equal("n2", (asks_after(w, 1)))
-      assert.is_nil(asks_after(w, PATIENCE_MS - 1))
-      assert.equal("n3", (asks_after(w, 1)))
-    end
-  )
+  it("soon repeats its request if the member that it asked says hello again", function()
+    local w <close> = joiner()
+    assert(says_hello(w, "n2"))
+    assert(says_hello(w, "n3"))
+    assert.equal("n2", (asks(w)))
+    assert(says_hello(w, "n2"))
+    assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
+    assert.equal("n2", (asks_after(w, 1)))
+    assert.is_nil(asks_after(w, PATIENCE_MS - 1))
+    assert.equal("n3", (asks_after(w, 1)))
+  end)
 
-  it("asks others, too, where one that never answers says hello again and again", function()
+  it("asks other members if one keeps saying hello but never answers", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
     assert(says_hello(w, "n3"))
@@ -310,7 +302,7 @@ describe("a node that joins", function()
     assert.equal("n2 n2 n3", table.concat(asked, " "))
   end)
 
-  it("goes on to the next one where that is silent, and comes round again", function()
+  it("asks the next member if one is silent, and cycles through all of them", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
     assert(says_hello(w, "n3"))
@@ -321,10 +313,10 @@ describe("a node that joins", function()
     local alone <close> = joiner { "127.0.0.1:5002" }
     assert(says_hello(alone, "n2"))
     assert.equal("n2", (asks(alone)))
-    assert.equal("n2", (asks_after(alone, PATIENCE_MS))) -- there is no other
+    assert.equal("n2", (asks_after(alone, PATIENCE_MS))) -- There is no other member.
   end)
 
-  it("asks who is there now, where another has taken the place of the one it asked", function()
+  it("asks the new node at an address if it has replaced the one that was asked", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
     assert.equal("n2", (asks(w)))
@@ -332,12 +324,13 @@ describe("a node that joins", function()
     assert.equal("n3", (asks_after(w, PATIENCE_MS)))
   end)
 
-  it("asks the leader that it is told of as soon as that says hello, and once", function()
+  it("asks the leader it was referred to once, as soon as that leader says hello", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
     local _, request_id = asks(w)
     answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[1] })
-    assert.same({ w.peers[1], w.peers[2], w.peers[3] }, addresses(w.n4)) -- it is called
+    -- n4 now connects to the leader too.
+    assert.same({ w.peers[1], w.peers[2], w.peers[3] }, addresses(w.n4))
     assert.is_nil(asks(w))
     assert(says_hello(w, "n1"))
     local to, second = asks(w)
@@ -348,36 +341,33 @@ describe("a node that joins", function()
     assert.equal(1, #w.n4.writes)
   end)
 
-  it("calls a member that has called it, or it could ask it nothing", function()
+  it("connects back to a member that has contacted it, so that it can ask it", function()
     local w <close> = joiner { "127.0.0.1:5002" }
     assert(says_hello(w, "n2"))
     assert.same({ w.peers[2] }, addresses(w.n4))
-    assert(says_hello(w, "n1")) -- the leader: it was asked to let n4 in
+    assert(says_hello(w, "n1")) -- n1 is the leader, and was asked to admit n4.
     assert.same({ w.peers[1], w.peers[2] }, addresses(w.n4))
     assert(says_hello(w, "n1"))
-    assert.equal(2, w.n4.peers_updates) -- once
+    assert.equal(2, w.n4.peers_updates) -- The second hello causes no update.
     local _, request_id = asks(w)
     answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[1] })
     assert.equal("n1", (asks(w)))
   end)
 
-  it(
-    "asks a leader that it is to call anyway when that says hello, and others until then",
-    function()
-      local w <close> = joiner { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
-      assert(says_hello(w, "n2"))
-      assert(says_hello(w, "n3"))
-      local _, request_id = asks(w)
-      answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[1] })
-      assert.equal(1, w.n4.peers_updates)
-      assert.is_nil(asks(w))
-      assert.equal("n3", (asks_after(w, HEARTBEAT_MS)))
-      assert(says_hello(w, "n1"))
-      assert.equal("n1", (asks(w)))
-    end
-  )
+  it("asks other members until a leader from its --join list has said hello", function()
+    local w <close> = joiner { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
+    assert(says_hello(w, "n2"))
+    assert(says_hello(w, "n3"))
+    local _, request_id = asks(w)
+    answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[1] })
+    assert.equal(1, w.n4.peers_updates)
+    assert.is_nil(asks(w))
+    assert.equal("n3", (asks_after(w, HEARTBEAT_MS)))
+    assert(says_hello(w, "n1"))
+    assert.equal("n1", (asks(w)))
+  end)
 
-  it("asks a leader that has said hello already as soon as it is told who leads", function()
+  it("asks the leader at once on a referral if the leader has already said hello", function()
     local w <close> = joiner { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
     for _, id in ipairs { "n2", "n1", "n3" } do
       assert(says_hello(w, id))
@@ -391,38 +381,35 @@ describe("a node that joins", function()
     assert.equal(0, w.n4:logged "does not accept n4")
   end)
 
-  it(
-    "asks another where it is not told who leads, or what is said is not an address",
-    function()
-      for _, address in ipairs {
-        false,
-        5,
-        "",
-        "nowhere",
-        "127.0.0.1:0",
-        ("h"):rep(267) .. ":5001",
-        ("h"):rep(266) .. ":50012345",
-        ("h"):rep(9000) .. ":5001",
-      } do
-        local w <close> = joiner()
-        assert(says_hello(w, "n2"))
-        assert(says_hello(w, "n3"))
-        local _, request_id = asks(w)
-        answers(w, "n2", request_id, "not_leader", { leader_address = address or nil })
-        assert.equal(1, w.n4.peers_updates, tostring(address))
-        assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
-        assert.equal("n3", (asks_after(w, 1)), tostring(address))
-      end
-      local longest = ("h"):rep(266) .. ":5001"
+  it("asks another member if a referral has no valid address", function()
+    for _, address in ipairs {
+      false,
+      5,
+      "",
+      "nowhere",
+      "127.0.0.1:0",
+      ("h"):rep(267) .. ":5001",
+      ("h"):rep(266) .. ":50012345",
+      ("h"):rep(9000) .. ":5001",
+    } do
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
+      assert(says_hello(w, "n3"))
       local _, request_id = asks(w)
-      answers(w, "n2", request_id, "not_leader", { leader_address = longest })
-      assert.same({ w.peers[2], w.peers[3], longest }, addresses(w.n4))
+      answers(w, "n2", request_id, "not_leader", { leader_address = address or nil })
+      assert.equal(1, w.n4.peers_updates, tostring(address))
+      assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
+      assert.equal("n3", (asks_after(w, 1)), tostring(address))
     end
-  )
+    local longest = ("h"):rep(266) .. ":5001"
+    local w <close> = joiner()
+    assert(says_hello(w, "n2"))
+    local _, request_id = asks(w)
+    answers(w, "n2", request_id, "not_leader", { leader_address = longest })
+    assert.same({ w.peers[2], w.peers[3], longest }, addresses(w.n4))
+  end)
 
-  it("asks another after a refusal that time may mend, and says why, once", function()
+  it("asks another member after a temporary rejection, and logs the reason once", function()
     for _, code in ipairs {
       "unavailable",
       "timeout",
@@ -449,7 +436,7 @@ describe("a node that joins", function()
     end
   end)
 
-  it("asks the same one again where the leader has no capacity now", function()
+  it("asks the same member again if the leader is overloaded or its disk is full", function()
     for _, code in ipairs { "overloaded", "disk_full" } do
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
@@ -462,7 +449,7 @@ describe("a node that joins", function()
     end
   end)
 
-  it("gives up after any other refusal, and says why", function()
+  it("stops with the reason after a permanent rejection", function()
     for _, code in ipairs { "wiped", "id_mismatch", "bad_request", "conflict", "too_large" } do
       for _, message in ipairs { "for this reason", false } do
         local w <close> = joiner()
@@ -478,7 +465,7 @@ describe("a node that joins", function()
     end
   end)
 
-  it("believes the one that it has asked, what it has asked, and nobody else", function()
+  it("accepts only a reply to its current request, from the member that it asked", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
     local _, request_id = asks(w)
@@ -487,8 +474,8 @@ describe("a node that joins", function()
     answers(w, "n3", request_id, "id_mismatch")
     assert.same({ 0, nil }, { #w.n4.writes, w.n4.fatal })
     answers(w, "n2", request_id, "unavailable")
-    answers(w, "n2", request_id, "ok") -- it was answered
-    answers(w, "n2", 0, "ok") -- nothing is out
+    answers(w, "n2", request_id, "ok") -- This request has already been answered.
+    answers(w, "n2", 0, "ok") -- No request is pending.
     assert.equal(0, #w.n4.writes)
     local _, second = asks_after(w, HEARTBEAT_MS)
     answers(w, "n2", second, "ok")
@@ -496,33 +483,30 @@ describe("a node that joins", function()
     assert.equal(w.n2.host:hello().configuration, w.n4.writes[1].configuration)
   end)
 
-  it(
-    "belongs to the cluster of the first node it meets: others are refused, also while it stores",
-    function()
-      local w <close> = joiner()
-      local other <close> = cluster()
-      assert(says_hello(w, "n2"))
-      local function meets_other()
-        local hello = other.n1.host:hello()
-        local _, code, text = w.n4.host:receive_hello(hello)
-        assert.equal("id_mismatch", code)
-        assert.truthy(
-          text:find("another one of --join to " .. w.n1.host:status().cluster, 1, true),
-          text
-        )
-      end
-      meets_other()
-      local to, request_id = asks(w)
-      assert.equal("n2", to)
-      answers(w, "n2", request_id, "ok")
-      meets_other()
-      w.n4:flush()
-      assert.equal(w.n1.disk.cluster, w.n4.disk.cluster)
-      assert.equal(w.n1.disk.configuration, w.n4.disk.configuration)
+  it("rejects nodes of any cluster but the first one that it meets", function()
+    local w <close> = joiner()
+    local other <close> = cluster()
+    assert(says_hello(w, "n2"))
+    local function meets_other()
+      local hello = other.n1.host:hello()
+      local _, code, text = w.n4.host:receive_hello(hello)
+      assert.equal("id_mismatch", code)
+      assert.truthy(
+        text:find("another one of --join to " .. w.n1.host:status().cluster, 1, true),
+        text
+      )
     end
-  )
+    meets_other()
+    local to, request_id = asks(w)
+    assert.equal("n2", to)
+    answers(w, "n2", request_id, "ok")
+    meets_other()
+    w.n4:flush()
+    assert.equal(w.n1.disk.cluster, w.n4.disk.cluster)
+    assert.equal(w.n1.disk.configuration, w.n4.disk.configuration)
+  end)
 
-  it("is a first member all the same where it had not stored that: it need not ask", function()
+  it("needs no admission if it is a founding member that has not stored that yet", function()
     local w <close> = cluster()
     w.n3:crash()
     w.n3.disk.cluster, w.n3.disk.configuration, w.n3.disk.entries = 0, "", {}
@@ -533,7 +517,8 @@ describe("a node that joins", function()
     w:connect_all()
     w:advance(1000)
     assert.equal("n1", w.n3.leader)
-    -- It stores that once, and what it had asked elsewhere before is of no use any more.
+    -- It stores that configuration once, and ignores the reply to an earlier request to another
+    -- cluster.
     local v <close> = cluster()
     local u <close> = cluster()
     v.n3:crash()
@@ -551,35 +536,29 @@ describe("a node that joins", function()
     assert.equal(v.n1.disk.configuration, v.n3.writes[1].configuration)
   end)
 
-  it(
-    "asks nobody any more while it stores what it was let in with, however long that takes",
-    function()
-      local w <close> = joiner()
-      assert(says_hello(w, "n2"))
-      local _, request_id = asks(w)
-      answers(w, "n2", request_id, "ok")
-      assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
-      w.n4:refuse() -- its disk is full
-      assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
-      w.n4.host:timer()
-      assert.equal(1, #w.n4.writes)
-    end
-  )
+  it("stops asking while it stores its admission, however long that takes", function()
+    local w <close> = joiner()
+    assert(says_hello(w, "n2"))
+    local _, request_id = asks(w)
+    answers(w, "n2", request_id, "ok")
+    assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
+    w.n4:refuse() -- Its disk is full.
+    assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
+    w.n4.host:timer()
+    assert.equal(1, #w.n4.writes)
+  end)
 
-  it(
-    "begins nothing with others that are uninitialized: it is not asked, and does not ask them",
-    function()
-      local w <close> = world.new { nodes = 0 }
-      w:add("n4", { address = "127.0.0.1:5004", join = { "127.0.0.1:5005" } }):start()
-      w:add("n5", { address = "127.0.0.1:5005", join = { "127.0.0.1:5004" } }):start()
-      assert(w:connect("n4", "n5"))
-      w:advance(10000)
-      assert.same({ 0, 0 }, { w.n4.disk.cluster, w.n5.disk.cluster })
-      assert.same({ 0, 0, 0 }, { #w.n4.writes, #w.n5.writes, #w.wire })
-    end
-  )
+  it("neither asks nor forms a cluster with other uninitialized nodes", function()
+    local w <close> = world.new { nodes = 0 }
+    w:add("n4", { address = "127.0.0.1:5004", join = { "127.0.0.1:5005" } }):start()
+    w:add("n5", { address = "127.0.0.1:5005", join = { "127.0.0.1:5004" } }):start()
+    assert(w:connect("n4", "n5"))
+    w:advance(10000)
+    assert.same({ 0, 0 }, { w.n4.disk.cluster, w.n5.disk.cluster })
+    assert.same({ 0, 0, 0 }, { #w.n4.writes, #w.n5.writes, #w.wire })
+  end)
 
-  it("asks nobody any more once it stops", function()
+  it("stops asking when it is stopped", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
     w.n4.host:stop()
@@ -588,7 +567,7 @@ describe("a node that joins", function()
   end)
 
   it(
-    "keeps 64 addresses in mind, its own list among them, and meets others all the same",
+    "remembers at most 64 addresses, including its own list, but accepts more hellos",
     function()
       local w <close> = joiner { "127.0.0.1:5002" }
       local function meets(number)
@@ -603,33 +582,29 @@ describe("a node that joins", function()
       assert.equal(64, #w.n4.peers)
       _, request_id = asks_after(w, HEARTBEAT_MS)
       answers(w, "n2", request_id, "not_leader", { leader_address = "10.0.0.2:2" })
-      assert.equal(64, w.n4.peers_updates) -- not that one too
+      assert.equal(64, w.n4.peers_updates) -- This address is not added.
       assert.equal("m1", (asks_after(w, HEARTBEAT_MS)))
-      meets(63) -- whose address is not kept
+      meets(63) -- Its address is not remembered.
       assert.equal(64, #w.n4.peers)
       assert.equal("m2", (asks_after(w, PATIENCE_MS)))
     end
   )
 
-  it(
-    "asks one whose address is not kept, if that is the first it meets, "
-      .. "and others when that is silent",
-    function()
-      local list = {}
-      for number = 1, 64 do
-        list[number] = "10.0.0.1:" .. number
-      end
-      local w <close> = joiner(list)
-      assert(says_hello(w, "n2"))
-      assert.equal("n2", (asks(w)))
-      assert(says_hello(w, "n3", { address = "10.0.0.1:1" }))
-      assert.equal("n3", (asks_after(w, PATIENCE_MS)))
+  it("asks the first member it meets even if its list of addresses is full", function()
+    local list = {}
+    for number = 1, 64 do
+      list[number] = "10.0.0.1:" .. number
     end
-  )
+    local w <close> = joiner(list)
+    assert(says_hello(w, "n2"))
+    assert.equal("n2", (asks(w)))
+    assert(says_hello(w, "n3", { address = "10.0.0.1:1" }))
+    assert.equal("n3", (asks_after(w, PATIENCE_MS)))
+  end)
 end)
 
-describe("a node that was let in, and removed before it heard of either", function()
-  it("is told so when it asks again, also by another leader, and stops", function()
+describe("a node that was admitted and removed before it learned of either", function()
+  it("learns of its removal when it asks again, even from a new leader, and stops", function()
     local w <close> = joiner()
     w.n4.frozen = true
     local who = { id = "n4", address = "127.0.0.1:5004", incarnation = w.n4.disk.incarnation }
@@ -644,44 +619,41 @@ describe("a node that was let in, and removed before it heard of either", functi
   end)
 end)
 
-describe(
-  "a node that was let in, removed before it heard of either, and added by an operator",
-  function()
-    it("does not take the removal in the log that it reads for its own", function()
-      local w <close> = joiner()
-      local function order(action, arguments)
-        local code, body = done(w, w.n1, w.n1:admin(action, arguments))
-        assert.equal("ok", code)
-        return body.index
-      end
-      local who = { id = "n4", address = "127.0.0.1:5004", incarnation = w.n4.disk.incarnation }
-      w.n4.frozen = true -- it hears nothing of all that
-      order("join", who)
-      order("remove", { id = "n4" })
-      local index = order("add", who)
-      w.n4.frozen = nil
-      says_hello(w, "n2")
-      local to, request_id = asks(w)
-      answers(w, to, request_id, "ok", { index = index })
-      w:connect_all()
-      w:settle()
-      w:connect_all()
-      w:advance(5000)
-      assert.equal(0, w.n4.stopped)
-      assert.equal(w.n1.host:status().applied_index, w.n4.host:status().applied_index)
-      assert.equal("follower", w.n4.role)
-      for _, member in ipairs(w.n1.host:members()) do
-        assert.equal("voter", member.role, member.id)
-      end
-    end)
-  end
-)
+describe("a node that was admitted, removed and added again without learning of it", function()
+  it("does not stop when it reads the earlier removal in the log", function()
+    local w <close> = joiner()
+    local function order(action, arguments)
+      local code, body = done(w, w.n1, w.n1:admin(action, arguments))
+      assert.equal("ok", code)
+      return body.index
+    end
+    local who = { id = "n4", address = "127.0.0.1:5004", incarnation = w.n4.disk.incarnation }
+    w.n4.frozen = true -- n4 learns of none of these changes.
+    order("join", who)
+    order("remove", { id = "n4" })
+    local index = order("add", who)
+    w.n4.frozen = nil
+    says_hello(w, "n2")
+    local to, request_id = asks(w)
+    answers(w, to, request_id, "ok", { index = index })
+    w:connect_all()
+    w:settle()
+    w:connect_all()
+    w:advance(5000)
+    assert.equal(0, w.n4.stopped)
+    assert.equal(w.n1.host:status().applied_index, w.n4.host:status().applied_index)
+    assert.equal("follower", w.n4.role)
+    for _, member in ipairs(w.n1.host:members()) do
+      assert.equal("voter", member.role, member.id)
+    end
+  end)
+end)
 
-describe("a node that is to join", function()
-  it("asks again by its own timer, no matter who is silent", function()
+describe("a node that joins", function()
+  it("sets its own timer to ask again if it gets no reply", function()
     local w <close> = cluster()
     started_to_join(w, "n4")
-    assert.equal(0, w.n4.timer) -- it knows nobody to ask
+    assert.equal(0, w.n4.timer) -- It knows no member to ask yet.
     assert(w:hello("n1", "n4"))
     w.n4:turn()
     assert.equal(w.now + 4000000, w.n4.timer) -- four election timeouts

@@ -1,9 +1,9 @@
--- A leader whose data folder was replaced by an older copy, as the servers that kept their data see
--- it.
+-- Tests how the servers that have kept their data detect a leader whose data folder was replaced by
+-- an older copy.
 local world = require "host.world"
 
-describe("committed entries that a leader lacks", function()
-  it("are named as soon as a server that holds them says hello, once", function()
+describe("a loss of committed entries on the leader", function()
+  it("is reported once, as soon as a server that has the entries says hello", function()
     local w <close> = world.cluster()
     assert.equal(0, w.n1.host:status().lost_index)
     local hello = { committed = 900, committed_term = 1, term = 1 }
@@ -19,21 +19,21 @@ describe("committed entries that a leader lacks", function()
     )
   end)
 
-  it("are also those of which it has others", function()
+  it("is reported if the leader has a different entry at a committed index", function()
     local w <close> = world.cluster()
     assert(w:hello("n2", "n1", { committed = 1, committed_term = 7, term = 1 }))
     assert.equal(1, w.n1.host:status().lost_index)
   end)
 
-  it("are not what a later term has committed, nor what a follower has yet to get", function()
+  it("is not reported for entries of a later term, or by a follower that is behind", function()
     local w <close> = world.cluster()
-    -- n1 leads no more, and will hear
+    -- n1 has been deposed, and will learn of it.
     assert(w:hello("n2", "n1", { committed = 900, committed_term = 2, term = 2 }))
     assert(w:hello("n2", "n3", { committed = 900, committed_term = 1, term = 1 }))
     assert.same({ 0, 0 }, { w.n1.host:status().lost_index, w.n3.host:status().lost_index })
   end)
 
-  it("are not its last entry, nor entries that a snapshot has replaced", function()
+  it("is not reported for the leader's last entry, or for entries in its snapshot", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
     w.n1:run_admin "snapshot"
     assert.same({ 2, 2, 0 }, {
@@ -47,13 +47,13 @@ describe("committed entries that a leader lacks", function()
     assert.equal(0, w.n1.host:status().lost_index)
   end)
 
-  it("are named by a new leader that heard of them as a follower", function()
+  it("is reported by a new leader that learned of the entries as a follower", function()
     local w <close> = world.cluster()
     assert(w:hello("n3", "n2", { committed = 900 }))
     assert.equal(900, w:elect("n2").host:status().lost_index)
   end)
 
-  it("keep a server that was started with them from following", function()
+  it("stops a server that was started with these entries", function()
     local w <close> = world.cluster()
     local last = w.n3.host:status().last_index
     w.n3:restart { durable = { committed = last } }

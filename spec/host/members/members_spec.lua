@@ -1,4 +1,5 @@
--- The members: which peers the transport is given, and when a node concludes that it was removed.
+-- Tests which peers the host passes to its transport, and when a node concludes that it was
+-- removed.
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
@@ -8,7 +9,7 @@ local world = require "host.world"
 
 local done = members.done
 local cluster = world.cluster
-local NOOP, CONFIGURATION = 0, 1 -- types of entries
+local NOOP, CONFIGURATION = 0, 1 -- entry types
 local VOTER, LEARNER = 0, 1
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
@@ -26,7 +27,7 @@ local function server(node, role, more)
   }, more)
 end
 
--- The nodes have stored that these are the first servers.
+-- Writes a first configuration with these servers to the disk of every node.
 local function store(w, servers)
   local bytes = formats.configuration_encode { previous = 0, outgoing = {}, servers = servers }
   for _, node in ipairs(w.nodes) do
@@ -34,7 +35,7 @@ local function store(w, servers)
   end
 end
 
--- Entries as they follow each other in a log.
+-- Fills in the indexes, the chain hashes and the defaults of a list of entries, and returns it.
 local function chained(list)
   local chain = 0
   for i, entry in ipairs(list) do
@@ -71,7 +72,7 @@ local function append(from, to, fields)
   return wire.encode(frame)
 end
 
--- A change of membership that leaves everybody as they are, as n2 hears of it.
+-- Makes a membership change that affects no role and no address.
 local function change(w)
   w.changes = (w.changes or 0) + 1
   assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
@@ -82,7 +83,7 @@ local function forwards(w)
 end
 
 describe("the transport", function()
-  it("is told when somebody comes, moves or goes, and of nothing else", function()
+  it("is updated only when a peer is added, moves or is dropped", function()
     local w <close> = cluster()
     w.n3:crash()
     w:lose("n1", "n3")
@@ -97,24 +98,25 @@ describe("the transport", function()
     )
     assert.equal("ok", (admin(w, "remove", { id = "n3" })))
     assert.equal(told + 2, w.n1.peers_updates)
-    assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2]) -- who has to hear of it
+    -- n3 must still learn of its removal.
+    assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2])
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 6 })))
     assert.equal(told + 2, w.n1.peers_updates)
     w:advance(6000)
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
     assert.equal(told + 3, w.n1.peers_updates)
-    -- the address is not kept for ever
+    -- The address has now expired.
     assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers)
   end)
 
-  it("is to call whom an operator wants to add", function()
+  it("is given a server that an operator wants to add", function()
     local w <close> = cluster()
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
     w:settle()
     assert.same({ id = "n5", address = "127.0.0.1:5005" }, w.n1.peers[3])
   end)
 
-  it("calls nobody whose address is not known, or is longer than an address can be", function()
+  it("is not given a server whose address is missing or too long", function()
     for _, addresses in ipairs {
       { { kind = "http", host = "127.0.0.1", port = 80 } },
       { { kind = "node", host = ("h"):rep(300), port = 5002 } },
@@ -130,7 +132,7 @@ describe("the transport", function()
     end
   end)
 
-  it("calls the successor where a previous incarnation is still known as the member", function()
+  it("is given a successor's address while its previous incarnation is the member", function()
     local w <close> = cluster()
     local hello = w.n3.host:hello()
     hello.incarnation, hello.address, hello.member_until =
@@ -143,14 +145,15 @@ describe("the transport", function()
   end)
 end)
 
-describe("a change of members", function()
-  it("leaves a broken connection as broken as it was", function()
+describe("a membership change", function()
+  it("does not make a node forget that a connection is broken", function()
     local w <close> = cluster()
     w.n1:admin("priority", { id = "n3", priority = 1 })
     w.n1:turn()
     local packet = w:take(function(p) return p.to == "n2" end)[1]
     w.n2.host:peer_lost "n1"
-    w.n2.host:receive(w.n1:identity(), packet.frame) -- what had arrived on it
+    -- This message had arrived before the connection broke.
+    w.n2.host:receive(w.n1:identity(), packet.frame)
     assert.equal(3, w.n2.host:status().configuration_index)
     w.n2:submit "x"
     w.n2:turn()
@@ -160,7 +163,7 @@ describe("a change of members", function()
     assert.equal(1, #w:take(function(p) return p.kind == "forward" end))
   end)
 
-  it("does not make one say again what has been said of another's program", function()
+  it("does not repeat the warning about a member's Lua release", function()
     local w <close> = cluster()
     assert(w:hello("n2", "n1", { lua_release = "5.4.6" }))
     assert.equal("ok", (admin(w, "priority", { id = "n3", priority = 1 })))
@@ -170,7 +173,7 @@ describe("a change of members", function()
 end)
 
 describe("a member that hears no leader", function()
-  it("says hello again to all after eight election timeouts, and not before", function()
+  it("repeats its hello to all peers every eight election timeouts", function()
     local w <close> = cluster()
     w:advance(20000)
     w:isolate "n2"
@@ -185,7 +188,7 @@ describe("a member that hears no leader", function()
     assert.equal(told + 2, w.n2.peers_updates)
   end)
 
-  it("counts from its start, if it never heard one", function()
+  it("counts from its start if it has never heard a leader", function()
     local w <close> = cluster()
     w:advance(20000)
     for _, node in ipairs(w.nodes) do
@@ -198,14 +201,14 @@ describe("a member that hears no leader", function()
     assert.equal(2, w.n2.peers_updates)
   end)
 
-  it("is neither who leads nor who follows", function()
+  it("is the only kind that repeats its hello: leaders and their followers do not", function()
     local w <close> = cluster()
     local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
     w:advance(60000)
     assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
   end)
 
-  it("bothers nobody while it stops", function()
+  it("does not repeat its hello while it is stopping", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 60000 } }
     w:isolate "n1"
     w.n1:submit("x", { timeout_ms = 100000 })
@@ -216,7 +219,7 @@ describe("a member that hears no leader", function()
     assert.same({ 0, told }, { w.n1.stopped, w.n1.peers_updates })
   end)
 
-  it("is none while it is uninitialized: it calls those that it was started with", function()
+  it("does not repeat its hello while it is uninitialized, and keeps its --peers", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     for _ = 1, 3 do
@@ -232,7 +235,7 @@ describe("a member that hears no leader", function()
   end)
 
   it(
-    "asks the members it has met, and connects once to a valid address that they name",
+    "asks the members it has met for the leader, and connects once to a valid address",
     function()
       local w <close> = world.cluster()
       w.n2:crash()
@@ -255,8 +258,9 @@ describe("a member that hears no leader", function()
   )
 end)
 
-describe("a server that was let in again under an old id", function()
-  -- n3 has lost its disk and joined again; n1 and n2 know its previous incarnation. n2 is away.
+describe("a server that has rejoined under an old id", function()
+  -- Returns a cluster in which n3 has lost its disk and rejoined, while n1 and n2 know only its
+  -- previous incarnation. n2 is down.
   local function anew()
     local w = cluster()
     w.n2:crash()
@@ -268,28 +272,28 @@ describe("a server that was let in again under an old id", function()
   end
 
   local function meets(w)
-    -- as in a configuration that has not arrived here
+    -- n3 claims to be in a configuration that n1 does not have yet.
     assert(w:hello("n3", "n1", { member_until = 1000 }))
     w.n3.heard.n1 = w.n1:identity()
     w.links["n1-n3"] = true
   end
 
-  it("has no vote and no acknowledgement that counts for its previous incarnation", function()
+  it("cannot vote or acknowledge on behalf of its previous incarnation", function()
     local w <close> = anew()
     meets(w)
     local t = w.n1:submit "lost"
     w:advance(20000)
     assert.equal("timeout", w.n1:answer(t))
     assert.is_false(w.n1.host:is_leader())
-    assert.equal(w.n3.term, w.n1.term) -- they do speak
+    assert.equal(w.n3.term, w.n1.term) -- The nodes do exchange messages.
   end)
 
-  it("is heard as the leader, if it is the one that said hello, and of this cluster", function()
+  it("is accepted as the leader only with the identity and cluster of its hello", function()
     local w <close> = anew()
     local frame = append("n3", "n1", { term = 77 })
     local it = w.n3:identity()
     w.n1.host:receive(it, frame)
-    assert.equal("n1", w.n1.leader) -- nobody has said that it is n3
+    assert.equal("n1", w.n1.leader) -- No hello has identified this incarnation as n3.
     meets(w)
     w.n1.host:receive({ id = "n3", incarnation = it.incarnation, cluster = 0 }, frame)
     w.n1.host:receive(
@@ -301,22 +305,19 @@ describe("a server that was let in again under an old id", function()
     assert.same({ "n3", 77 }, { w.n1.leader, w.n1.term })
   end)
 
-  it(
-    "finds itself in a configuration that is not known to be committed here, or has lost its data",
-    function()
-      local w <close> = anew()
-      local commit = w.n1.host:status().commit_index
-      local function says(fields) return select(2, w:hello("n3", "n1", fields)) end
-      assert.equal("wiped", says { member_until = commit + 1 })
-      -- it is uninitialized
-      assert.equal("wiped", says { member_until = commit + 100, cluster = 0, joining = true })
-      assert.is_nil(says { member_until = commit + 2 })
-    end
-  )
+  it("counts as wiped unless its membership is newer than the local commit index", function()
+    local w <close> = anew()
+    local commit = w.n1.host:status().commit_index
+    local function says(fields) return select(2, w:hello("n3", "n1", fields)) end
+    assert.equal("wiped", says { member_until = commit + 1 })
+    -- Here it is uninitialized.
+    assert.equal("wiped", says { member_until = commit + 100, cluster = 0, joining = true })
+    assert.is_nil(says { member_until = commit + 2 })
+  end)
 end)
 
-describe("a node that is removed", function()
-  it("goes by the entry that says so, also where that follows on one that named it", function()
+describe("a node", function()
+  it("stops at the entry that removes it, even right after another change", function()
     local w <close> = cluster()
     local _, first = admin(w, "priority", { id = "n3", priority = 1 })
     local _, second = admin(w, "remove", { id = "n3" })
@@ -326,7 +327,7 @@ describe("a node that is removed", function()
     assert.equal(1, w.n3:logged "removed from the cluster %(the configuration says so%)")
   end)
 
-  it("goes once that is committed, and not before", function()
+  it("stops only when its removal is committed", function()
     local w <close> = world.new { nodes = 3 }
     local first = { server(w.n1, VOTER), server(w.n2, VOTER), server(w.n3, VOTER) }
     store(w, first)
@@ -354,7 +355,7 @@ describe("a node that is removed", function()
   end)
 
   it(
-    "says until when it was one, also after a restart, and not what its previous incarnation was",
+    "reports until when it was a member after a restart, but not in a new incarnation",
     function()
       local w <close> = world.new { nodes = 3 }
       local first = { server(w.n1, VOTER), server(w.n2, VOTER), server(w.n3, VOTER) }
@@ -383,27 +384,24 @@ describe("a node that is removed", function()
       assert.equal(0, w.n3:start().host:hello().member_until)
       w.n3:crash()
       w.n3.disk.entries[4] = nil
-      assert.equal(0, w.n3:start().host:hello().member_until) -- that names an n3, but not this one
+      -- That configuration has an n3, but another incarnation.
+      assert.equal(0, w.n3:start().host:hello().member_until)
     end
   )
 
-  it(
-    "is told so by any node that knows a later configuration than it does, and by nobody else",
-    function()
-      local w <close> = cluster()
-      local _, answer = admin(w, "remove", { id = "n3" })
-      local function says(until_index)
-        return select(2, w:hello("n3", "n1", { member_until = until_index + 1 }))
-      end
-      assert.equal("removed", says(0))
-      assert.equal("removed", says(answer.index))
-      assert.is_nil(says(answer.index + 1))
+  it("is told of its removal only by a node with a later configuration than its own", function()
+    local w <close> = cluster()
+    local _, answer = admin(w, "remove", { id = "n3" })
+    local function says(until_index)
+      return select(2, w:hello("n3", "n1", { member_until = until_index + 1 }))
     end
-  )
+    assert.equal("removed", says(0))
+    assert.equal("removed", says(answer.index))
+    assert.is_nil(says(answer.index + 1))
+  end)
 
   it(
-    "is told so by a leader of its term where it has not read yet that it was let in, "
-      .. "and by nobody else",
+    "that has not read its admission is told of its removal only by its term's leader",
     function()
       local w <close> = cluster()
       admin(w, "remove", { id = "n3" })
@@ -412,14 +410,14 @@ describe("a node that is removed", function()
         return select(2, w:hello("n3", name, { member_until = 0, term = hello }))
       end
       assert.equal("removed", says("n1", term))
-      -- a leader that this one has not heard of may have let it in
+      -- A later leader, which n1 does not know, may have admitted it.
       assert.is_nil(says("n1", term + 1))
       assert.is_nil(says("n1", 0))
       assert.is_nil(says("n2", term))
     end
   )
 
-  it("is not one that was let in by an entry which was taken back", function()
+  it("does not consider itself removed when its admission is truncated from the log", function()
     local w <close> = world.new { nodes = 3 }
     local n4 = w:add("n4", { address = "127.0.0.1:5004" })
     local first = { server(w.n1, VOTER), server(w.n2, VOTER), server(w.n3, VOTER) }
@@ -443,7 +441,7 @@ describe("a node that is removed", function()
     n4.disk.term = 2
     n4:start()
     assert.equal(3, n4.host:status().configuration_index)
-    -- The next leader had not got that, and lets it in once more; its entries come one by one.
+    -- The next leader did not have that entry, and admits n4 again. Its entries arrive one by one.
     local has = chained {
       { type = NOOP, term = 1 },
       { type = NOOP, term = 1 },
@@ -472,32 +470,30 @@ describe("a node that is removed", function()
     assert.is_false(n4.host:status().stopping)
   end)
 
-  it(
-    "is none that has stored its first configuration and does not begin: it knows of no other yet",
-    function()
-      local w <close> = world.new { nodes = 2 }
-      w.n1:start()
-      w.n2:start()
-      local uninitialized = w.n2.host:hello()
-      w:connect_all()
-      w:settle()
-      w.n1:crash()
-      w.n1:wipe()
-      w.n1:start()
-      assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
-      assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
-      w.n1:flush() -- it stores what it began with, and takes no part: it is wiped
-      assert.equal("uninitialized", w.n1.host:status().role)
-      local hello = w.n2.host:hello()
-      hello.cluster = w.n1:identity().cluster
-      assert.is_true(hello.member_until > 0)
-      assert(w.n1.host:receive_hello(hello))
-    end
-  )
+  it("that is wiped and has only a first configuration calls no other node removed", function()
+    local w <close> = world.new { nodes = 2 }
+    w.n1:start()
+    w.n2:start()
+    local uninitialized = w.n2.host:hello()
+    w:connect_all()
+    w:settle()
+    w.n1:crash()
+    w.n1:wipe()
+    w.n1:start()
+    -- This hello was delayed since before n2 became a member.
+    assert(w.n1.host:receive_hello(uninitialized))
+    assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
+    w.n1:flush() -- n1 stores the configuration, but takes no part because it is wiped.
+    assert.equal("uninitialized", w.n1.host:status().role)
+    local hello = w.n2.host:hello()
+    hello.cluster = w.n1:identity().cluster
+    assert.is_true(hello.member_until > 0)
+    assert(w.n1.host:receive_hello(hello))
+  end)
 end)
 
-describe("members", function()
-  it("whose answer has come this very moment were heard of no time ago", function()
+describe("the list of members", function()
+  it("shows a contact time of 0 ms for a server that has just answered", function()
     local w <close> = cluster()
     w.n1:query "q"
     w:settle()
@@ -505,7 +501,7 @@ describe("members", function()
     assert.same({ 0, 0 }, { listed[2].contact_ms, listed[3].contact_ms })
   end)
 
-  it("that never answered in this term were never heard of", function()
+  it("shows no contact time for a server that has not answered in this term", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     w:isolate "n3"
@@ -513,15 +509,16 @@ describe("members", function()
     w:advance(150)
     local listed = w.n1.host:members()
     assert.equal("userdata", type(listed[3].contact_ms))
-    assert.equal("userdata", type(listed[1].contact_ms)) -- oneself
+    assert.equal("userdata", type(listed[1].contact_ms)) -- the leader itself
     assert.equal(0, w.n1.host:members()[1].lag)
   end)
 end)
 
-describe("across a change of membership", function()
-  it("a node knows whose connection is broken", function()
+describe("after a membership change,", function()
+  it("a node still knows which connections are broken", function()
     local w <close> = world.cluster()
-    w.n2.host:peer_lost "n1" -- one of two, say: what n1 sends does arrive
+    -- For example, only one direction is broken, and n1's messages still arrive.
+    w.n2.host:peer_lost "n1"
     change(w)
     w.n2:submit "x"
     w.n2:turn()
@@ -531,7 +528,7 @@ describe("across a change of membership", function()
     assert.equal(1, w.n2:counters().forwards)
   end)
 
-  it("it has said once that another runs an older Lua, and does not say it again", function()
+  it("a node does not log again that a member runs an older Lua", function()
     local w <close> = world.cluster()
     for _ = 1, 3 do
       local hello = w.n1.host:hello()
@@ -542,7 +539,7 @@ describe("across a change of membership", function()
     assert.equal(1, w.n2:logged "n1 runs Lua 5.4.3")
   end)
 
-  it("its transport is told where a member is reached from now on", function()
+  it("a node's transport is given a member's new address", function()
     local w <close> = world.cluster()
     w.n3:crash()
     w:lose("n2", "n3")
@@ -565,11 +562,11 @@ describe("a restarted node that reads of its removal", function()
     w.n3:crash()
     w.n3:start()
     w:connect_all()
-    w.hello = function() end -- hellos are lost
+    w.hello = function() end -- All hellos are lost.
     local told = w.n3.peers_updates
     admin(w, "remove", { id = "n3" })
     w:advance(400)
-    -- once for the new configuration
+    -- One of the two updates is for the new configuration.
     assert.same({ told + 2, 0 }, { w.n3.peers_updates, w.n3.stopped })
     w.hello = nil
     w:hello("n3", "n1")

@@ -1,5 +1,5 @@
--- The view of the membership policy field by field, and its actions one by one: which are safe, and
--- why others are refused.
+-- Tests each field of the membership policy's view, and each of its actions: which are safe, and
+-- why the others are rejected.
 local base = require "native.base"
 local members = require "host.members_support"
 local merged = require "support.merged"
@@ -9,9 +9,9 @@ local world = require "host.world"
 local newcomer, join, roles, done = members.newcomer, members.join, members.roles, members.done
 local elect_at_once, status = support.elect_at_once, support.status
 
--- A policy whose answers the spec changes as it goes: says.review; who joins is a learner.
--- says.views: all it was shown.
--- options.n2: settings of that node alone.
+-- Returns a cluster and a table `says` that controls its policy. The policy answers reviews with
+-- says.review, and admits every node as a learner. says.views collects the views of its reviews.
+-- options.n2 has settings for that node alone.
 local function cluster(options)
   options = options or {}
   local says = { review = {}, views = {}, admit = { { "admit", "learner" } } }
@@ -35,7 +35,7 @@ local function cluster(options)
   return w, says
 end
 
--- The first view that comes from now on.
+-- Advances time until the policy gets its next view, and returns that view.
 local function next_view(w, says)
   local before = #says.views
   for _ = 1, 100 do
@@ -45,8 +45,8 @@ local function next_view(w, says)
   error("no view", 2)
 end
 
-describe("a view", function()
-  it("counts voters for its quorum, and nobody else", function()
+describe("a policy's view", function()
+  it("counts only voters for the quorum", function()
     local w <close>, says = cluster()
     join(w, "n4")
     local view = next_view(w, says)
@@ -55,57 +55,50 @@ describe("a view", function()
     assert.same({ true, false }, { view.servers[4].healthy, view.servers[1].promotable })
   end)
 
-  it(
-    "has the entries that each lacks: none the leader, exactly so many one whose disk does nothing",
-    function()
-      local w <close>, says = cluster()
-      w.n3.held = true
-      for i = 1, 7 do
-        w.n1:submit("x" .. i)
-      end
-      local view = next_view(w, says)
-      local last = w.n1.host:status().last_index
-      local match
-      for _, member in ipairs(w.n1.host:members()) do
-        if member.id == "n3" then match = member.match end
-      end
-      assert.is_true(match < last)
-      assert.same(
-        { 0, 0, last - match },
-        { view.servers[1].lag, view.servers[2].lag, view.servers[3].lag }
-      )
+  it("has the exact number of entries that each server lacks", function()
+    local w <close>, says = cluster()
+    w.n3.held = true
+    for i = 1, 7 do
+      w.n1:submit("x" .. i)
     end
-  )
+    local view = next_view(w, says)
+    local last = w.n1.host:status().last_index
+    local match
+    for _, member in ipairs(w.n1.host:members()) do
+      if member.id == "n3" then match = member.match end
+    end
+    assert.is_true(match < last)
+    assert.same(
+      { 0, 0, last - match },
+      { view.servers[1].lag, view.servers[2].lag, view.servers[3].lag }
+    )
+  end)
+
+  it("shows a joining node as having no entries, and as neither healthy nor silent", function()
+    local w <close>, says = cluster()
+    w:advance(3000)
+    newcomer(w, "n4")
+    w:connect_all()
+    w:advance(100)
+    w:connect_all()
+    w:settle()
+    local server = says.case.server
+    assert.same({ "n4", "learner", false, false, false, 0.0, 0.0 }, {
+      server.id,
+      server.role,
+      server.leader,
+      server.healthy,
+      server.promotable,
+      server.silent_for,
+      server.stable_for,
+    })
+    -- The policy was asked before the entry that added n4.
+    assert.equal(says.case.servers[1].lag + w.n1.host:status().last_index - 1, server.lag)
+    assert.equal(3, #says.case.servers)
+  end)
 
   it(
-    "shows one who wants to be let in as who has nothing yet, is not well and not silent",
-    function()
-      local w <close>, says = cluster()
-      w:advance(3000)
-      newcomer(w, "n4")
-      w:connect_all()
-      w:advance(100)
-      w:connect_all()
-      w:settle()
-      local server = says.case.server
-      assert.same({ "n4", "learner", false, false, false, 0.0, 0.0 }, {
-        server.id,
-        server.role,
-        server.leader,
-        server.healthy,
-        server.promotable,
-        server.silent_for,
-        server.stable_for,
-      })
-      -- asked before its own entry
-      assert.equal(says.case.servers[1].lag + w.n1.host:status().last_index - 1, server.lag)
-      assert.equal(3, #says.case.servers)
-    end
-  )
-
-  it(
-    "calls a learner promotable that waits for the policy, and not one that an "
-      .. "operator wants as it is",
+    "shows a joined learner as promotable, but not one that an operator added as such",
     function()
       local w <close>, says = cluster()
       join(w, "n4")
@@ -119,8 +112,8 @@ describe("a view", function()
     end
   )
 
-  it("calls nobody well who is silent for an election timeout: to the moment", function()
-    -- heartbeats do not fall on the second: nothing else looks at the clock then
+  it("shows a server as unhealthy after exactly an election timeout of silence", function()
+    -- No heartbeat coincides with the timeout, so only the review looks at the clock then.
     local w <close>, says =
       cluster { settings = { policy_interval_ms = 30, heartbeat_ms = 70 } }
     w:advance(2000)
@@ -141,7 +134,7 @@ describe("a view", function()
     assert.is_true(well > 20 and silent > 10)
   end)
 
-  it("counts one who was silent for exactly an election timeout as not heard", function()
+  it("does not count a server as responsive after exactly an election timeout", function()
     local w <close>, says = cluster()
     w:advance(1000)
     w:isolate "n3"
@@ -157,7 +150,7 @@ describe("a view", function()
     assert.equal(1, exactly)
   end)
 
-  it("calls nobody well who answers, and does not get on", function()
+  it("shows a server as unhealthy if it answers but makes no progress", function()
     local w <close>, says = cluster()
     w:advance(1000)
     assert.is_true(next_view(w, says).servers[3].healthy)
@@ -167,10 +160,10 @@ describe("a view", function()
     local server = next_view(w, says).servers[3]
     assert.is_false(server.healthy)
     assert.is_true(server.silent_for < 0.2)
-    assert.equal(1, next_view(w, says).tolerance) -- but it is heard
+    assert.equal(1, next_view(w, says).tolerance) -- It still counts as responsive.
   end)
 
-  it("counts health from this reign on, whatever the node knew in its last one", function()
+  it("counts stable time from the current term, not from an earlier leadership", function()
     local w <close>, says = cluster()
     w:advance(5000)
     assert.is_true(next_view(w, says).servers[2].stable_for > 4)
@@ -186,25 +179,20 @@ describe("a view", function()
     end
   end)
 
-  it(
-    "counts the silence of one that has not answered yet from this reign on, "
-      .. "however long it is a member",
-    function()
-      local w <close>, says = cluster()
-      w:advance(20000)
-      w:isolate "n3"
-      w.n1:admin("transfer", { id = "n2" })
-      w:advance(400)
-      local view = next_view(w, says)
-      assert.equal("n2", view.leader)
-      assert.is_true(view.servers[3].silent_for < 0.7, view.servers[3].silent_for)
-      assert.is_true(view.servers[3].silent_for > 0)
-    end
-  )
+  it("counts the silence of a server from the start of the current leadership", function()
+    local w <close>, says = cluster()
+    w:advance(20000)
+    w:isolate "n3"
+    w.n1:admin("transfer", { id = "n2" })
+    w:advance(400)
+    local view = next_view(w, says)
+    assert.equal("n2", view.leader)
+    assert.is_true(view.servers[3].silent_for < 0.7, view.servers[3].silent_for)
+    assert.is_true(view.servers[3].silent_for > 0)
+  end)
 
   it(
-    "does not count as heard who has not answered in this reign, "
-      .. "also where the clock has just begun",
+    "does not count a server as responsive before it answers, even right after boot",
     function()
       local w <close>, says = cluster { n2 = { election_timeout_ms = 30000 } }
       w:isolate "n3"
@@ -217,7 +205,7 @@ describe("a view", function()
     end
   )
 
-  it("does not count as heard who has lost what it had acknowledged", function()
+  it("does not count a server as responsive if it has lost acknowledged entries", function()
     local w <close>, says = cluster()
     for i = 1, 5 do
       w.n1:submit("x" .. i)
@@ -236,8 +224,8 @@ describe("a view", function()
   end)
 end)
 
-describe("an answer that would take more than a minority of the votes", function()
-  it("loses only what takes votes: leadership moves all the same", function()
+describe("an answer that would remove more than a minority of the votes", function()
+  it("can still transfer leadership", function()
     local w <close>, says = cluster()
     w:advance(4500)
     says.review = { { "evict", "n2" }, { "demote", "n3" }, { "leader", "n2" } }
@@ -247,7 +235,7 @@ describe("an answer that would take more than a minority of the votes", function
     assert.equal("leader n2", status(w.n1).done_last)
   end)
 
-  it("loses only what takes votes: a learner goes all the same", function()
+  it("can still evict a learner", function()
     local w <close>, says = cluster()
     join(w, "n4")
     says.review = { { "evict", "n2" }, { "evict", "n3" }, { "evict", "n4" } }
@@ -258,7 +246,7 @@ describe("an answer that would take more than a minority of the votes", function
     assert.same({ 2, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
   end)
 
-  it("is told of each action its own reason, where it has one", function()
+  it("is logged with a specific reason for each action that has one", function()
     local w <close>, says = cluster()
     says.review = { { "evict", "n1" }, { "evict", "n2" }, { "admit", "learner" } }
     next_view(w, says)
@@ -271,61 +259,55 @@ describe("an answer that would take more than a minority of the votes", function
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
   end)
 
-  it(
-    "is not one that names a voter twice, or learners, or nobody: of five a minority is two",
-    function()
-      local w <close>, says = cluster { nodes = 5 }
-      join(w, "n6")
-      says.review = {
-        { "evict", "n4" },
-        { "demote", "n4" },
-        { "evict", "n5" },
-        { "evict", "n5" },
-        { "evict", "n6" },
-        { "promote", "n2" },
-        { "leader", "n3" },
-        { "evict", "n9" },
-      }
-      next_view(w, says)
-      says.review = {}
-      w:settle()
-      assert.equal("n1 voter, n2 voter, n3 voter, n5 voter, n6 learner", roles(w.n1))
-      assert.equal("evict n4", status(w.n1).done_last)
-    end
-  )
+  it("is not assumed from repeated voters, learners or unknown ids", function()
+    local w <close>, says = cluster { nodes = 5 }
+    join(w, "n6")
+    says.review = {
+      { "evict", "n4" },
+      { "demote", "n4" },
+      { "evict", "n5" },
+      { "evict", "n5" },
+      { "evict", "n6" },
+      { "promote", "n2" },
+      { "leader", "n3" },
+      { "evict", "n9" },
+    }
+    next_view(w, says)
+    says.review = {}
+    w:settle()
+    assert.equal("n1 voter, n2 voter, n3 voter, n5 voter, n6 learner", roles(w.n1))
+    assert.equal("evict n4", status(w.n1).done_last)
+  end)
 end)
 
-describe("an action", function()
-  it(
-    "names a server with all of its text: what goes on after a zero is another, who is nobody",
-    function()
-      local w <close>, says = cluster()
-      for _, text in ipairs {
-        "n3\0",
-        "n3\0n2",
-        "n3 ",
-        "n",
-        "",
-        ("i"):rep(64),
-        ("i"):rep(65),
-        ("i"):rep(9000),
-      } do
-        for _, verb in ipairs { "evict", "demote", "leader" } do
-          says.review = { { verb, text } }
-          local before = status(w.n1).refused
-          next_view(w, says)
-          says.review = {}
-          w:settle()
-          assert.equal(before + 1, status(w.n1).refused)
-          assert.matches("there is no such server", status(w.n1).refusal)
-        end
+describe("a policy's action", function()
+  it("matches a server only by its whole id, even if the text has a zero byte", function()
+    local w <close>, says = cluster()
+    for _, text in ipairs {
+      "n3\0",
+      "n3\0n2",
+      "n3 ",
+      "n",
+      "",
+      ("i"):rep(64),
+      ("i"):rep(65),
+      ("i"):rep(9000),
+    } do
+      for _, verb in ipairs { "evict", "demote", "leader" } do
+        says.review = { { verb, text } }
+        local before = status(w.n1).refused
+        next_view(w, says)
+        says.review = {}
+        w:settle()
+        assert.equal(before + 1, status(w.n1).refused)
+        assert.matches("there is no such server", status(w.n1).refusal)
       end
-      assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
-      assert.is_true(w.n1.host:is_leader())
     end
-  )
+    assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
+    assert.is_true(w.n1.host:is_leader())
+  end)
 
-  it("for a server with the longest id there is does what it says", function()
+  it("works for a server with an id of the maximum length", function()
     local w <close>, says = cluster()
     local id = ("i"):rep(64)
     local t = w.n1:admin(
@@ -340,11 +322,11 @@ describe("an action", function()
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
   end)
 
-  it("for what is so already, or is being done, is refused to nobody", function()
+  it("is ignored, not rejected, if it is already in effect or in progress", function()
     local w <close>, says = cluster()
-    newcomer(w, "n4").held = true -- it does not catch up
+    newcomer(w, "n4").held = true -- n4 does not catch up.
     w:connect_all()
-    -- to vote as soon as it has
+    -- n4 is added to become a voter as soon as it has caught up.
     local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", force = true })
     w:connect_all()
     assert.equal("ok", (done(w, w.n1, t)))
@@ -354,37 +336,35 @@ describe("an action", function()
     assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it(
-    "that the core does not take is not said to be done; it is done, and said, by a later view",
-    function()
-      local w <close>, says = cluster()
-      join(w, "n4")
-      local before = status(w.n1).done -- it was let in
-      says.review = false
-      next_view(w, says)
-      local request_id = status(w.n1).asked
-      w:isolate "n4"
-      w:advance(930)
-      w.now = w.now + 80000 -- by now n4 is silent for too long: the core looks at the clock again
-      w.n1.host:policy_decided(request_id, base.pack { { "promote", "n4" } })
-      assert.same(
-        { 0, before, "" },
-        { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last }
-      )
-      w:heal "n4"
-      w:advance(4500)
-      says.review = { { "promote", "n4" } }
-      next_view(w, says)
-      w:settle()
-      assert.same(
-        { 0, before + 1, "promote n4" },
-        { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last }
-      )
-      assert.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
-    end
-  )
+  it("that Raft declines is not counted, and succeeds at a later review", function()
+    local w <close>, says = cluster()
+    join(w, "n4")
+    local before = status(w.n1).done -- This includes the admission of n4.
+    says.review = false
+    next_view(w, says)
+    local request_id = status(w.n1).asked
+    w:isolate "n4"
+    w:advance(930)
+    -- By now n4 has been silent for too long, and the Raft core checks the clock again.
+    w.now = w.now + 80000
+    w.n1.host:policy_decided(request_id, base.pack { { "promote", "n4" } })
+    assert.same(
+      { 0, before, "" },
+      { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last }
+    )
+    w:heal "n4"
+    w:advance(4500)
+    says.review = { { "promote", "n4" } }
+    next_view(w, says)
+    w:settle()
+    assert.same(
+      { 0, before + 1, "promote n4" },
+      { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last }
+    )
+    assert.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
+  end)
 
-  it("for a vote is safe where a majority is heard with it, and no voter more", function()
+  it("may promote a learner if the responsive voters would be exactly a majority", function()
     local w <close>, says = cluster()
     join(w, "n4")
     w:isolate "n3"
@@ -396,68 +376,67 @@ describe("an action", function()
     assert.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
   end)
 
-  -- Its process slept: what the leader knows is old, and it does not know yet that it should lead
-  -- no more.
+  -- The leader's process was suspended. Its information is outdated, and it does not know yet that
+  -- it should step down.
   for word, reason in pairs {
     ["promote n4"] = "of the 4 voters that there would be 2 are heard: no majority",
     ["evict n3"] = "of the 2 voters that would be left 1 are heard: no majority",
     ["demote n3"] = "of the 2 voters that would be left 1 are heard: no majority",
     ["leader n2"] = "it does not keep up, or is not heard",
   } do
-    it("is not safe at a leader that has slept and hears nobody: " .. word, function()
-      local w <close>, says = cluster()
-      join(w, "n4")
-      says.review = false
-      next_view(w, says)
-      local request_id = status(w.n1).asked
-      w.now = w.now + 3000000
-      w.n1.host:policy_decided(
-        request_id,
-        base.pack { { word:match "%a+", word:match "%w+$" } }
-      )
-      assert.same({ 1, word .. ": " .. reason }, { status(w.n1).refused, status(w.n1).refusal })
-      assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
-    end)
+    it(
+      "is rejected by a leader that was suspended and has heard no server since: " .. word,
+      function()
+        local w <close>, says = cluster()
+        join(w, "n4")
+        says.review = false
+        next_view(w, says)
+        local request_id = status(w.n1).asked
+        w.now = w.now + 3000000
+        w.n1.host:policy_decided(
+          request_id,
+          base.pack { { word:match "%a+", word:match "%w+$" } }
+        )
+        assert.same(
+          { 1, word .. ": " .. reason },
+          { status(w.n1).refused, status(w.n1).refusal }
+        )
+        assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
+      end
+    )
   end
 
-  it(
-    "is safe there where it takes no vote: a learner goes, once those who vote agree",
-    function()
-      local w <close>, says = cluster()
-      join(w, "n4")
-      says.review = false
-      next_view(w, says)
-      local request_id = status(w.n1).asked
-      w.now = w.now + 3000000
-      w.n1.host:policy_decided(request_id, base.pack { { "evict", "n4" } })
-      assert.same({ 0, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
-      w:settle()
-      assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
-      assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
-    end
-  )
+  it("may evict a learner even at a leader that was suspended", function()
+    local w <close>, says = cluster()
+    join(w, "n4")
+    says.review = false
+    next_view(w, says)
+    local request_id = status(w.n1).asked
+    w.now = w.now + 3000000
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n4" } })
+    assert.same({ 0, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
+    w:settle()
+    assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
+    assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
+  end)
 end)
 
 describe("leadership", function()
-  it(
-    "goes where the policy wants it four election timeouts after its leader has "
-      .. "begun: to the moment",
-    function()
-      local w <close>, says = cluster()
-      w:elect "n2"
-      w:advance(200)
-      w.now = w.now + 1500000
-      elect_at_once(w, "n1")
-      says.review = { { "leader", "n2" } }
-      w:advance(3999)
-      assert.is_true(w.n1.host:is_leader())
-      w:advance(1)
-      assert.is_true(w.n2.host:is_leader())
-      assert.same({ 0, "leader n2" }, { status(w.n1).refused, status(w.n1).done_last })
-    end
-  )
+  it("moves at a policy's request exactly four election timeouts after the election", function()
+    local w <close>, says = cluster()
+    w:elect "n2"
+    w:advance(200)
+    w.now = w.now + 1500000
+    elect_at_once(w, "n1")
+    says.review = { { "leader", "n2" } }
+    w:advance(3999)
+    assert.is_true(w.n1.host:is_leader())
+    w:advance(1)
+    assert.is_true(w.n2.host:is_leader())
+    assert.same({ 0, "leader n2" }, { status(w.n1).refused, status(w.n1).done_last })
+  end)
 
-  it("does not go to one that answers, and lacks what the leader has", function()
+  it("does not move to a server that answers but lacks entries", function()
     local w <close>, says = cluster()
     w:advance(5000)
     w.n3.held = true

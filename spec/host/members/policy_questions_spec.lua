@@ -1,4 +1,5 @@
--- When the leader asks the membership policy, and which answers it accepts.
+-- Tests when the leader calls the membership policy, and which answers it accepts. A review asks
+-- about all servers, and an admission asks about one node that wants to join.
 local base = require "native.base"
 local merged = require "support.merged"
 local support = require "host.policy_support"
@@ -27,20 +28,20 @@ local function ids(node)
   return table.concat(list, " ")
 end
 
--- A policy that answers nothing by itself: the spec answers the last question, as asked.review or
--- asked.case.
+-- Returns a table `asked` and a policy that never answers by itself. asked.review and asked.case
+-- are the request ids of the latest review and the latest admission, which the spec can answer.
 local function silent()
   local asked = { reviews = 0, cases = 0 }
   return asked,
     function(view, node)
       local kind = view.server and "case" or "review"
-      asked[kind] = status(node).asked -- request ids count from 1 on, as the questions do
+      asked[kind] = status(node).asked -- Request ids count from 1, as the number of calls does.
       asked[kind .. "s"] = asked[kind .. "s"] + 1
       return false
     end
 end
 
--- The review that the leader asks for next.
+-- Advances time until the leader requests its next review, and returns the request id.
 local function next_review(w, asked)
   local before = asked.reviews
   while asked.reviews == before do
@@ -50,37 +51,33 @@ local function next_review(w, asked)
 end
 
 describe("a policy", function()
-  it(
-    "is not asked before the app it comes with is there: about all, "
-      .. "and about one who wants to be let in",
-    function()
-      local asked, policy = silent()
-      local w <close> = cluster(policy)
-      for _, id in ipairs { "n1", "n2", "n3" } do
-        w[id]:crash()
-      end
-      for _, id in ipairs { "n1", "n2", "n3" } do
-        w[id]:start()
-      end
-      w:connect_all()
-      asked.reviews, asked.cases = 0, 0
-      elect_at_once(w, "n1")
-      w.n2.held, w.n3.held = true, true -- nothing is committed, and so nothing applied
-      local t = add(w, "n4")
-      w:advance(900)
-      assert.is_true(w.n1.host:is_leader())
-      assert.is_false(w.n1.host:status().app.loaded)
-      assert.same({ 0, 0 }, { asked.reviews, asked.cases })
-      w.n2.held, w.n3.held = false, false
-      w:advance(1000)
-      assert.is_true(w.n1.host:status().app.loaded)
-      assert.is_true(asked.reviews >= 1)
-      assert.equal(1, asked.cases)
-      assert.is_nil((w.n1:reply_to(t)))
+  it("is not called for reviews or admissions before its app is loaded", function()
+    local asked, policy = silent()
+    local w <close> = cluster(policy)
+    for _, id in ipairs { "n1", "n2", "n3" } do
+      w[id]:crash()
     end
-  )
+    for _, id in ipairs { "n1", "n2", "n3" } do
+      w[id]:start()
+    end
+    w:connect_all()
+    asked.reviews, asked.cases = 0, 0
+    elect_at_once(w, "n1")
+    w.n2.held, w.n3.held = true, true -- Nothing is committed, and so nothing is applied.
+    local t = add(w, "n4")
+    w:advance(900)
+    assert.is_true(w.n1.host:is_leader())
+    assert.is_false(w.n1.host:status().app.loaded)
+    assert.same({ 0, 0 }, { asked.reviews, asked.cases })
+    w.n2.held, w.n3.held = false, false
+    w:advance(1000)
+    assert.is_true(w.n1.host:status().app.loaded)
+    assert.is_true(asked.reviews >= 1)
+    assert.equal(1, asked.cases)
+    assert.is_nil((w.n1:reply_to(t)))
+  end)
 
-  it("is asked where the app does not load: the default one decides", function()
+  it("is still called if the app does not load, so the default policy can decide", function()
     local asked, policy = silent()
     local w <close> =
       world.new { nodes = 3, policy = policy, settings = { policy_interval_ms = 500 } }
@@ -95,13 +92,13 @@ describe("a policy", function()
     assert.same({ 1, 1 }, { asked.reviews, asked.cases })
   end)
 
-  it("is not asked about all while leadership is transferred", function()
+  it("gets no reviews during a leadership transfer", function()
     local reviews = 0
     local w <close> = cluster(function()
       reviews = reviews + 1
       return {}
     end, { settings = { policy_interval_ms = 100 } })
-    w.n2.held = true -- it lacks what comes now, and is waited for
+    w.n2.held = true -- n2 lacks the next entry, so the transfer waits for it.
     w.n1:submit "x"
     w:settle()
     w.n1:admin("transfer", { id = "n2" })
@@ -116,44 +113,51 @@ describe("a policy", function()
     assert.is_true(reviews > before)
   end)
 
-  it("is neither asked nor active at a leader that stops, however long that takes", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy, { nodes = 1 })
-    local request_id = next_review(w, asked)
-    assert.is_true(status(w.n1).active)
-    w.n1.held = true
-    w.n1:submit "x"
-    w.n1:turn()
-    w.n1.host:stop()
-    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    assert.equal(0, status(w.n1).refused)
-    w.n1:turn()
-    assert.is_false(status(w.n1).active)
-    w:advance(9000)
-    assert.equal(0, w.n1.stopped)
-    assert.same({ 1, 0, false }, { asked.reviews, status(w.n1).refused, status(w.n1).active })
-  end)
+  it(
+    "is neither called nor active at a stopping leader, however long the stop takes",
+    function()
+      local asked, policy = silent()
+      local w <close> = cluster(policy, { nodes = 1 })
+      local request_id = next_review(w, asked)
+      assert.is_true(status(w.n1).active)
+      w.n1.held = true
+      w.n1:submit "x"
+      w.n1:turn()
+      w.n1.host:stop()
+      w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
+      assert.equal(0, status(w.n1).refused)
+      w.n1:turn()
+      assert.is_false(status(w.n1).active)
+      w:advance(9000)
+      assert.equal(0, w.n1.stopped)
+      assert.same({ 1, 0, false }, { asked.reviews, status(w.n1).refused, status(w.n1).active })
+    end
+  )
 
-  it("is not asked about the same one twice by a leader that is new", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy)
-    w:elect "n3"
-    w:advance(200)
-    w:isolate "n3"
-    w.now = w.now + 1500000
-    local t
-    elect_at_once(w, "n1", function()
-      if not t and w.n1.leader ~= "n3" then t = add(w, "n4") end -- nobody leads: it waits here
-    end)
-    assert.is_truthy(t)
-    w:advance(900)
-    assert.is_true(w.n1.host:is_leader())
-    assert.equal(1, asked.cases)
-  end)
+  it(
+    "is called only once for a request that was waiting when the leader was elected",
+    function()
+      local asked, policy = silent()
+      local w <close> = cluster(policy)
+      w:elect "n3"
+      w:advance(200)
+      w:isolate "n3"
+      w.now = w.now + 1500000
+      local t
+      elect_at_once(w, "n1", function()
+        -- There is no leader, so the request waits at n1.
+        if not t and w.n1.leader ~= "n3" then t = add(w, "n4") end
+      end)
+      assert.is_truthy(t)
+      w:advance(900)
+      assert.is_true(w.n1.host:is_leader())
+      assert.equal(1, asked.cases)
+    end
+  )
 end)
 
-describe("an answer about all servers", function()
-  it("is heard once, and from the node that was asked last", function()
+describe("a policy's answer to a review", function()
+  it("is accepted only once, and only for the pending request", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local request_id = next_review(w, asked)
@@ -161,11 +165,11 @@ describe("an answer about all servers", function()
     w.n1.host:policy_decided(request_id, answer)
     assert.equal(1, status(w.n1).refused)
     w.n1.host:policy_decided(request_id, answer)
-    w.n1.host:policy_decided(0, answer) -- none is awaited: not that of no question either
+    w.n1.host:policy_decided(0, answer) -- The id 0 does not match, although no request is pending.
     assert.equal(1, status(w.n1).refused)
   end)
 
-  it("says each action once", function()
+  it("has each of its actions considered once", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     w.n1.host:policy_decided(
@@ -176,24 +180,21 @@ describe("an answer about all servers", function()
     assert.equal("evict n9: there is no such server", status(w.n1).refusal)
   end)
 
-  it(
-    "counts for nothing where another leads since, also before the node has come to think of it",
-    function()
-      local asked, policy = silent()
-      local w <close> = cluster(policy)
-      local request_id = next_review(w, asked)
-      w.now = w.now + 1500000 -- nobody has heard n1 for so long
-      elect_at_once(w, "n2")
-      w.n2:turn()
-      w:deliver_all(function(p) return p.to == "n1" end)
-      assert.is_false(w.n1.host:is_leader())
-      w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-      w.n1.host:policy_decided(request_id, "no list")
-      assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
-    end
-  )
+  it("is ignored by a deposed leader, even before its next event loop iteration", function()
+    local asked, policy = silent()
+    local w <close> = cluster(policy)
+    local request_id = next_review(w, asked)
+    w.now = w.now + 1500000 -- No node has heard n1 for this long.
+    elect_at_once(w, "n2")
+    w.n2:turn()
+    w:deliver_all(function(p) return p.to == "n1" end)
+    assert.is_false(w.n1.host:is_leader())
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
+    w.n1.host:policy_decided(request_id, "no list")
+    assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
+  end)
 
-  it("counts for nothing where it is about an earlier reign of the same leader", function()
+  it("is ignored if it is from an earlier term of the same leader", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local request_id = next_review(w, asked)
@@ -208,34 +209,31 @@ describe("an answer about all servers", function()
     assert.equal(0, status(w.n1).refused)
   end)
 
-  it(
-    "counts for nothing while a change or a transfer is under way that it does not know of",
-    function()
-      local asked, policy = silent()
-      local w <close> = cluster(policy)
-      local nobody = base.pack { { "evict", "n9" } }
-      local request_id = next_review(w, asked)
-      w.n2.held, w.n3.held = true, true
-      add(w, "n4", { timeout_ms = 500 })
-      w.n1:admin("priority", { id = "n1", priority = 3 })
-      w.n1:turn()
-      w.n1.host:policy_decided(request_id, nobody)
-      assert.equal(0, status(w.n1).refused)
-      w.n2.held, w.n3.held = false, false
-      w:advance(1000)
-      request_id = next_review(w, asked)
-      w.n2.held = true
-      w.n1:submit "x"
-      w:settle()
-      w.n1:admin("transfer", { id = "n2" })
-      w.n1:turn()
-      w.n1.host:policy_decided(request_id, nobody)
-      assert.is_true(w.n1.host:is_leader())
-      assert.equal(0, status(w.n1).refused)
-    end
-  )
+  it("is ignored if a membership change or a transfer has begun since the review", function()
+    local asked, policy = silent()
+    local w <close> = cluster(policy)
+    local nobody = base.pack { { "evict", "n9" } }
+    local request_id = next_review(w, asked)
+    w.n2.held, w.n3.held = true, true
+    add(w, "n4", { timeout_ms = 500 })
+    w.n1:admin("priority", { id = "n1", priority = 3 })
+    w.n1:turn()
+    w.n1.host:policy_decided(request_id, nobody)
+    assert.equal(0, status(w.n1).refused)
+    w.n2.held, w.n3.held = false, false
+    w:advance(1000)
+    request_id = next_review(w, asked)
+    w.n2.held = true
+    w.n1:submit "x"
+    w:settle()
+    w.n1:admin("transfer", { id = "n2" })
+    w.n1:turn()
+    w.n1.host:policy_decided(request_id, nobody)
+    assert.is_true(w.n1.host:is_leader())
+    assert.equal(0, status(w.n1).refused)
+  end)
 
-  it("is not an answer where the policy has failed, whatever it has said by then", function()
+  it("is ignored, as is an admission, if the policy also reports an error", function()
     for _, case in ipairs { { "admit", "voter" }, { "refuse", "never" } } do
       local w <close> = cluster(
         function(view)
@@ -257,11 +255,11 @@ describe("an answer about all servers", function()
   end)
 
   for name, bytes in pairs {
-    ["bytes behind it"] = EVICT .. "\xC0",
-    ["a word that is none behind one that is"] = base.pack { { "evict", "n3" }, { 5, "n2" } },
-    ["a text in place of a word"] = base.pack { "evict", "n3" },
-    ["a list that is cut off"] = EVICT:sub(1, -2),
-    ["more than a thousand words"] = base.pack((function()
+    ["trailing bytes"] = EVICT .. "\xC0",
+    ["a malformed action after a valid one"] = base.pack { { "evict", "n3" }, { 5, "n2" } },
+    ["a string in place of an action"] = base.pack { "evict", "n3" },
+    ["a truncated list"] = EVICT:sub(1, -2),
+    ["more than 1,024 actions"] = base.pack((function()
       local words = { { "evict", "n3" } }
       for i = 2, 1025 do
         words[i] = { "evict", "n3" }
@@ -269,7 +267,7 @@ describe("an answer about all servers", function()
       return words
     end)()),
   } do
-    it("with " .. name .. " is none, and nothing of it is done", function()
+    it("with " .. name .. " is invalid, and has no effect", function()
       local asked, policy = silent()
       local w <close> = cluster(policy)
       w.n1.host:policy_decided(next_review(w, asked), bytes)
@@ -282,7 +280,7 @@ describe("an answer about all servers", function()
     end)
   end
 
-  it("may have a thousand actions and more, and the one that is safe is done", function()
+  it("may have 1,024 actions, of which the safe one is carried out", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local words = {}
@@ -300,8 +298,8 @@ describe("an answer about all servers", function()
   end)
 end)
 
-describe("an answer about who wants to be let in", function()
-  it("is one of the question it was given to: the first one, and no other's", function()
+describe("a policy's answer to an admission", function()
+  it("counts only if it is the first answer with the matching request id", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local t = add(w, "n4")
@@ -317,7 +315,7 @@ describe("an answer about who wants to be let in", function()
     assert.equal("n1 n2 n3 n4", ids(w.n1))
   end)
 
-  it("holds for one request: the next one is asked about again", function()
+  it("is valid for one request, so the policy is called again for the next", function()
     local cases = 0
     local w <close> = cluster(function(view)
       if not view.server then return {} end
@@ -335,7 +333,7 @@ describe("an answer about who wants to be let in", function()
     end
   end)
 
-  it("comes too late after four election timeouts: to the moment", function()
+  it("is awaited for exactly four election timeouts", function()
     local times = {}
     local w <close> = cluster(function(view, node)
       if view.server then times[#times + 1] = node.world.now end
@@ -353,7 +351,7 @@ describe("an answer about who wants to be let in", function()
     assert.equal(4000000, times[2] - times[1])
   end)
 
-  it("that comes too late is nobody's", function()
+  it("is ignored if it arrives too late", function()
     local request_ids = {}
     local w <close> = cluster(function(view, node)
       if view.server then request_ids[view.server.id] = status(node).asked end
@@ -375,7 +373,7 @@ describe("an answer about who wants to be let in", function()
     assert.equal("n1 n2 n3", ids(w.n1))
   end)
 
-  -- What a policy says of who asks to be let in, and does not count.
+  -- Asserts that this answer to an admission counts as a failure of the policy, and admits no node.
   local function lets_nobody_in(words)
     local w <close> = cluster(function(view) return view.server and words or {} end)
     local t = add(w, "n4")
@@ -388,13 +386,13 @@ describe("an answer about who wants to be let in", function()
     assert.equal("n1 n2 n3", ids(w.n1))
   end
 
-  it("lets nobody in by an action that is about members", function()
+  it("admits no node if its action is meant for a review", function()
     for _, verb in ipairs { "promote", "evict", "leader" } do
       lets_nobody_in { { verb, "voter" } }
     end
   end)
 
-  it("is none where it is not a well-formed list, though it begins like one", function()
+  it("admits no node if it is malformed, even if it begins like a valid list", function()
     for _, bytes in ipairs {
       base.pack { { "admit", "learner" } } .. "\xC0",
       base.pack { { "refuse", "no" } } .. "\xC0",

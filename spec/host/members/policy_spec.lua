@@ -1,4 +1,5 @@
--- The membership policy: what it is shown, which of its actions are done, and the limits of both.
+-- Tests the membership policy: the view that it is given, which of its actions are carried out, and
+-- the limits of both.
 local base = require "native.base"
 local members = require "host.members_support"
 local merged = require "support.merged"
@@ -15,7 +16,8 @@ local function cluster(policy, options)
   return world.cluster(options)
 end
 
--- A policy whose answers the spec changes as it goes: says.admit, says.review.
+-- Returns a table `says` and a policy that answers with says.admit or says.review. A string is
+-- returned as an error.
 local function fake_policy()
   local says = { admit = { { "admit", "learner" } }, review = {} }
   return says,
@@ -49,8 +51,8 @@ end
 
 local function status(node) return node.host:status().policy end
 
-describe("what a policy is shown", function()
-  it("is every server as the leader sees it, and the settings of the default one", function()
+describe("a policy's view", function()
+  it("has every server as the leader sees it, and the default policy's settings", function()
     local says, policy = fake_policy()
     local w <close> =
       cluster(policy, { settings = { policy_stable_ms = 7000, policy_dead_ms = 60000 } })
@@ -85,7 +87,7 @@ describe("what a policy is shown", function()
     assert.is_true(other.stable_for >= 1 and other.silent_for < 0.3)
   end)
 
-  it("counts silence and health from when this node leads", function()
+  it("counts silence and stable time from this node's election", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:isolate "n3"
@@ -103,11 +105,11 @@ describe("what a policy is shown", function()
     assert.is_true(says.view.servers[3].silent_for < 2)
   end)
 
-  it("counts the silence of one that has just come from when it came", function()
+  it("counts the silence of a new server from when it was added", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:advance(20000)
-    newcomer(w, "n4").held = true -- its disk does nothing: it does not answer
+    newcomer(w, "n4").held = true -- Its disk is stalled, so it does not answer.
     w:connect_all()
     w:advance(100)
     w:connect_all()
@@ -117,57 +119,51 @@ describe("what a policy is shown", function()
     assert.is_true(silent.silent_for > 0.5 and silent.silent_for < 3, silent.silent_for)
   end)
 
-  it(
-    "of a joining node is what it says of itself, with its labels except the program's own",
-    function()
-      local says, policy = fake_policy()
-      local w <close> = cluster(policy)
-      newcomer(w, "n4")
-      w:connect_all()
-      local request_id = w.n1:admin(
-        "add",
-        { id = "n4", address = "127.0.0.1:5004", labels = { zone = "b", rack = "7" } }
-      )
-      w:connect_all()
-      assert.are.equal("ok", (done(w, w.n1, request_id)))
-      assert.are.same({ zone = "b", rack = "7" }, says.server.labels)
-      assert.are.same(
-        { "n4", "127.0.0.1:5004", "learner", false },
-        { says.server.id, says.server.address, says.server.role, says.server.promotable }
-      )
-      w:advance(1000)
-      assert.are.same({ zone = "b", rack = "7" }, says.view.servers[4].labels)
-    end
-  )
+  it("of a joining node has its id, address and labels, except internal labels", function()
+    local says, policy = fake_policy()
+    local w <close> = cluster(policy)
+    newcomer(w, "n4")
+    w:connect_all()
+    local request_id = w.n1:admin(
+      "add",
+      { id = "n4", address = "127.0.0.1:5004", labels = { zone = "b", rack = "7" } }
+    )
+    w:connect_all()
+    assert.are.equal("ok", (done(w, w.n1, request_id)))
+    assert.are.same({ zone = "b", rack = "7" }, says.server.labels)
+    assert.are.same(
+      { "n4", "127.0.0.1:5004", "learner", false },
+      { says.server.id, says.server.address, says.server.role, says.server.promotable }
+    )
+    w:advance(1000)
+    assert.are.same({ zone = "b", rack = "7" }, says.view.servers[4].labels)
+  end)
 end)
 
 describe("labels", function()
-  it(
-    "come with one that joins, are set and taken away by operators, and are shown to the policy",
-    function()
-      local says, policy = fake_policy()
-      local w <close> = cluster(policy)
-      join(w, "n4", { labels = base.pack { zone = "b" } })
-      assert.are.same({ zone = "b" }, says.server.labels)
-      w:advance(600)
-      assert.are.same({ zone = "b" }, says.view.servers[4].labels)
-      local labels = base.object { zone = "c", rack = "7" }
-      assert.are.equal(
-        "ok",
-        (done(w, w.n1, w.n1:admin("labels", { id = "n1", labels = labels })))
-      )
-      assert.are.equal(
-        "ok",
-        (done(w, w.n1, w.n1:admin("labels", { id = "n4", labels = { zone = base.null } })))
-      )
-      w:advance(600)
-      assert.are.same({ zone = "c", rack = "7" }, says.view.servers[1].labels)
-      assert.are.same({}, says.view.servers[4].labels)
-      assert.is_true(says.view.servers[4].promotable) -- the program's own are not touched
-    end
-  )
+  it("are given at a join, set and removed by operators, and shown to the policy", function()
+    local says, policy = fake_policy()
+    local w <close> = cluster(policy)
+    join(w, "n4", { labels = base.pack { zone = "b" } })
+    assert.are.same({ zone = "b" }, says.server.labels)
+    w:advance(600)
+    assert.are.same({ zone = "b" }, says.view.servers[4].labels)
+    local labels = base.object { zone = "c", rack = "7" }
+    assert.are.equal(
+      "ok",
+      (done(w, w.n1, w.n1:admin("labels", { id = "n1", labels = labels })))
+    )
+    assert.are.equal(
+      "ok",
+      (done(w, w.n1, w.n1:admin("labels", { id = "n4", labels = { zone = base.null } })))
+    )
+    w:advance(600)
+    assert.are.same({ zone = "c", rack = "7" }, says.view.servers[1].labels)
+    assert.are.same({}, says.view.servers[4].labels)
+    assert.is_true(says.view.servers[4].promotable) -- Internal labels are not affected.
+  end)
 
-  it("are refused where they are none, or nobody's", function()
+  it("are rejected if they are malformed or reserved, or the server is unknown", function()
     local _, policy = fake_policy()
     local w <close> = cluster(policy)
     for _, row in ipairs {
@@ -194,7 +190,7 @@ describe("labels", function()
 end)
 
 describe("a server that joins", function()
-  it("votes when the policy says so, and no sooner", function()
+  it("becomes a voter only when the policy promotes it", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4")
@@ -209,7 +205,7 @@ describe("a server that joins", function()
     assert.are.equal("promote n4", policy_status(w.n1).done_last)
   end)
 
-  it("votes as soon as it has caught up where the policy admits it as a voter", function()
+  it("becomes a voter as soon as it has caught up if the policy admits it as one", function()
     local says, policy = fake_policy()
     says.admit = { { "admit", "voter" } }
     local w <close> = cluster(policy)
@@ -218,48 +214,45 @@ describe("a server that joins", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
   end)
 
-  it(
-    "is told why it is refused, and so is the operator who adds it, unless by force",
-    function()
-      local says, policy = fake_policy()
-      says.admit = { { "refuse", "not on a Friday" } }
-      local w <close> = cluster(policy)
-      local node = join(w, "n4")
-      assert.are.equal("membership_denied", node.fatal.code)
-      assert.is_truthy(
-        node.fatal.text:find(
-          "the cluster does not accept n4: the membership policy refuses n4: "
-            .. "not on a Friday",
-          1,
-          true
-        ),
-        node.fatal.text
+  it("gets the policy's reason for a rejection, as does an operator without `force`", function()
+    local says, policy = fake_policy()
+    says.admit = { { "refuse", "not on a Friday" } }
+    local w <close> = cluster(policy)
+    local node = join(w, "n4")
+    assert.are.equal("membership_denied", node.fatal.code)
+    assert.is_truthy(
+      node.fatal.text:find(
+        "the cluster does not accept n4: the membership policy refuses n4: "
+          .. "not on a Friday",
+        1,
+        true
+      ),
+      node.fatal.text
+    )
+    node:restart()
+    w:connect_all()
+    local code, body = done(
+      w,
+      w.n1,
+      w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
+    )
+    assert.are.same(
+      { "membership_denied", "the membership policy refuses n4: not on a Friday" },
+      { code, body.message }
+    )
+    code = done(
+      w,
+      w.n1,
+      w.n1:admin(
+        "add",
+        { id = "n5", address = "127.0.0.1:5005", incarnation = 7, force = true }
       )
-      node:restart()
-      w:connect_all()
-      local code, body = done(
-        w,
-        w.n1,
-        w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
-      )
-      assert.are.same(
-        { "membership_denied", "the membership policy refuses n4: not on a Friday" },
-        { code, body.message }
-      )
-      code = done(
-        w,
-        w.n1,
-        w.n1:admin(
-          "add",
-          { id = "n5", address = "127.0.0.1:5005", incarnation = 7, force = true }
-        )
-      )
-      assert.are.equal("ok", code)
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
-    end
-  )
+    )
+    assert.are.equal("ok", code)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
+  end)
 
-  it("asks on while the policy fails, and is let in once it does not", function()
+  it("keeps asking while the policy fails, and is admitted once it works again", function()
     local says, policy = fake_policy()
     says.admit = "policy.lua:3: it is broken"
     local w <close> = cluster(policy)
@@ -283,7 +276,7 @@ describe("a server that joins", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it("waits where the policy does not answer, and is asked about again", function()
+  it("waits if the policy does not answer, and the policy is called again", function()
     local asked, answers = 0, false
     local w <close> = cluster(function(view)
       if not view.server then return {} end
@@ -299,7 +292,7 @@ describe("a server that joins", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it("needs no decision where there is no policy, or none any more", function()
+  it("becomes a voter without a policy's decision once the policy is turned off", function()
     local _, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4")
@@ -316,49 +309,42 @@ describe("a server that joins", function()
   end)
 end)
 
-describe("operators' commands", function()
-  it(
-    "are what they were: who is added votes, who is added as a learner or demoted does not",
-    function()
-      local says, policy = fake_policy()
-      local w <close> = cluster(policy)
-      newcomer(w, "n4")
-      newcomer(w, "n5")
-      w:connect_all()
-      local learner =
-        w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
-      w:connect_all()
-      assert.are.equal("ok", (done(w, w.n1, learner)))
-      local voter = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
-      w:connect_all()
-      assert.are.equal("ok", (done(w, w.n1, voter)))
-      says.review = { { "promote", "n4" } }
-      w:advance(3000)
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
-      assert.are.equal(
-        1,
-        w.n1:logged "policy: promote n4: an operator wants it to be a learner"
-      )
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("demote", { id = "n5" }))))
-      says.review = { { "promote", "n5" } }
-      w:advance(2000)
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 learner", roles(w.n1))
-      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("promote", { id = "n5" }))))
-      w:advance(1000)
-      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
-    end
-  )
+describe("an operator's choice of role", function()
+  it("overrides the policy: added servers vote, learners and demoted servers do not", function()
+    local says, policy = fake_policy()
+    local w <close> = cluster(policy)
+    newcomer(w, "n4")
+    newcomer(w, "n5")
+    w:connect_all()
+    local learner = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
+    w:connect_all()
+    assert.are.equal("ok", (done(w, w.n1, learner)))
+    local voter = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
+    w:connect_all()
+    assert.are.equal("ok", (done(w, w.n1, voter)))
+    says.review = { { "promote", "n4" } }
+    w:advance(3000)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
+    assert.are.equal(1, w.n1:logged "policy: promote n4: an operator wants it to be a learner")
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("demote", { id = "n5" }))))
+    says.review = { { "promote", "n5" } }
+    w:advance(2000)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 learner", roles(w.n1))
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("promote", { id = "n5" }))))
+    w:advance(1000)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
+  end)
 end)
 
-describe("a request that had to wait", function()
-  it("is answered by its entry, however long that takes to be committed", function()
+describe("a request to add a server", function()
+  it("is answered when its entry is committed, however long that takes", function()
     local _, policy = fake_policy()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
-    -- waits for its hello, and the policy
+    -- The request waits for n4's hello, and for the policy.
     local request_id = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004" })
     w:settle()
-    w.n2.held, w.n3.held = true, true -- their disks do nothing for a while: several heartbeats
+    w.n2.held, w.n3.held = true, true -- Their disks stall for several heartbeats.
     w:connect_all()
     w:advance(700)
     assert.is_nil(w.n1:reply_to(request_id))
@@ -369,7 +355,7 @@ describe("a request that had to wait", function()
 end)
 
 describe("a server", function()
-  it("that the policy evicts goes, and hears of it", function()
+  it("that the policy evicts is removed, and learns of it", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:isolate "n3"
@@ -382,7 +368,7 @@ describe("a server", function()
     assert.is_true(w.n3:logged "was removed" > 0)
   end)
 
-  it("that the policy demotes keeps the log, and may be promoted again", function()
+  it("that the policy demotes becomes a learner, and can be promoted again", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     says.review = { { "demote", "n3" } }
@@ -393,42 +379,46 @@ describe("a server", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
   end)
 
-  it(
-    "that the policy prefers leads, once its leader has led for a while, and not again soon",
-    function()
-      local says, policy = fake_policy()
-      local w <close> = cluster(policy)
-      says.review = { { "leader", "n2" } }
-      w:advance(1500)
-      assert.is_true(w.n1.host:is_leader())
-      w:advance(5000)
-      assert.is_true(w.n2.host:is_leader())
-      says.review = { { "leader", "n1" } }
-      w:advance(6000)
-      assert.is_true(w.n1.host:is_leader())
-      local term = w.n1.term
-      says.review = { { "leader", "n1" } }
-      w:advance(3000)
-      assert.are.equal(term, w.n1.term)
-    end
-  )
+  it("that the policy prefers becomes the leader after a minimum delay", function()
+    local says, policy = fake_policy()
+    local w <close> = cluster(policy)
+    says.review = { { "leader", "n2" } }
+    w:advance(1500)
+    assert.is_true(w.n1.host:is_leader())
+    w:advance(5000)
+    assert.is_true(w.n2.host:is_leader())
+    says.review = { { "leader", "n1" } }
+    w:advance(6000)
+    assert.is_true(w.n1.host:is_leader())
+    local term = w.n1.term
+    says.review = { { "leader", "n1" } }
+    w:advance(3000)
+    assert.are.equal(term, w.n1.term)
+  end)
 end)
 
-describe("the host refuses, and says why:", function()
-  -- name, nodes, what was isolated, what the policy says, the reason, settings
+describe("the host rejects a policy's request, and logs the reason,", function()
+  -- Each row has the title, the number of nodes, the isolated nodes, the policy's actions, the
+  -- expected reason, and optional settings.
   local rows = {
     { "to remove the leader", 3, {}, { { "evict", "n1" } }, "evict n1: it leads" },
     { "to demote the leader", 3, {}, { { "demote", "n1" } }, "demote n1: it leads" },
     {
-      "a server that is not there",
+      "to remove an unknown server",
       3,
       {},
       { { "evict", "n9" } },
       "evict n9: there is no such server",
     },
-    { "an id that is none", 3, {}, { { "evict", "" } }, "there is no such server" },
     {
-      "fewer voters than policy_voters_min",
+      "to remove a server with an empty id",
+      3,
+      {},
+      { { "evict", "" } },
+      "there is no such server",
+    },
+    {
+      "to evict a voter below policy_voters_min",
       3,
       {},
       { { "evict", "n3" } },
@@ -436,7 +426,7 @@ describe("the host refuses, and says why:", function()
       { policy_voters_min = 3 },
     },
     {
-      "to demote below it",
+      "to demote a voter below policy_voters_min",
       3,
       {},
       { { "demote", "n3" } },
@@ -444,21 +434,21 @@ describe("the host refuses, and says why:", function()
       { policy_voters_min = 3 },
     },
     {
-      "what leaves no majority that is heard",
+      "to leave no responsive majority",
       5,
       { "n4", "n5" },
       { { "evict", "n3" } },
       "evict n3: of the 4 voters that would be left 2 are heard: no majority",
     },
     {
-      "more than a minority at once",
+      "to evict more than a minority at once",
       3,
       {},
       { { "evict", "n2" }, { "evict", "n3" } },
       "evict n3: it would take more than a minority of the votes at once",
     },
     {
-      "the same in two words",
+      "to evict and demote more than a minority at once",
       3,
       {},
       { { "evict", "n2" }, { "demote", "n3" } },
@@ -466,14 +456,14 @@ describe("the host refuses, and says why:", function()
     },
     { "to promote a voter", 3, {}, { { "promote", "n2" } }, "promote n2: it is a voter" },
     {
-      "to let somebody in unasked",
+      "to admit a server during a review",
       3,
       {},
       { { "admit", "learner" } },
       "it was not asked to admit a server",
     },
     {
-      "a leader that is not heard",
+      "to make a silent server the leader",
       3,
       { "n3" },
       { { "leader", "n3" } },
@@ -505,7 +495,7 @@ describe("the host refuses, and says why:", function()
     end)
   end
 
-  it("a learner as the leader, and a vote for one that has not caught up", function()
+  it("to make a learner the leader, or to promote one that has not caught up", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     join(w, "n4")
@@ -520,7 +510,7 @@ describe("the host refuses, and says why:", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it("goes on to what is safe after what is not, and does one thing at a time", function()
+  it("to evict an unknown server, and carries out only the next safe action", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy, { nodes = 5 })
     says.review, says.once = { { "evict", "n9" }, { "evict", "n5" }, { "demote", "n4" } }, true
@@ -536,26 +526,26 @@ describe("a policy that", function()
       "policy.lua:7: attempt to index a nil value",
       "policy.lua:7: attempt to index a nil value",
     },
-    { "answers no list", "\x81", "its answer is not a list of actions" },
+    { "returns malformed bytes", "\x81", "its answer is not a list of actions" },
     {
-      "answers a number",
+      "returns a number",
       require("native.base").pack(7),
       "its answer is not a list of actions",
     },
     {
-      "says what is no action",
+      "returns an unknown action",
       { { "promote", "n2" }, { "explode", "n3" } },
       "its answer is not a list of actions",
     },
     {
-      "says too much of it",
+      "returns an action with too many arguments",
       { { "evict", "n3", "n2" } },
       "its answer is not a list of actions",
     },
-    { "names a number", { { "evict", 3 } }, "its answer is not a list of actions" },
+    { "returns a number as an id", { { "evict", 3 } }, "its answer is not a list of actions" },
   }
   for _, row in ipairs(answers) do
-    it(row[1] .. " changes nothing, and its failure is told once", function()
+    it(row[1] .. " changes nothing, and its failure is logged once", function()
       local answer = row[2]
       local w <close> = cluster(function(_, _, _)
         if row[1] == "raises" then return nil, answer end
@@ -573,7 +563,7 @@ describe("a policy that", function()
     end)
   end
 
-  it("is well again has no problem any more", function()
+  it("works again no longer has a problem in the status", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     says.review = "policy.lua:1: no"
@@ -584,7 +574,7 @@ describe("a policy that", function()
     assert.are.equal("", policy_status(w.n1).problem)
   end)
 
-  it("answers late, after another has led, is not heard", function()
+  it("answers after another node has become the leader is ignored", function()
     local kept
     local w <close> = cluster(function(_, node)
       kept = kept or node
@@ -602,7 +592,7 @@ describe("a policy that", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
   end)
 
-  it("does not answer is asked again after four election timeouts", function()
+  it("does not answer is called again after four election timeouts", function()
     local asked = 0
     local w <close> = cluster(function()
       asked = asked + 1
@@ -615,8 +605,8 @@ describe("a policy that", function()
   end)
 end)
 
-describe("views", function()
-  it("are asked for at each interval, and at none before", function()
+describe("a policy's reviews", function()
+  it("are requested exactly once per policy_interval_ms", function()
     local reviews = 0
     local w <close> = lenient_cluster(function()
       reviews = reviews + 1
@@ -628,18 +618,18 @@ describe("views", function()
     assert.are.equal(before + 10, reviews)
   end)
 
-  it("are asked for again four election timeouts after one that is not answered", function()
+  it("resume four election timeouts after one that was not answered", function()
     local times = {}
     local w <close> = lenient_cluster(function(_, node)
       times[#times + 1] = node.world.now
       return false
     end)
     w:advance(9000)
-    -- reviews come every half second, and four is one of them
+    -- Reviews are due every half second, so one is due after exactly four seconds.
     assert.are.equal(4000000, times[2] - times[1])
   end)
 
-  it("are not asked for while a change is under way", function()
+  it("are not requested while a membership change is in progress", function()
     local reviews = 0
     local w <close> = lenient_cluster(function(view)
       if view.server then return { { "admit", "learner" } } end
@@ -657,7 +647,7 @@ describe("views", function()
     assert.is_true(reviews > before)
   end)
 
-  it("come from the leader alone, and from no node that stops", function()
+  it("are requested only by the leader, and not while it is stopping", function()
     local by = {}
     local w <close> = lenient_cluster(function(_, node)
       by[node.id] = (by[node.id] or 0) + 1
@@ -678,60 +668,53 @@ describe("views", function()
   end)
 end)
 
-describe("who wants to be let in", function()
-  it(
-    "is asked about once, however often the request is looked at; "
-      .. "and again when anything of it differs",
-    function()
-      local asked = {}
-      local w <close> = lenient_cluster(function(view)
-        if not view.server then return {} end
-        asked[#asked + 1] = view.server
-        return false
-      end)
-      add(w, "n4")
-      w:advance(1000)
-      assert.are.equal(1, #asked)
-      add(w, "n4")
-      w:advance(1000)
-      assert.are.equal(1, #asked)
-      add(w, "n4", { incarnation = 8 })
-      add(w, "n4", { address = "127.0.0.1:6002" })
-      add(w, "n4", { labels = { zone = "a" } })
-      add(w, "n4", { labels = { zone = "b" } })
-      add(w, "n5")
-      w:advance(100)
-      assert.are.equal(6, #asked)
-    end
-  )
+describe("a request to join", function()
+  it("is put to the policy once, and again only if one of its fields differs", function()
+    local asked = {}
+    local w <close> = lenient_cluster(function(view)
+      if not view.server then return {} end
+      asked[#asked + 1] = view.server
+      return false
+    end)
+    add(w, "n4")
+    w:advance(1000)
+    assert.are.equal(1, #asked)
+    add(w, "n4")
+    w:advance(1000)
+    assert.are.equal(1, #asked)
+    add(w, "n4", { incarnation = 8 })
+    add(w, "n4", { address = "127.0.0.1:6002" })
+    add(w, "n4", { labels = { zone = "a" } })
+    add(w, "n4", { labels = { zone = "b" } })
+    add(w, "n5")
+    w:advance(100)
+    assert.are.equal(6, #asked)
+  end)
 
-  it(
-    "is one of sixteen at most that are asked about at a time: the next one waits for a slot",
-    function()
-      local asked = {}
-      local w <close> = lenient_cluster(function(view)
-        if view.server then asked[view.server.id] = (asked[view.server.id] or 0) + 1 end
-        return not view.server and {}
-      end)
-      local function sum()
-        local count = 0
-        for _, times in pairs(asked) do
-          count = count + times
-        end
-        return count
+  it("waits for a free slot if the policy is already deciding 16 requests", function()
+    local asked = {}
+    local w <close> = lenient_cluster(function(view)
+      if view.server then asked[view.server.id] = (asked[view.server.id] or 0) + 1 end
+      return not view.server and {}
+    end)
+    local function sum()
+      local count = 0
+      for _, times in pairs(asked) do
+        count = count + times
       end
-      for i = 1, 17 do
-        add(w, "s" .. i)
-      end
-      w:advance(3800)
-      assert.are.same({ 16, 1 }, { sum(), asked.s16 })
-      w:advance(400)
-      assert.are.equal(32, sum())
-      assert.are.equal(w.n1.host:status().waiting, 17)
+      return count
     end
-  )
+    for i = 1, 17 do
+      add(w, "s" .. i)
+    end
+    w:advance(3800)
+    assert.are.same({ 16, 1 }, { sum(), asked.s16 })
+    w:advance(400)
+    assert.are.equal(32, sum())
+    assert.are.equal(w.n1.host:status().waiting, 17)
+  end)
 
-  it("uses no decision that was given to another question, or long ago", function()
+  it("does not use a decision for another request, or one that has expired", function()
     local answer, views = nil, {}
     local w <close> = lenient_cluster(function(view)
       if view.server then views[#views + 1] = view end
@@ -755,7 +738,7 @@ describe("who wants to be let in", function()
     assert.are.equal("membership_denied", (w.n1:reply_to(second)))
   end)
 
-  it("is told a long reason as far as it goes", function()
+  it("is rejected with the policy's reason, truncated to 400 bytes", function()
     local w <close> = lenient_cluster(
       function(view) return view.server and { { "refuse", ("r"):rep(2000) } } or {} end
     )
@@ -766,7 +749,7 @@ describe("who wants to be let in", function()
     assert.are.equal("the membership policy refuses n4: " .. ("r"):rep(400), body.message)
   end)
 
-  it("is let in by one answer of one action only", function()
+  it("is admitted only by an answer with exactly one valid admit action", function()
     for _, answer in ipairs {
       {},
       { { "admit", "learner" }, { "admit", "learner" } },
@@ -787,47 +770,41 @@ describe("who wants to be let in", function()
 end)
 
 describe("leadership", function()
-  it(
-    "is moved by a policy after four election timeouts of a reign, and sixteen after the last time",
-    function()
-      local wants, asked = "n2", false
-      local w <close> = lenient_cluster(
-        function(view) return not view.server and asked and { { "leader", wants } } or {} end,
-        { settings = { policy_interval_ms = 100, policy_voters_min = 1 } }
-      )
-      w:elect "n3"
-      w:elect "n1"
-      local began = w.now
-      asked = true
-      w:advance(3800)
-      assert.is_true(w.n1.host:is_leader())
-      w:isolate "n2"
-      wants = "n3"
-      w:advance(1200)
-      assert.is_true(w.n3.host:is_leader(), (w.now - began) // 1000)
-    end
-  )
+  it("is moved by a policy only after the leader has led for four election timeouts", function()
+    local wants, asked = "n2", false
+    local w <close> = lenient_cluster(
+      function(view) return not view.server and asked and { { "leader", wants } } or {} end,
+      { settings = { policy_interval_ms = 100, policy_voters_min = 1 } }
+    )
+    w:elect "n3"
+    w:elect "n1"
+    local began = w.now
+    asked = true
+    w:advance(3800)
+    assert.is_true(w.n1.host:is_leader())
+    w:isolate "n2"
+    wants = "n3"
+    w:advance(1200)
+    assert.is_true(w.n3.host:is_leader(), (w.now - began) // 1000)
+  end)
 
-  it(
-    "is not moved again and again where the node that is preferred does not take it",
-    function()
-      local w <close> = lenient_cluster(
-        function(view) return not view.server and { { "leader", "n2" } } or {} end
-      )
-      local tries = 0
-      for _ = 1, 300 do
-        w:advance(50)
-        local refused = w:take(function(p) return p.to == "n2" and p.name == "timeout_now" end)
-        if #refused > 0 then tries = tries + 1 end
-        if not w.n1.host:is_leader() then break end
-      end
-      assert.is_true(w.n1.host:is_leader() or tries <= 2)
+  it("is not transferred repeatedly to a preferred node that does not take over", function()
+    local w <close> = lenient_cluster(
+      function(view) return not view.server and { { "leader", "n2" } } or {} end
+    )
+    local tries = 0
+    for _ = 1, 300 do
+      w:advance(50)
+      local refused = w:take(function(p) return p.to == "n2" and p.name == "timeout_now" end)
+      if #refused > 0 then tries = tries + 1 end
+      if not w.n1.host:is_leader() then break end
     end
-  )
+    assert.is_true(w.n1.host:is_leader() or tries <= 2)
+  end)
 end)
 
-describe("what is said of a policy", function()
-  it("is said once, as long as there are no more than eight of it", function()
+describe("a rejected action of a policy", function()
+  it("is logged only once, as long as there are at most eight different ones", function()
     local round = 0
     local w <close> = lenient_cluster(function(view)
       if view.server then return false end
@@ -839,7 +816,7 @@ describe("what is said of a policy", function()
     assert.is_true(status(w.n1).refused > 20)
   end)
 
-  it("names what it wanted as far as that goes", function()
+  it("is reported with its argument truncated to 80 bytes", function()
     local long = ("x"):rep(300)
     local w <close> = lenient_cluster(
       function(view) return not view.server and { { "evict", long } } or {} end

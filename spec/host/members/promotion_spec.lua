@@ -1,4 +1,4 @@
--- How servers are added as learners and become voters.
+-- Tests how servers are added as learners and become voters.
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
@@ -7,11 +7,11 @@ local world = require "host.world"
 
 local newcomer, done = members.newcomer, members.done
 local cluster = world.cluster
-local CONFIGURATION = 1 -- a type of entries
+local CONFIGURATION = 1 -- an entry type
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
--- The configuration that a node's disk ends with, its servers by id, and its index.
+-- Returns the latest configuration on the node's disk, and its index.
 local function configuration(node)
   for i = #node.disk.entries, 1, -1 do
     local entry = formats.entry_decode(node.disk.entries[i])
@@ -58,7 +58,7 @@ local function learner(w, id, arguments)
 end
 
 describe("a server that is added", function()
-  it("is the one that the operator means, no matter who else asks under that id", function()
+  it("has the operator's incarnation, even if another node asks to join with its id", function()
     local w <close> = cluster()
     local guest = w.n2.host:hello()
     guest.id, guest.incarnation, guest.address = "n9", 99, address "n9"
@@ -71,7 +71,7 @@ describe("a server that is added", function()
     assert.equal(77, server(w.n1, "n9").incarnation)
   end)
 
-  it("is not taken for its previous incarnation: it has to say who it is now", function()
+  it("after its removal must say hello again, so its old incarnation is not reused", function()
     local w <close> = cluster()
     assert.equal("ok", (admin(w, "remove", { id = "n3" })))
     local t = w.n1:admin("add", { id = "n3", address = address "n3" })
@@ -86,7 +86,7 @@ describe("a server that is added", function()
     assert.equal(w.n3.disk.incarnation, server(w.n1, "n3").incarnation)
   end)
 
-  it("stays a learner where that is asked for, whatever its labels say", function()
+  it("stays a learner if it was added as one, whatever its labels say", function()
     local w <close> = cluster()
     learner(w, "n5", { labels = { zone = "voter", ["a.name"] = "x" } })
     w:advance(5000)
@@ -103,7 +103,7 @@ describe("a server that is added", function()
     assert.matches("moonclave%.", answer.message)
   end)
 
-  it("becomes a voter where that is not asked for, beside its labels", function()
+  it("becomes a voter unless it was added as a learner, and keeps its labels", function()
     local w <close> = cluster()
     learner(w, "n5", { learner = false, labels = { a = "1", zone = "x" } })
     w:advance(2000)
@@ -112,49 +112,46 @@ describe("a server that is added", function()
     assert.equal(1, w.n1:logged "n5 has caught up")
   end)
 
-  it(
-    "has labels that are names and texts, each shorter than 128 bytes, or is not added",
-    function()
-      local w <close> = cluster()
-      local function add(wanted)
-        return admin(
-          w,
-          "add",
-          { id = "n5", address = address "n5", incarnation = 5, labels = wanted }
-        )
-      end
-      local long, longest, far = ("l"):rep(127), ("l"):rep(128), ("l"):rep(9000)
-      for _, bad in ipairs {
-        5,
-        "zone",
-        { "x" },
-        { a = 5, b = "x" },
-        { a = base.object {} },
-        { ["a\0b"] = "x" },
-        { a = "x\0" },
-        base.object { [1] = "x" },
-        { [longest] = "x" },
-        { a = longest },
-        { [far] = "x" },
-        { a = far },
-      } do
-        local code, answer = add(bad)
-        assert.equal("bad_request", code)
-        assert.matches("`labels` is a map", answer.message)
-      end
-      local code, answer = add { [""] = "x" }
-      assert.equal("bad_request", code)
-      assert.matches("a label has a name", answer.message)
-      assert.is_nil(role(w.n1, "n5"))
-      assert.equal("ok", (add { [long] = long, empty = "" }))
-      assert.same(
-        { [long] = long, empty = "", ["moonclave.wants"] = "voter" },
-        labels(w.n1, "n5")
+  it("is rejected unless its label names and values are strings under 128 bytes", function()
+    local w <close> = cluster()
+    local function add(wanted)
+      return admin(
+        w,
+        "add",
+        { id = "n5", address = address "n5", incarnation = 5, labels = wanted }
       )
     end
-  )
+    local long, longest, far = ("l"):rep(127), ("l"):rep(128), ("l"):rep(9000)
+    for _, bad in ipairs {
+      5,
+      "zone",
+      { "x" },
+      { a = 5, b = "x" },
+      { a = base.object {} },
+      { ["a\0b"] = "x" },
+      { a = "x\0" },
+      base.object { [1] = "x" },
+      { [longest] = "x" },
+      { a = longest },
+      { [far] = "x" },
+      { a = far },
+    } do
+      local code, answer = add(bad)
+      assert.equal("bad_request", code)
+      assert.matches("`labels` is a map", answer.message)
+    end
+    local code, answer = add { [""] = "x" }
+    assert.equal("bad_request", code)
+    assert.matches("a label has a name", answer.message)
+    assert.is_nil(role(w.n1, "n5"))
+    assert.equal("ok", (add { [long] = long, empty = "" }))
+    assert.same(
+      { [long] = long, empty = "", ["moonclave.wants"] = "voter" },
+      labels(w.n1, "n5")
+    )
+  end)
 
-  it("is added once: a second time is a conflict", function()
+  it("is rejected with a conflict if it is already a member", function()
     local w <close> = cluster()
     local code, answer = admin(w, "add", { id = "n3", address = address "n3", incarnation = 5 })
     assert.equal("conflict", code)
@@ -163,7 +160,7 @@ describe("a server that is added", function()
 end)
 
 describe("a node that asks to join", function()
-  it("says who it is", function()
+  it("must give its incarnation", function()
     local w <close> = cluster()
     for _, wrong in ipairs { 0, base.null } do
       local code, answer =
@@ -174,8 +171,7 @@ describe("a node that asks to join", function()
   end)
 
   it(
-    "under the id of a member is that one, perhaps at another address, "
-      .. "or is told to wait for its removal",
+    "with a member's id updates that member's address, unless its incarnation differs",
     function()
       local w <close> = cluster()
       local code, answer =
@@ -207,7 +203,7 @@ describe("a learner", function()
     assert.equal(0, w.n1:logged "has caught up")
   end)
 
-  it("that is away is promoted once it is back and has caught up", function()
+  it("that is unreachable is promoted once it is back and has caught up", function()
     local w <close> = cluster()
     learner(w, "n5")
     w:isolate "n5"
@@ -225,19 +221,22 @@ describe("a learner", function()
     assert.equal(1, w.n1:logged "n5 has caught up")
   end)
 
-  it("that is away is promoted all the same by force, and wants nothing more", function()
-    local w <close> = cluster()
-    learner(w, "n5")
-    w:isolate "n5"
-    w:advance(2000)
-    assert.equal("ok", (admin(w, "promote", { id = "n5", force = false })))
-    assert.equal("learner", role(w.n1, "n5"))
-    assert.equal("ok", (admin(w, "promote", { id = "n5", force = true })))
-    assert.equal("voter", role(w.n1, "n5"))
-    assert.same({}, labels(w.n1, "n5"))
-  end)
+  it(
+    "that is unreachable is promoted by `force`, which clears its pending promotion",
+    function()
+      local w <close> = cluster()
+      learner(w, "n5")
+      w:isolate "n5"
+      w:advance(2000)
+      assert.equal("ok", (admin(w, "promote", { id = "n5", force = false })))
+      assert.equal("learner", role(w.n1, "n5"))
+      assert.equal("ok", (admin(w, "promote", { id = "n5", force = true })))
+      assert.equal("voter", role(w.n1, "n5"))
+      assert.same({}, labels(w.n1, "n5"))
+    end
+  )
 
-  it("that was to become a voter stays a learner once it is demoted", function()
+  it("with a pending promotion stays a learner if it is demoted", function()
     local w <close> = cluster()
     learner(w, "n5")
     w:isolate "n5"
@@ -251,7 +250,7 @@ describe("a learner", function()
     assert.same({}, labels(w.n1, "n5"))
   end)
 
-  it("is one that is there: nobody else is promoted or demoted", function()
+  it("must exist to be promoted or demoted", function()
     local w <close> = cluster()
     for _, action in ipairs { "promote", "demote" } do
       local code, answer = admin(w, action, { id = "n9" })
@@ -260,18 +259,21 @@ describe("a learner", function()
     end
   end)
 
-  it("that is a voter already is left as it is, also while it is away", function()
-    local w <close> = cluster()
-    w:isolate "n3"
-    w:advance(2000)
-    local before = w.n1.host:status().configuration_index
-    local code, answer = admin(w, "promote", { id = "n3" })
-    assert.same({ "ok", before }, { code, answer.index })
-    assert.equal(before, w.n1.host:status().configuration_index)
-    assert.same({}, labels(w.n1, "n3"))
-  end)
+  it(
+    "that has already become a voter is unchanged by a promotion, even if unreachable",
+    function()
+      local w <close> = cluster()
+      w:isolate "n3"
+      w:advance(2000)
+      local before = w.n1.host:status().configuration_index
+      local code, answer = admin(w, "promote", { id = "n3" })
+      assert.same({ "ok", before }, { code, answer.index })
+      assert.equal(before, w.n1.host:status().configuration_index)
+      assert.same({}, labels(w.n1, "n3"))
+    end
+  )
 
-  it("with a wish of a later program is left a learner", function()
+  it("stays a learner if its pending role is one that only a newer program knows", function()
     local w = world.new { nodes = 2 }
     local made = { previous = 0, outgoing = {}, servers = {} }
     for i, node in ipairs(w.nodes) do
@@ -298,7 +300,7 @@ describe("a learner", function()
     w:__close()
   end)
 
-  it("becomes a voter as soon as it has caught up", function()
+  it("with a pending promotion becomes a voter as soon as it has caught up", function()
     local w <close> = world.cluster()
     w.n3.held = true
     admin(w, "demote", { id = "n3" })
@@ -310,7 +312,7 @@ describe("a learner", function()
     assert.matches("n3 voter", members.roles(w.n1))
   end)
 
-  it("cannot join against the policy with `force`", function()
+  it("cannot bypass the policy by joining with `force`", function()
     local w <close> = world.cluster { policy = function() return false end }
     w.n1:admin("join", { id = "n4", address = "127.0.0.1:5004", incarnation = 7, force = true })
     w:settle()
@@ -318,8 +320,9 @@ describe("a learner", function()
   end)
 end)
 
-describe("a learner that has caught up and is to vote", function()
-  -- n5 is such a one, and `meanwhile` begins before the leader knows that it has caught up.
+describe("the promotion of a learner that has caught up", function()
+  -- Makes n5 a learner with a pending promotion, and calls `meanwhile` before the leader learns
+  -- that n5 has caught up.
   local function caught_up_while(w, meanwhile)
     learner(w, "n5")
     w:isolate "n5"
@@ -329,7 +332,7 @@ describe("a learner that has caught up and is to vote", function()
     w:heal "n5"
   end
 
-  it("waits for the change that is under way", function()
+  it("waits for a membership change that is in progress", function()
     local w <close> = cluster()
     local t
     caught_up_while(w, function()
@@ -364,7 +367,7 @@ describe("a learner that has caught up and is to vote", function()
     assert.equal(1, w.n1:logged "n5 has caught up")
   end)
 
-  it("is not made one by a leader that stops", function()
+  it("is not carried out by a stopping leader", function()
     local w <close> = cluster()
     caught_up_while(w, function()
       assert.equal("ok", (admin(w, "set", { voters = { "n1" } })))
@@ -379,8 +382,8 @@ describe("a learner that has caught up and is to vote", function()
   end)
 end)
 
-describe("the voters that are set", function()
-  it("are a list of ids of servers that are there", function()
+describe("setting the voters", function()
+  it("requires a list of ids of existing servers", function()
     local w <close> = cluster()
     for _, bad in ipairs {
       5,
@@ -405,7 +408,7 @@ describe("the voters that are set", function()
     assert.equal("voter", role(w.n1, "n3"))
   end)
 
-  it("leave the other learners what they are, and the other voters outside", function()
+  it("keeps the other learners, and removes the other voters", function()
     local w <close> = cluster()
     learner(w, "n5")
     learner(w, "n6")
@@ -419,7 +422,7 @@ describe("the voters that are set", function()
     assert.equal(1, w.n3.stopped)
   end)
 
-  it("have caught up, or are set by force", function()
+  it("requires that the new voters have caught up, unless it is forced", function()
     local w <close> = cluster()
     learner(w, "n5")
     w:isolate "n5"

@@ -1,5 +1,5 @@
--- Nodes as the pods of a StatefulSet: one command line for all, the policy that follows the
--- replicas, and stops that wait for the majority.
+-- Tests nodes as the pods of a StatefulSet: one command line for all, a policy that follows the
+-- number of replicas, and stops that wait until the majority is safe.
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
@@ -40,7 +40,8 @@ local function wipe(w, ...)
   end
 end
 
--- Time passes. Refused nodes connect again, and a node that may stop ends.
+-- Advances time. Rejected nodes reconnect, and a node that may stop is ended. `check` is called
+-- every 100 ms.
 local function run(w, seconds, check)
   for _ = 1, seconds * 10 do
     for _, node in ipairs(w.nodes) do
@@ -108,7 +109,7 @@ local function leave(w, ...)
   end
 end
 
--- Fails unless a majority of the voters that pod 0 knows is running.
+-- Returns a check that fails unless a majority of the voters that pod 0 knows is running.
 local function has_majority(w)
   return function()
     local voters, up = 0, 0
@@ -122,7 +123,7 @@ local function has_majority(w)
 end
 
 describe("nodes with --auto-join", function()
-  it("found one cluster from the list, which the others join", function()
+  it("form one cluster from --peers, which the other nodes join", function()
     local w <close> = replicas(5, 0)
     assert.equal("0, 1, 2, 3, 4", roles(w))
     for _, node in ipairs(w.nodes) do
@@ -130,7 +131,7 @@ describe("nodes with --auto-join", function()
     end
   end)
 
-  it("replace their former selves, as learners first, and lose no command", function()
+  it("replace their previous incarnations, as learners first, and lose no command", function()
     local w <close> = replicas(3, 0)
     assert.equal("ok done 1 x", leader(w):request "x")
     wipe(w, 2)
@@ -163,7 +164,7 @@ describe("nodes with --auto-join", function()
     assert.equal("0, 1, 2", roles(w))
   end)
 
-  it("are not replaced at a policy's word alone", function()
+  it("are not replaced at a policy's request unless a blank node is waiting", function()
     local w <close> =
       replicas(3, 0, { decide = function() return { { "replace", pod(2) } } end })
     w:kill(pod(2))
@@ -172,22 +173,19 @@ describe("nodes with --auto-join", function()
     assert.matches("no node without data", leader(w).host:status().policy.refusal)
   end)
 
-  it(
-    "neither found a cluster nor vote if two of three are blank, whether the third answers or not",
-    function()
-      local w <close> = replicas(3, 0)
-      wipe(w, 1, 2)
-      w:isolate(pod(0))
-      start(w, 1, 2)
-      run(w, 10)
-      w:heal(pod(0))
-      run(w, 10)
-      assert.same({ 0, 0 }, { w[pod(1)].disk.cluster, w[pod(2)].disk.cluster })
-      assert.is_nil(leader(w))
-    end
-  )
+  it("neither form a cluster nor vote if two of three are blank", function()
+    local w <close> = replicas(3, 0)
+    wipe(w, 1, 2)
+    w:isolate(pod(0))
+    start(w, 1, 2)
+    run(w, 10)
+    w:heal(pod(0))
+    run(w, 10)
+    assert.same({ 0, 0 }, { w[pod(1)].disk.cluster, w[pod(2)].disk.cluster })
+    assert.is_nil(leader(w))
+  end)
 
-  it("join the cluster that is recovered from the one that they have waited for", function()
+  it("join a cluster that was recovered from the one they were waiting for", function()
     local w <close> = replicas(3, 0)
     wipe(w, 1, 2)
     start(w, 1, 2)
@@ -205,7 +203,7 @@ describe("nodes with --auto-join", function()
     assert.equal("0, 1, 2", roles(w))
   end)
 
-  it("found no cluster once one of the list has met a member", function()
+  it("form no new cluster once one of --peers has met a member", function()
     local w <close> = replicas(5, 0)
     wipe(w, 0, 1, 2)
     start(w, 0)
@@ -219,8 +217,8 @@ describe("nodes with --auto-join", function()
     end
   end)
 
-  -- The pods of the list start blank. They meet each other at once, and the other pods a second
-  -- later.
+  -- Restarts the pods of --peers without data. They meet each other at once, and the other pods a
+  -- second later.
   local function start_blank(w, options)
     wipe(w, 0, 1, 2)
     for i = 3, #w.nodes - 1 do
@@ -236,7 +234,7 @@ describe("nodes with --auto-join", function()
     run(w, 20)
   end
 
-  it("ask the nodes of --join before they found a cluster", function()
+  it("ask the nodes of --join before they form a cluster", function()
     local w <close> = replicas(7, 6)
     start_blank(w, { join = { "127.0.0.1:5004" } })
     for i = 0, 2 do
@@ -245,7 +243,7 @@ describe("nodes with --auto-join", function()
     assert.equal("0, 1, 2, 3, 4, 5, 6", roles(w))
   end)
 
-  it("found a cluster of the list alone if no node of --join answers", function()
+  it("form a cluster from --peers alone if no node of --join answers", function()
     local w <close> = replicas(3, 0)
     wipe(w, 0, 1, 2)
     for i = 0, 2 do
@@ -256,7 +254,7 @@ describe("nodes with --auto-join", function()
     assert.equal("0, 1, 2", roles(w))
   end)
 
-  it("do not join a stranger who calls, unless --join names one of its members", function()
+  it("do not join an unknown cluster that connects, unless --join names a member", function()
     local w <close> = replicas(3, 0)
     w.peers = { "127.0.0.1:6001", "127.0.0.1:6002", "127.0.0.1:6003" }
     start(w, 3)
@@ -269,7 +267,7 @@ describe("nodes with --auto-join", function()
     assert.equal("0, 1, 2, 3", roles(w))
   end)
 
-  it("found no cluster after they were removed", function()
+  it("form no new cluster after they were removed", function()
     local w <close> = replicas(3, 0)
     start_blank(w, { was_removed = true })
     for i = 0, 2 do
@@ -279,7 +277,7 @@ describe("nodes with --auto-join", function()
 end)
 
 describe("the policy for a StatefulSet", function()
-  it("follows from seven pods to three, with a majority at every moment", function()
+  it("scales from seven pods to three, with a majority at every moment", function()
     local w <close> = replicas(7, 6)
     assert.equal("0, 1, 2, 3, 4, 5, 6", roles(w))
     leave(w, 3, 4, 5, 6)
@@ -299,7 +297,7 @@ describe("the policy for a StatefulSet", function()
     assert.equal("0, 1, 2, 3, 4", roles(w))
   end)
 
-  it("keeps dead pods of the base, and those below a pod that answers", function()
+  it("keeps dead pods among the first three, and those below a pod that answers", function()
     local w <close> = replicas(5, 0)
     w:kill(pod(1))
     w:kill(pod(3))
@@ -361,7 +359,7 @@ describe("a node with a stop delay", function()
     assert.equal("", running(w))
   end)
 
-  it("lets only one of two go", function()
+  it("waits if another voter is leaving and the majority needs one of them", function()
     local w <close> = replicas(3, 1)
     leave(w, 1, 2)
     run(w, 20, has_majority(w))
@@ -370,7 +368,8 @@ describe("a node with a stop delay", function()
 
   for leading = 0, 2 do
     it(
-      "does not count on a node that may stop and still answers, if pod " .. leading .. " leads",
+      "does not count on a node that may stop but still answers, if the leader is pod "
+        .. leading,
       function()
         local w <close> = replicas(3, 0)
         leave(w, 1)
@@ -384,7 +383,7 @@ describe("a node with a stop delay", function()
     )
   end
 
-  it("serves at two replicas and at one, and has everything after zero", function()
+  it("keeps serving when scaled to two and to one, and loses nothing at zero", function()
     local w <close> = replicas(5, 4)
     leave(w, 2, 3, 4)
     run(w, 8, has_majority(w))
@@ -403,7 +402,7 @@ describe("a node with a stop delay", function()
     assert.equal("ok done 3 z", leader(w):request "z")
   end)
 
-  it("stops if all stop", function()
+  it("stops if all nodes are stopping", function()
     local w <close> = replicas(3, 0)
     leave(w, 0, 1, 2)
     run(w, 6)

@@ -305,26 +305,23 @@ describe("a command that was forwarded to a lost leader", function()
     end)
   end
 
-  it(
-    "is unknown at its deadline where no other leader was found, though it is suspended then",
-    function()
-      local w <close> = cluster()
-      local request_id =
-        w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
-      local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
-      w.n2:turn()
-      w:take()
-      w:kill "n1"
-      w:kill "n3"
-      w:advance(2500)
-      local suspended = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
-      w:advance(5100)
-      assert.are.equal("timeout", w.n2:answer(request_id))
-      assert.are.equal("timeout", w.n2:answer(fresh))
-      -- This one was never sent, so it was definitely not applied.
-      assert.are.equal("unavailable", w.n2:answer(suspended))
-    end
-  )
+  it("has an unknown outcome at its deadline if no other leader is found", function()
+    local w <close> = cluster()
+    local request_id =
+      w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
+    local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
+    w.n2:turn()
+    w:take()
+    w:kill "n1"
+    w:kill "n3"
+    w:advance(2500)
+    local suspended = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
+    w:advance(5100)
+    assert.are.equal("timeout", w.n2:answer(request_id))
+    assert.are.equal("timeout", w.n2:answer(fresh))
+    -- This one was never sent, so it was definitely not applied.
+    assert.are.equal("unavailable", w.n2:answer(suspended))
+  end)
 
   it("has an unknown outcome if its session is closed before the retry arrives", function()
     local w <close> = cluster()
