@@ -48,16 +48,14 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
       alone("check", "shop", "--entries=200")
     )
     assert.matches("sim: 2 seeds, 0 violations", alone("sim", "shop", "--seeds=2"), 1, true)
-    local process = cluster.process(
-      command {
-        "cluster",
-        "shop",
-        "--nodes=1",
-        "--data=nodes",
-        "--port=" .. cluster.free_port(),
-        "--http-port=" .. cluster.free_port(),
-      }
-    )
+    local process = cluster.process(command {
+      "cluster",
+      "shop",
+      "--nodes=1",
+      "--data=nodes",
+      "--port=" .. cluster.free_port(),
+      "--http-port=" .. cluster.free_port(),
+    })
     cluster.eventually("the cluster is ready", function()
       local text = cluster.read_file(process.log)
       return process.exited or text:find("The cluster is ready", 1, true), text
@@ -67,7 +65,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     os.remove(process.log)
   end)
 
-  cluster.it("starts a node with the key-value example, and has a prompt for it", function()
+  cluster.it("starts a node with the key-value example, and opens a REPL on it", function()
     local one <close>, address = node()
     assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
     assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
@@ -88,7 +86,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
   end)
 
-  cluster.it("gives the numbers of a client's script their text in Lua 5.1", function()
+  cluster.it("formats numbers as Lua 5.1 does in a client's script", function()
     shell.write(
       folder.path .. "/client.lua",
       [[
@@ -100,7 +98,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     alone("check", "client.lua", "--entries=1")
   end)
 
-  cluster.it("says to other Lua programs that they need more", function()
+  cluster.it("reports that other Lua programs need the library as files", function()
     local text = expect.exit(1, cluster.execute(command { "env" }))
     assert.matches(
       "moonclave.sim is not found: other Lua programs need the library as files",

@@ -1,5 +1,5 @@
--- `backup --follow` and `restore --to` on real nodes. The specs of each group go on with the same
--- cluster and archive.
+-- `backup --follow` and `restore --to` on real nodes. The tests of each group share one cluster and
+-- archive, and depend on their order.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local files = require "moonclave.cli.archive.files"
@@ -26,9 +26,9 @@ end
 --fsm.sql = { tables = { items = { key = { "n" }, columns = { n = "integer", time = "integer" } } } }
 return fsm]]
 
--- It has rclone's verbs, for places that begin with "far:". It fails while there is a file "down",
--- and hangs once for a file "hang". With a file "full" it stores no entries and no snapshots until
--- something is deleted.
+-- A command with rclone's subcommands, for remote paths that begin with "far:". It fails while a
+-- file named "down" exists, and hangs once if a file named "hang" exists. With a file named "full",
+-- it stores no entries and no snapshots until something is deleted.
 local COMMAND = [[
 cd "$(dirname "$0")" || exit
 [ ! -e down ] || { echo "the store is down"; exit 5; }
@@ -70,7 +70,7 @@ end
 
 local keys = 0
 
--- Does a command exactly once, on any node that runs.
+-- Applies a command exactly once, through any running node.
 local function call(name)
   keys = keys + 1
   local options = { headers = { ["idempotency-key"] = "k" .. keys } }
@@ -123,7 +123,7 @@ local function wait_for_archive()
   end
 end
 
--- Makes each node drop the log that it has now, unless it keeps that for the archiver.
+-- Makes each node compact its current log, unless it keeps that log for the archiver.
 local function compact()
   for _ = 1, 3 do
     add(2)
@@ -192,7 +192,7 @@ describe("an archive of three nodes", function()
   set_up(3)
 
   cluster.it(
-    "gets every entry under load, through a deploy, two failovers, its own death and compaction",
+    "gets every entry despite load, a deploy, two failovers, a killed archiver and compaction",
     function()
       follow()
       wait_for_archive()
@@ -234,15 +234,15 @@ describe("an archive of three nodes", function()
     end
   )
 
-  cluster.it("makes the backup that a node has made at the same index", function()
+  cluster.it("produces the same backup as a node did at the same index", function()
     local made = moment(number(backup, "index"))
-    -- It covers both trees and the members.
+    -- The checksum covers both trees and the members.
     assert.equal(hash(backup, "checksum"), hash(made, "checksum"))
     assert.is_nil(number(moment(before_tables), "tables"))
   end)
 
   cluster.it(
-    "shows which command has deleted a key, and finds the moment before it by its time",
+    "shows which command deleted a key, and finds the moment before it by time",
     function()
       local index, time = number(wipe, "index"), files.time_text(number(wipe, "time"))
       assert.equal(
@@ -268,7 +268,7 @@ describe("an archive of three nodes", function()
   )
 
   cluster.it(
-    "restores the state and the rows before a command that has deleted everything",
+    "restores the state and rows from before a command that deleted everything",
     function()
       assert.matches(
         "state hash " .. wanted,
@@ -294,7 +294,7 @@ describe("an archive of three nodes", function()
   )
 
   cluster.it(
-    "goes on after that restore, and still has the moments that were undone",
+    "continues after a restore, and still has the moments that were rolled back",
     function()
       assert.equal(number(wipe, "count") + 1, add(1))
       wait_for_archive()
@@ -312,51 +312,55 @@ describe("an archive of three nodes", function()
     end
   )
 
-  cluster.it("names a damaged or missing file, and offers the last whole moment", function()
-    local logs, to = names "log", "--to=" .. number(wipe, "index")
-    local first, second = tonumber(logs[1]:match "%d+"), tonumber(logs[2]:match "%d+")
-    local function offered(status, pattern, damaged)
-      local text =
-        expect.exit(status, cluster.moonclave("restore", damaged, to, "--yes", addresses()))
-      assert.matches(pattern, text)
+  cluster.it(
+    "names a damaged or missing file, and offers the last restorable moment",
+    function()
+      local logs, to = names "log", "--to=" .. number(wipe, "index")
+      local first, second = tonumber(logs[1]:match "%d+"), tonumber(logs[2]:match "%d+")
+      local function offered(status, pattern, damaged)
+        local text =
+          expect.exit(status, cluster.moonclave("restore", damaged, to, "--yes", addresses()))
+        assert.matches(pattern, text)
+        assert.matches(
+          "problem   [^\n]*" .. pattern,
+          expect.exit(status, cluster.moonclave("restore", "--verify", damaged))
+        )
+        local index = text:match "The last whole moment is index %d+ %b(): %-%-to (%d+)"
+        assert.equal(hash(moment(index), "checksum"), hash(moment(index, damaged), "checksum"))
+        return tonumber(index)
+      end
+      local flipped, cut, gap = copy "flipped", copy "cut", copy "gap"
+      local bytes = shell.read(place .. "/" .. logs[1])
+      flip(flipped .. "/" .. logs[1], #bytes)
+      assert.is_true(
+        offered(70, logs[1] .. " is damaged: entry %d+: its checksum", flipped) >= second - 2
+      )
+      shell.write(cut .. "/" .. logs[2], "")
+      offered(70, logs[2] .. " is damaged in its head", cut)
+      os.remove(gap .. "/" .. logs[1])
+      assert.is_true(
+        offered(1, ("entries %%d+ to %d are not in the archive"):format(second - 1), gap)
+          >= first
+      )
       assert.matches(
-        "problem   [^\n]*" .. pattern,
-        expect.exit(status, cluster.moonclave("restore", "--verify", damaged))
+        "ends before that moment. The last whole",
+        expect.exit(1, cluster.moonclave("restore", place, "--to=2999-01-01 00:00", "--verify"))
       )
-      local index = text:match "The last whole moment is index %d+ %b(): %-%-to (%d+)"
-      assert.equal(hash(moment(index), "checksum"), hash(moment(index, damaged), "checksum"))
-      return tonumber(index)
+      assert.matches(
+        "begins later: its oldest moment is index",
+        expect.exit(
+          1,
+          cluster.moonclave("restore", place, "--to=2001-01-01T00:00:00Z", "--verify")
+        )
+      )
     end
-    local flipped, cut, gap = copy "flipped", copy "cut", copy "gap"
-    local bytes = shell.read(place .. "/" .. logs[1])
-    flip(flipped .. "/" .. logs[1], #bytes)
-    assert.is_true(
-      offered(70, logs[1] .. " is damaged: entry %d+: its checksum", flipped) >= second - 2
-    )
-    shell.write(cut .. "/" .. logs[2], "")
-    offered(70, logs[2] .. " is damaged in its head", cut)
-    os.remove(gap .. "/" .. logs[1])
-    assert.is_true(
-      offered(1, ("entries %%d+ to %d are not in the archive"):format(second - 1), gap) >= first
-    )
-    assert.matches(
-      "ends before that moment. The last whole",
-      expect.exit(1, cluster.moonclave("restore", place, "--to=2999-01-01 00:00", "--verify"))
-    )
-    assert.matches(
-      "begins later: its oldest moment is index",
-      expect.exit(
-        1,
-        cluster.moonclave("restore", place, "--to=2001-01-01T00:00:00Z", "--verify")
-      )
-    )
-  end)
+  )
 end)
 
 describe("an archive of one node #extra", function()
   set_up(1)
 
-  cluster.it("has one archiver, and an age that grows only while none runs", function()
+  cluster.it("allows only one archiver, and its age grows only while none runs", function()
     follow()
     wait_for_archive()
     add(2)
@@ -374,7 +378,7 @@ describe("an archive of one node #extra", function()
     )
   end)
 
-  cluster.it("does not go on without a snapshot when its folder is emptied", function()
+  cluster.it("stops its archiver when its folder is emptied, and then starts afresh", function()
     follow()
     wait_for_archive()
     shell.must("rm %s/*", shell.quote(place))
@@ -386,7 +390,7 @@ describe("an archive of one node #extra", function()
     expect.exit(0, end_archiver "sigterm")
   end)
 
-  cluster.it("replaces a damaged file at its end", function()
+  cluster.it("has its last log file replaced if that file is damaged", function()
     local last = place .. "/" .. table.remove(names "log")
     flip(last, #shell.read(last))
     add(1)
@@ -396,30 +400,33 @@ describe("an archive of one node #extra", function()
     must("restore", "--verify", place)
   end)
 
-  cluster.it("goes on with a snapshot after a gap, and restores nothing within it", function()
-    local last = number(moment "latest", "index")
-    c:stop "n1"
-    shell.must("cp -r %s %s", shell.quote(c.nodes.n1.data), shell.quote(path "old-disk"))
-    c:start "n1"
-    compact()
-    follow()
-    wait_for_archive()
-    assert.matches("no node has entry " .. last + 1, expect.exit(0, end_archiver "sigterm"))
-    assert.matches(
-      ("not in the archive. The last whole moment is index %d .* The next snapshot"):format(
-        last
-      ),
-      expect.exit(1, cluster.moonclave("restore", place, "--to=" .. last + 2, "--verify"))
-    )
-    assert.matches(
-      "damaged: entries " .. last + 1,
-      expect.exit(70, cluster.moonclave("inspect", "log", place))
-    )
-    assert.equal(hash(c:status "n1"), hash(moment "latest"))
-  end)
+  cluster.it(
+    "continues from a snapshot after a gap, and restores no moment within the gap",
+    function()
+      local last = number(moment "latest", "index")
+      c:stop "n1"
+      shell.must("cp -r %s %s", shell.quote(c.nodes.n1.data), shell.quote(path "old-disk"))
+      c:start "n1"
+      compact()
+      follow()
+      wait_for_archive()
+      assert.matches("no node has entry " .. last + 1, expect.exit(0, end_archiver "sigterm"))
+      assert.matches(
+        ("not in the archive. The last whole moment is index %d .* The next snapshot"):format(
+          last
+        ),
+        expect.exit(1, cluster.moonclave("restore", place, "--to=" .. last + 2, "--verify"))
+      )
+      assert.matches(
+        "damaged: entries " .. last + 1,
+        expect.exit(70, cluster.moonclave("inspect", "log", place))
+      )
+      assert.equal(hash(c:status "n1"), hash(moment "latest"))
+    end
+  )
 
   cluster.it(
-    "takes nothing from a cluster whose disk was set back, or from another cluster",
+    "accepts nothing from a cluster whose disk was rolled back, or from another cluster",
     function()
       local before = shell.tree(place)
       c:stop "n1"
@@ -458,7 +465,7 @@ describe("an archive of one node #extra", function()
   )
 
   cluster.it(
-    "is kept through a command that fails for a while, and loses only what is too old",
+    "survives a --via command that fails for a while, and loses only expired files",
     function()
       local via, far = "--via=sh " .. shell.quote(path "command"), path "far"
       shell.write(path "command", COMMAND)
@@ -478,7 +485,7 @@ describe("an archive of one node #extra", function()
           os.remove(path "down")
           local index = number(moment("latest", nil, via), "index")
           flip(far .. "/" .. table.remove(names("backup", far)), 200)
-          -- from the older snapshot
+          -- The same moment is restored from the older snapshot.
           assert.equal(index, number(moment("latest", nil, via), "index"))
         elseif round == 1 then
           oldest = { names("backup", far)[1], names("log", far)[1] }
@@ -500,7 +507,7 @@ describe("an archive of one node #extra", function()
     end
   )
 
-  cluster.it("makes room in a full store when its retention is shortened", function()
+  cluster.it("frees space in a full remote store when its retention is shortened", function()
     local via = "--via=sh " .. shell.quote(path "command")
     add(1)
     follow(via, "--every=0s")
@@ -522,7 +529,7 @@ describe("an archive of one node #extra", function()
     assert.equal(hash(c:status "n1"), hash(moment("latest", nil, via)))
   end)
 
-  cluster.it("kills a command that hangs, with its children, and goes on", function()
+  cluster.it("kills a --via command that hangs, with its children, and continues", function()
     follow("--via=sh " .. shell.quote(path "command"), "--timeout=2")
     wait_for_archive()
     shell.write(path "hang", "")
@@ -535,7 +542,7 @@ describe("an archive of one node #extra", function()
     )
   end)
 
-  cluster.it("lets a second archiver take over a place that cannot be locked", function()
+  cluster.it("lets a second archiver take over a remote store that cannot be locked", function()
     local first, via = archiver, "--via=sh " .. shell.quote(path "command")
     local _ <close> = setmetatable(
       {},
@@ -552,7 +559,7 @@ describe("an archive of one node #extra", function()
     assert.equal(hash(c:status "n1"), hash(moment("latest", nil, via)))
   end)
 
-  cluster.it("does not print the command, which may contain a password", function()
+  cluster.it("does not print the --via command, which may contain a password", function()
     local text = expect.exit(
       74,
       cluster.moonclave("restore", place, "--verify", "--via=PASSWORD=tulip false")
@@ -567,7 +574,7 @@ describe("an archive of a cluster whose time was ahead #extra", function()
   set_up(1, shim.wrap)
 
   cluster.it(
-    "finds a time after `repair time`, although the log has later times before it",
+    "finds a moment by time after `repair time`, although earlier entries have later times",
     function()
       follow()
       wait_for_archive()
@@ -594,18 +601,21 @@ describe("an archive of a cluster whose time was ahead #extra", function()
     end
   )
 
-  cluster.it("deletes a snapshot whose time is ahead, once a later one is too old", function()
-    local ahead = place .. "/" .. names "backup"[2]
-    follow("--every=0s", "--keep=0s")
-    cluster.eventually("the snapshot is deleted", function()
-      add(1)
-      return not uv.fs_stat(ahead), said()
-    end)
-  end)
+  cluster.it(
+    "deletes a snapshot with a future time once a later snapshot has expired",
+    function()
+      local ahead = place .. "/" .. names "backup"[2]
+      follow("--every=0s", "--keep=0s")
+      cluster.eventually("the snapshot is deleted", function()
+        add(1)
+        return not uv.fs_stat(ahead), said()
+      end)
+    end
+  )
 end)
 
 describe("the command line of an archive", function()
-  it("reads times of ISO 8601, and no impossible ones", function()
+  it("parses ISO 8601 times, and rejects impossible ones", function()
     for text, ms in pairs {
       ["2026-12-26T14:30:05Z"] = 0,
       ["2026-12-26 14:30:05.25"] = 250,
@@ -629,7 +639,7 @@ describe("the command line of an archive", function()
     end
   end)
 
-  it("says what is wrong", function()
+  it("explains what is wrong with invalid arguments", function()
     for pattern, words in pairs {
       ["give a number and a unit"] = { "backup", "--follow=x", "--keep=7" },
       ["goes with %-%-follow"] = { "backup", "x", "--via=rclone" },

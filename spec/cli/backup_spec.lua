@@ -100,8 +100,8 @@ end
 
 local function number(text, key) return tonumber(text:match('"' .. key .. '":(%d+)')) end
 
-describe("a backup's bytes", function()
-  it("are those of format level 1", function()
+describe("a backup file", function()
+  it("of format level 1 is read with exactly the expected contents", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
     assert.equal(1798367845610, found.time_ms)
@@ -130,7 +130,7 @@ describe("a backup's bytes", function()
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 
-  it("of a lower or higher format level are refused with both levels", function()
+  it("of another format level is rejected with a message that names both levels", function()
     for _, level in ipairs { 0, 2 } do
       local text =
         expect.exit(1, verify(GOLDEN:sub(1, 4) .. string.char(level) .. GOLDEN:sub(6)))
@@ -141,7 +141,7 @@ describe("a backup's bytes", function()
     end
   end)
 
-  cluster.it("are damaged where a byte is another, wherever it is", function()
+  cluster.it("with a changed byte is reported as damaged, wherever the byte is", function()
     with_file(nil, function(path)
       for at = 1, #GOLDEN, 13 do
         if at ~= 5 then
@@ -155,7 +155,7 @@ describe("a backup's bytes", function()
     end)
   end)
 
-  it("are damaged where they end early or late", function()
+  it("that is truncated or has trailing bytes is reported as damaged", function()
     for _, size in ipairs { 0, 1, 47, 48, 100, 300, #GOLDEN - 17, #GOLDEN - 1 } do
       local text = expect.exit(70, verify(GOLDEN:sub(1, size)))
       assert.matches(
@@ -173,7 +173,7 @@ describe("a backup's bytes", function()
     assert.matches("at byte 0: this is not a backup of Moonclave", text)
   end)
 
-  it("whose checksums are right, but not their hashes, are damaged", function()
+  it("with valid checksums but wrong tree hashes is reported as damaged", function()
     -- The head names another state, and all checksums are recomputed, as an attacker would do.
     local meta = formats.meta_decode(GOLDEN:sub(49, 48 + string.unpack("<I4", GOLDEN, 13)))
     local rest = GOLDEN:sub(49 + string.unpack("<I4", GOLDEN, 13))
@@ -242,8 +242,7 @@ end
 
 describe("backup and restore", function()
   cluster.it(
-    "of a follower while others write: all that was acknowledged before is in it, "
-      .. "and comes back elsewhere",
+    "preserve every acknowledged write in a backup from a follower under load",
     function()
       local c <close> = cluster.started { flags = flags() }
       local leader = c:leader()
@@ -299,7 +298,7 @@ describe("backup and restore", function()
   )
 
   cluster.it(
-    "into the cluster that runs; sessions end, and what is damaged changes nothing",
+    "work on a running cluster: sessions end, and a damaged file changes nothing",
     function()
       local c <close> = cluster.started { flags = flags() }
       put(c, "n1", "a", "1")
@@ -347,71 +346,68 @@ describe("backup and restore", function()
     end
   )
 
-  cluster.it(
-    "is all or nothing when the leader is killed in the middle, and goes on with the next one",
-    function()
-      local c <close> = cluster.started {
-        flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000"),
-      }
-      for i = 1, 200 do
-        put(c, "n1", "k" .. i, ("x"):rep(1800))
-      end
-      local path = c.folder .. "/kv.backup"
-      assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
-      put(c, "n1", "late", "1")
-      local function begun()
-        return cluster.eventually("a part of it is there", function()
-          local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
-          return staged and staged > 20000
-        end)
-      end
-
-      -- The client of the restore dies. Nothing has changed, snapshots wait, and another restore is
-      -- refused until this one is cancelled.
-      local process =
-        cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
-      begun()
-      cluster.signal(process, "sigkill")
-      cluster.wait(process)
-      os.remove(process.log)
-      assert.equal("1", get(c, "n1", "late"))
-      local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
-      assert.matches("another restore is under way", text)
-      text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
-      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-      assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
-      text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
-      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-      text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
-      assert.matches("is cancelled: nothing has changed", text)
-      assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
-
-      -- The leader dies: the client does not even notice.
-      local follower = follower_of(c, c:leader())
-      process = cluster.process(
-        cluster.program,
-        { "restore", path, "--addr", c:address(follower), "--yes" }
-      )
-      begun()
-      local leader = c:leader()
-      c:kill(leader)
-      assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
-      os.remove(process.log)
-      local rest = follower_of(c, leader)
-      assert.is_nil(get(c, rest, "late"))
-      assert.equal(("x"):rep(1800), get(c, rest, "k200"))
-      c:start(leader)
-      one_state(c)
-      cluster.eventually(
-        "a snapshot",
-        function() return tonumber(field(c, leader, "taken") or "0") end
-      )
-      assert.equal(("x"):rep(1800), get(c, leader, "k1"))
+  cluster.it("stay atomic when the client or the leader is killed during a restore", function()
+    local c <close> = cluster.started {
+      flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000"),
+    }
+    for i = 1, 200 do
+      put(c, "n1", "k" .. i, ("x"):rep(1800))
     end
-  )
+    local path = c.folder .. "/kv.backup"
+    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
+    put(c, "n1", "late", "1")
+    local function begun()
+      return cluster.eventually("a part of it is there", function()
+        local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
+        return staged and staged > 20000
+      end)
+    end
+
+    -- The client of the restore dies. Nothing has changed, and snapshots and other restores are
+    -- rejected until this one is cancelled.
+    local process =
+      cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
+    begun()
+    cluster.signal(process, "sigkill")
+    cluster.wait(process)
+    os.remove(process.log)
+    assert.equal("1", get(c, "n1", "late"))
+    local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
+    assert.matches("another restore is under way", text)
+    text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
+    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+    assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
+    text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
+    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+    text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
+    assert.matches("is cancelled: nothing has changed", text)
+    assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
+
+    -- The leader dies, and the client does not even notice.
+    local follower = follower_of(c, c:leader())
+    process = cluster.process(
+      cluster.program,
+      { "restore", path, "--addr", c:address(follower), "--yes" }
+    )
+    begun()
+    local leader = c:leader()
+    c:kill(leader)
+    assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
+    os.remove(process.log)
+    local rest = follower_of(c, leader)
+    assert.is_nil(get(c, rest, "late"))
+    assert.equal(("x"):rep(1800), get(c, rest, "k200"))
+    c:start(leader)
+    one_state(c)
+    cluster.eventually(
+      "a snapshot",
+      function() return tonumber(field(c, leader, "taken") or "0") end
+    )
+    assert.equal(("x"):rep(1800), get(c, leader, "k1"))
+  end)
 
   cluster.it(
-    "keeps a snapshot for as long as somebody reads it, however many newer ones there are",
+    "keep a snapshot while a client reads it, even after newer ones are taken",
     function()
       local c <close> = cluster.started {
         nodes = 1,
@@ -501,7 +497,7 @@ describe("backup and restore", function()
   )
 
   cluster.it(
-    "of a node that has restarted with a full disk fails, instead of holding only its snapshot",
+    "fail on a node that restarted with a full disk, instead of omitting its log",
     function()
       if not shim.library() then
         return pending "no C compiler to make the preloaded library with"
@@ -536,7 +532,7 @@ describe("backup and restore", function()
   )
 
   cluster.it(
-    "refuses a folder as the file, and a consistency that there is not, before it asks anybody",
+    "reject a folder as the file, and an unknown consistency, before connecting",
     function()
       local folder = cluster.folder()
       local code, text = moonclave("backup", folder, "--addr", "127.0.0.1:1")
@@ -557,7 +553,7 @@ describe("backup and restore", function()
     end
   )
 
-  cluster.it("leaves no half file where it cannot be written", function()
+  cluster.it("leave no partial file when the output cannot be written", function()
     local c <close> = cluster.started { nodes = 1, flags = flags() }
     for i = 1, 8 do
       put(c, "n1", "k" .. i, ("z"):rep(60000))
@@ -653,7 +649,7 @@ describe("Ctrl-C", function()
     return code, text, asked
   end
 
-  it("before the switch gives a restore up, which has changed nothing", function()
+  it("before the commit of a restore aborts it, and nothing has changed", function()
     local code, text, asked = restore "chunk"
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
@@ -664,13 +660,13 @@ describe("Ctrl-C", function()
     assert.equal("members status config members members status begin abort", asked)
   end)
 
-  it("while it is asked to switch takes nothing back: what is done is told", function()
+  it("during the commit of a restore does not abort it, and success is reported", function()
     local text, asked = expect.exit(0, restore "commit")
     assert.matches("restored at index 9", text)
     assert.equal("members status config members members status begin chunk commit", asked)
   end)
 
-  it("is not needed where less time is given than one attempt takes", function()
+  it("is not needed to end a restore whose --timeout is shorter than one attempt", function()
     with_file(GOLDEN, function(path)
       local began = uv.hrtime()
       local answers = { status = {}, config = { settings = {} }, begin = "silence" }
@@ -680,7 +676,7 @@ describe("Ctrl-C", function()
     end)
   end)
 
-  it("leaves no half backup", function()
+  it("during a backup leaves no partial file", function()
     with_file(nil, function(path)
       local answers = { ["backup/open"] = { bytes = 100000 }, ["backup/read"] = "silence" }
       local code = interrupted("backup/read", answers, "backup", path)

@@ -1,4 +1,5 @@
--- The scripts of `make bench` and its relatives, with tiny sizes. No figure is judged.
+-- The scripts of `make bench` and related targets, with tiny sizes. The specs do not judge any
+-- measurement.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local kit = require "scripts.bench.kit"
@@ -42,7 +43,7 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("judge each target beside a baseline", function()
+  it("compare each target with a baseline, and say whether it is reached", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(
         0,
@@ -72,7 +73,7 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("keep the other figures if a system fails", function()
+  it("keep the other figures if one system fails", function()
     cluster.in_folder(function(folder)
       local text =
         expect.exit(1, run("targets", folder, "--only=pipelined --against=/bin/false"))
@@ -164,7 +165,7 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("time live queries from a write to its receipt", function()
+  it("measure the latency of live queries from a write to its delivery", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("live", folder, "--only=hot,writes --without=etcd,redis"))
       assert.equal(5, select(2, text:gsub("| moonclave | %d", "")), text)
@@ -190,7 +191,7 @@ describe("the benchmarks #extra", function()
     end
   )
 
-  it("weigh sleeping workflows", function()
+  it("measure the memory of sleeping workflows", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("workflows", folder, "--only=sleeping"))
       assert.matches(
@@ -200,7 +201,7 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("refuse mistakes, and report a section that failed", function()
+  it("reject invalid options, and report a section that failed", function()
     cluster.in_folder(function(folder)
       assert.matches("no section putts", expect.exit(2, run("targets", folder, "--only=putts")))
       assert.matches(
@@ -214,14 +215,14 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("take each ratio within its round", function()
+  it("compute each ratio from figures of the same round", function()
     local ours, theirs =
       { { n = 10 }, { n = 20 }, { n = 90 } }, { { n = 1 }, { n = 40 }, { n = 30 } }
     assert.same({ 3, 0.5, 10 }, { kit.median(ours, "n", theirs) })
   end)
 
   local with_redis = shell.has "redis-server" and it or pending
-  with_redis("take every job through the queues of Moonclave and Redis", function()
+  with_redis("pass every job through the queues of Moonclave and Redis", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("overview", folder, "--only=queue"))
       assert.matches(

@@ -1,4 +1,4 @@
--- `moonclave check`: what it finds, where it says that is, and what it leaves alone.
+-- `moonclave check`: which mistakes it finds, where it locates them, and which code it accepts.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -69,7 +69,7 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
   end)
 
-  it("refuses a SELECT that is not valid, and notes one that scans a whole table", function()
+  it("rejects an invalid SELECT, and notes one that scans a whole table", function()
     local ARGUMENTS =
       '{ q = { index = "integer", number = "integer", at = "integer", keys = "string" } }'
     local function findings(statement, arguments)
@@ -115,7 +115,7 @@ describe("moonclave check", function()
     end
   end)
 
-  it("has nothing to say about the examples", function()
+  it("has no findings for the examples", function()
     for app, files in pairs { ["examples/kv"] = "3 files", ["examples/counter.lua"] = "1 file" } do
       assert.same({
         0,
@@ -231,7 +231,7 @@ describe("moonclave check", function()
       "local last\n",
     },
   } do
-    it(("finds: %s"):format(row[1]:gsub("\n", " ")), function()
+    it(("finds the mistake in: %s"):format(row[1]:gsub("\n", " ")), function()
       local lines, text = expect.exit(1, check { ["fsm.lua"] = machine(row[1], row[5]) })
       local found
       for _, line in ipairs(lines) do
@@ -248,7 +248,7 @@ describe("moonclave check", function()
     end)
   end
 
-  -- These bodies resemble mistakes, but are right.
+  -- These bodies resemble mistakes, but are correct.
   for _, row in ipairs {
     {
       "state.x = 1 state.items.y = { z = 1 } table.insert(state.list, 1) table.sort(state.list)",
@@ -288,51 +288,48 @@ describe("moonclave check", function()
     { "return os.date('!%F', os.time { year = 2031, month = 5, day = 17 })" },
     { "return os.time() -- check: ignore\n" },
   } do
-    it(("leaves alone: %s"):format(row[1]), function()
+    it(("has no finding for: %s"):format(row[1]), function()
       local code, _, text = check { ["fsm.lua"] = machine(row[1], row[2]) }
       assert.same({ 0, "check: 1 file, 0 findings\n" }, { code, text })
     end)
   end
 
-  it(
-    "says where the text does not compile, and where it does not load, in each file",
-    function()
-      local good = machine "return 1"
-      for _, row in ipairs {
-        {
-          { ["fsm.lua"] = "return {\n" },
-          "app/fsm.lua:2: unexpected symbol near <eof> [syntax]",
-        },
-        {
-          { ["fsm.lua"] = "return 7" },
-          "app/fsm.lua: fsm.lua must return a table with `commands` [loading]",
-        },
-        { { ["fsm.lua"] = "\nerror 'at once'" }, "app/fsm.lua:2: at once [loading]" },
-        {
-          { ["fsm.lua"] = good, ["api.lua"] = "return {\n" },
-          "app/api.lua:2: unexpected symbol near <eof> [syntax]",
-        },
-        {
-          { ["fsm.lua"] = good, ["api.lua"] = "\nerror 'no api'" },
-          "app/api.lua:2: no api [loading]",
-        },
-        {
-          { ["fsm.lua"] = good, ["policy.lua"] = "\nreturn { admitt = function() end }" },
-          "admitt",
-        },
-        {
-          { ["fsm.lua"] = good, ["sim.lua"] = "return { comands = {} }" },
-          "no field comands: did you mean commands?",
-        },
-      } do
-        local _, text = expect.exit(1, check(row[1], "--entries 5"))
-        assert.matches(row[2], text, 1, true)
-        assert.is_nil(text:find("traceback", 1, true))
-      end
+  it("locates syntax errors and load errors in each file of an app", function()
+    local good = machine "return 1"
+    for _, row in ipairs {
+      {
+        { ["fsm.lua"] = "return {\n" },
+        "app/fsm.lua:2: unexpected symbol near <eof> [syntax]",
+      },
+      {
+        { ["fsm.lua"] = "return 7" },
+        "app/fsm.lua: fsm.lua must return a table with `commands` [loading]",
+      },
+      { { ["fsm.lua"] = "\nerror 'at once'" }, "app/fsm.lua:2: at once [loading]" },
+      {
+        { ["fsm.lua"] = good, ["api.lua"] = "return {\n" },
+        "app/api.lua:2: unexpected symbol near <eof> [syntax]",
+      },
+      {
+        { ["fsm.lua"] = good, ["api.lua"] = "\nerror 'no api'" },
+        "app/api.lua:2: no api [loading]",
+      },
+      {
+        { ["fsm.lua"] = good, ["policy.lua"] = "\nreturn { admitt = function() end }" },
+        "admitt",
+      },
+      {
+        { ["fsm.lua"] = good, ["sim.lua"] = "return { comands = {} }" },
+        "no field comands: did you mean commands?",
+      },
+    } do
+      local _, text = expect.exit(1, check(row[1], "--entries 5"))
+      assert.matches(row[2], text, 1, true)
+      assert.is_nil(text:find("traceback", 1, true))
     end
-  )
+  end)
 
-  it("holds what fsm.lua requires to the same rules, and api.lua to none of them", function()
+  it("applies its rules to modules that fsm.lua requires, but not to api.lua", function()
     local code, lines, text = check {
       ["fsm.lua"] = machine("return require('helper').next()", ""),
       ["helper.lua"] = "local M = { n = 0 }\nfunction M.next() M.n = M.n + 1 return "
@@ -367,7 +364,7 @@ describe("moonclave check", function()
   end)
 
   it(
-    "lets a module look for what there is as it is loaded, and leaves a library alone that says so",
+    "lets a module probe for features as it loads, and honours `check: ignore file`",
     function()
       local library = "local unpack = table.unpack or unpack\nlocal M, n = {}, 0\n"
         .. "function M.f() n = n + 1 return os.clock(unpack {}) end\nreturn M"
@@ -417,7 +414,7 @@ describe("moonclave check", function()
     end
   )
 
-  it("says what a command of the app's own sim.lua raises, with its line", function()
+  it("reports an error raised by a command from sim.lua, with its line", function()
     local code, _, text = check({
       ["fsm.lua"] = machine "\nreturn command.key .. 1",
       ["sim.lua"] = "return { commands = { run = function() return {} end } }",
@@ -474,7 +471,7 @@ describe("moonclave check", function()
     { "", "Redis = { FLUSHALL = 'command' }", "write `redis`, or make it a local [loading]" },
     { "", "redis = { FLUSHALL = { 'command', arty = 1 } }", "redis['FLUSHALL'] is not valid" },
   } do
-    it("refuses a rule that would have no effect: " .. row[1] .. row[2], function()
+    it("rejects a declaration that would have no effect: " .. row[1] .. row[2], function()
       local code, _, text = check {
         ["api.lua"] = "local api api = { " .. row[1] .. " } return api",
         ["fsm.lua"] = "return { commands = { FLUSHALL = type }, queries = { audit = type }, "
@@ -486,27 +483,24 @@ describe("moonclave check", function()
     end)
   end
 
-  it(
-    "makes up users for an app that reads ctx.user, unless its sim.lua says who calls",
-    function()
-      local files = {
-        ["fsm.lua"] = [[
+  it("generates users for an app that reads ctx.user, unless sim.lua provides them", function()
+    local files = {
+      ["fsm.lua"] = [[
 return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true end },
   queries = { known = function(state, _, ctx) return state[ctx.user.id] end } }]],
-      }
-      assert.matches(
-        "^check: 1 file, 0 findings",
-        expect.exit(0, check(files, "--entries 60"))[1]
-      )
-      files["sim.lua"] = "return { user = function() return nil end }"
-      assert.matches(
-        "nil value %(field .user.%)",
-        expect.exit(1, check(files, "--entries 60"))[1]
-      )
-    end
-  )
+    }
+    assert.matches(
+      "^check: 1 file, 0 findings",
+      expect.exit(0, check(files, "--entries 60"))[1]
+    )
+    files["sim.lua"] = "return { user = function() return nil end }"
+    assert.matches(
+      "nil value %(field .user.%)",
+      expect.exit(1, check(files, "--entries 60"))[1]
+    )
+  end)
 
-  it("names the code of a refusal that has no message", function()
+  it("names the code of a rejection that has no message", function()
     local fsm = "return { commands = { a = function() end }, queries = { q = function() error { "
       .. 'code = "%s" } end } }'
     for _, code in ipairs { "forbidden", "bad_request" } do
@@ -517,7 +511,7 @@ return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true 
     end
   end)
 
-  it("names what fails every time: that was not checked", function()
+  it("reports commands and queries that always fail, since they were not tested", function()
     local fsm = [[
 local fsm = { commands = {}, queries = {}, arguments = { add = { by = "integer" } } }
 function fsm.init() return { n = 0 } end
@@ -546,12 +540,12 @@ return fsm]]
         .. "or the client gets 409 [status]",
       lines[4]
     )
-    -- a refusal may well be right
+    -- A rejection may well be correct, so it is only a note.
     assert.matches("^check: 1 file, 3 findings; 60 entries applied", lines[5])
     assert.equal(5, #lines)
   end)
 
-  it("is JSON with --json, and the same for the same seed", function()
+  it("prints JSON with --json, and the same output for the same seed", function()
     local _, text = expect.exit(
       1,
       check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10")
@@ -574,7 +568,7 @@ return fsm]]
     )
   end)
 
-  it("needs an app, and says where there is none", function()
+  it("reports a missing app or an invalid flag in one line", function()
     for arguments, row in pairs {
       [""] = { 2, "check: which app?" },
       ["/nowhere"] = { 1, "check: there is no app at /nowhere" },
@@ -589,8 +583,8 @@ return fsm]]
   end)
 end)
 
-describe("the reader of check", function()
-  it("reads every Lua file of the project, and where names are whose", function()
+describe("the Lua parser of `moonclave check`", function()
+  it("parses every Lua file of the project, and tells globals from locals", function()
     local reader = require "moonclave.cli.check.reader"
     local count = 0
     for _, path in

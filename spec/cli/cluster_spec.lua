@@ -1,5 +1,5 @@
--- `moonclave cluster` at a terminal: three nodes that one signal ends, and the faults that its
--- prompt causes.
+-- `moonclave cluster` in a terminal: three nodes that one signal stops, and the faults that its
+-- REPL can inject.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local screens = require "support.screen"
@@ -53,7 +53,7 @@ end)
 
 describe("moonclave cluster", function()
   cluster.it(
-    "has a prompt that pages the state, and kills, pauses and partitions nodes that have a secret",
+    "has a REPL that pages the state, and kills, pauses and partitions nodes with a secret",
     function()
       cluster.in_folder(function(folder)
         cluster.write_file(folder .. "/secret", select(2, cluster.moonclave "secret"))
@@ -100,7 +100,7 @@ describe("moonclave cluster", function()
           ">$"
         )
 
-        -- The node that is cut off stays so after a restart, and still answers clients.
+        -- The partitioned node stays isolated after a restart, and still answers clients.
         ask(("old = %q; partition(old)"):format(first), other_leads(first))
         ask(
           'kill(old) start(old) put{ key = "k10", value = "new" } sleep(0.5)',

@@ -1,5 +1,5 @@
--- The program as a person meets it: help, mistakes in the command line, and the commands that talk
--- to a node, against a node that the spec plays itself.
+-- The command line as a user sees it: help, usage errors, and the commands that talk to a node,
+-- tested against a fake node.
 local expect = require "support.expect"
 local uv = require "luv"
 local base = require "native.base"
@@ -7,9 +7,9 @@ local wire = require "native.wire"
 local cluster = require "support.cluster"
 local run = cluster.moonclave
 
--- A node that answers each RPC request with what `answer(method, params, number)` gives: a result,
--- or nil and the number of an error; "close" closes the connection. `raw` answers with bytes of its
--- own instead.
+-- A fake node that answers each RPC request with the return values of
+-- `answer(method, params, number)`: a result, or nil and an error number. The result "close" closes
+-- the connection. If `raw` is given, the node sends those bytes instead.
 local function fake_node(answer, raw)
   local server, open, number = uv.new_tcp(), {}, 0
   assert(server:bind("127.0.0.1", 0))
@@ -52,7 +52,7 @@ end
 
 describe("the command line", function()
   cluster.it(
-    "says which argument a change of members lacks, and where no node answers",
+    "reports a missing argument of `member`, and an address where no node answers",
     function()
       for name, missing in pairs {
         add = "ID",
@@ -76,7 +76,7 @@ describe("the command line", function()
     end
   )
 
-  cluster.it("explains itself", function()
+  cluster.it("prints help for each command, and its version", function()
     local text = expect.exit(0, run "help")
     for _, name in ipairs {
       "start",
@@ -177,18 +177,21 @@ describe("the command line", function()
     { { "cluster", "--heartbeat-ms", "900" }, "a heartbeat may take at most a third" },
   }
   for _, mistake in ipairs(mistakes) do
-    cluster.it("answers to: moonclave " .. table.concat(mistake[1], " "), function()
-      local text = expect.exit(2, run(table.unpack(mistake[1])))
-      -- as it was called
-      local expected = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%")))
-      assert.is_truthy(text:find(expected, 1, true), text)
-      if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
-    end)
+    cluster.it(
+      "reports a usage error for: moonclave " .. table.concat(mistake[1], " "),
+      function()
+        local text = expect.exit(2, run(table.unpack(mistake[1])))
+        -- Messages name the program by the path with which it was called.
+        local expected = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%")))
+        assert.is_truthy(text:find(expected, 1, true), text)
+        if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
+      end
+    )
   end
 end)
 
 describe("the program's name", function()
-  it("is as it was called, wherever a line is to be typed next", function()
+  it("appears as it was invoked in every suggested command line", function()
     local shell = require "support.shell"
     local folder <close> = shell.folder()
     local path = folder.path .. "/a place"
@@ -214,10 +217,10 @@ describe("the program's name", function()
   end)
 end)
 
-describe("commands of the operator's own", function()
+describe("an operator's custom commands", function()
   local shell = require "support.shell"
 
-  it("come from the folder that MOONCLAVE_COMMANDS names, and from nowhere else", function()
+  it("are loaded only from the folder that MOONCLAVE_COMMANDS names", function()
     local folder <close> = shell.folder()
     local function write(name, text)
       local file = assert(io.open(folder.path .. "/" .. name .. ".lua", "w"))
@@ -260,8 +263,8 @@ describe("commands of the operator's own", function()
   end)
 end)
 
-describe("snapshot", function()
-  cluster.it("asks the node for one and says where it is and how large", function()
+describe("moonclave snapshot", function()
+  cluster.it("requests a snapshot, and prints its index and size", function()
     local asked
     local node <close> = fake_node(function(method, params)
       asked = { method, params }
@@ -277,7 +280,7 @@ describe("snapshot", function()
     assert.are.same({ 0, '{"index":1234,"size":56789}\n' }, { code, text })
   end)
 
-  cluster.it("says why not, and takes no arguments", function()
+  cluster.it("reports the node's error, and rejects arguments", function()
     local node <close> = fake_node(function() return nil, 4 end)
     local text = expect.exit(1, run("snapshot", "--addr", node.address))
     assert.is_truthy(text:match "^moonclave: snapshot: [^\n]+\n$", text)
@@ -342,14 +345,14 @@ describe("a change of voters", function()
     end
   )
 
-  cluster.it("is refused if a voter is named twice", function()
+  cluster.it("is rejected if a voter is named twice", function()
     local text, asked =
       expect.exit(2, change_members("", "member", "set-voters", "n1", "n1", "n2", "--yes"))
     assert.are.equal("moonclave: member set-voters: n1 is named twice\n", text)
     assert.is_nil(asked)
   end)
 
-  cluster.it("says whom it waits for", function()
+  cluster.it("says which node it is waiting for, and how to start it", function()
     local code, text, asked =
       change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({
@@ -363,7 +366,7 @@ describe("a change of voters", function()
     }, { code, text, asked[1] })
   end)
 
-  cluster.it("is not made where nobody can be asked, without --yes", function()
+  cluster.it("needs --yes when there is no terminal to ask for confirmation", function()
     for _, words in ipairs {
       { "member", "remove", "n4" },
       { "member", "demote", "n4" },
@@ -376,7 +379,7 @@ describe("a change of voters", function()
     end
   end)
 
-  cluster.it("is asked of a member, not of a node that hangs or has not joined yet", function()
+  cluster.it("is sent to a member, not to a node that hangs or has not joined yet", function()
     local unjoined <close> = fake_node(function(method)
       if method == "health" then
         return { state = "unavailable", servers = {}, voters = 0, leader = "" }
@@ -407,7 +410,7 @@ describe("a change of voters", function()
     end
   end)
 
-  cluster.it("that leaves no majority is forced by --force only", function()
+  cluster.it("that leaves no majority is forced only by --force", function()
     for _, force in ipairs { false, true } do
       local flag = force and "--force" or "--timeout=60"
       local text, asked =
@@ -421,7 +424,7 @@ describe("a change of voters", function()
         ),
         text
       )
-      -- the leader refuses the one
+      -- The leader rejects the request unless it is forced.
       assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked)
     end
     local text, asked =
@@ -432,7 +435,7 @@ describe("a change of voters", function()
   end)
 end)
 
-describe("status", function()
+describe("moonclave status", function()
   local members = {
     {
       id = "n1",
@@ -465,7 +468,7 @@ describe("status", function()
     }
   end
 
-  cluster.it("is a line about the cluster and an aligned row for each member", function()
+  cluster.it("prints a line about the cluster and an aligned row for each member", function()
     local node <close> = fake_node(answer)
     local text = expect.exit(0, run("status", "--addr", node.address))
     assert.are.equal(
@@ -479,7 +482,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     )
   end)
 
-  it("calls a member silent that has not answered the leader for seconds", function()
+  it("shows a member as silent if it has not answered the leader for seconds", function()
     local rows = require("moonclave.cli.shell.view").member_rows {
       { state = "follower", heard = false },
       { state = "follower", heard = false, contact_ms = 3000 },
@@ -493,7 +496,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     end
   end)
 
-  cluster.it("says how long commits take, as the leader knows it", function()
+  cluster.it("shows the commit latency that the leader measures", function()
     local latency = { count = 9, p50_us = 1234, p99_us = 45678 }
     local leader <close> = fake_node(function(method)
       if method == "members" then return {} end
@@ -524,7 +527,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     assert.is_nil(text:find "commits of")
   end)
 
-  cluster.it("says what the node would start from, and whether it takes a snapshot", function()
+  cluster.it("shows the node's snapshot, and whether it is taking a new one", function()
     local snapshot
     local node <close> = fake_node(function(method)
       if method == "members" then return {} end
@@ -556,26 +559,29 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     end
   end)
 
-  cluster.it("asks the leader how far the members are, when another node was asked", function()
-    local leader <close> = fake_node(answer)
-    local node <close> = fake_node(function(method)
-      if method == "members" then
-        return { { id = "n1", address = "a:1", role = "voter", state = "leader" } }
-      end
-      return {
-        id = "node-2",
-        leader = "n1",
-        leader_address = leader.address,
-        term = 7,
-        commit_index = 42,
-      }
-    end)
-    local text = expect.exit(0, run("status", "--addr=" .. node.address))
-    assert.is_truthy(
-      text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true),
-      text
-    )
-  end)
+  cluster.it(
+    "gets the members' progress from the leader when it is run against a follower",
+    function()
+      local leader <close> = fake_node(answer)
+      local node <close> = fake_node(function(method)
+        if method == "members" then
+          return { { id = "n1", address = "a:1", role = "voter", state = "leader" } }
+        end
+        return {
+          id = "node-2",
+          leader = "n1",
+          leader_address = leader.address,
+          term = 7,
+          commit_index = 42,
+        }
+      end)
+      local text = expect.exit(0, run("status", "--addr=" .. node.address))
+      assert.is_truthy(
+        text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true),
+        text
+      )
+    end
+  )
 
   cluster.it("says that there is no leader", function()
     local node <close> = fake_node(
@@ -599,7 +605,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     )
   end)
 
-  cluster.it("is JSON with --json", function()
+  cluster.it("prints JSON with --json", function()
     local node <close> = fake_node(answer)
     local text = expect.exit(0, run("status", "--json", "--addr", node.address))
     assert.is_truthy(
@@ -608,21 +614,25 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     )
   end)
 
-  cluster.it("fails in one line where no node answers, and where no node does", function()
-    local code, text = run("status", "--addr", "127.0.0.1:" .. cluster.free_port())
-    assert.are.equal(1, code)
-    assert.is_truthy(text:find("no node answers (Connection refused)", 1, true), text)
-    local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
-    code, text = run("status", "--addr", web.address)
-    assert.is_true(code ~= 0)
-    assert.is_truthy(text:find("does not speak msgpack-RPC", 1, true), text)
-    local rude <close> = fake_node(function() return "close" end)
-    text = expect.exit(1, run("status", "--addr", rude.address))
-    assert.is_truthy(text:find("no node answers (it closed the connection)", 1, true), text)
-  end)
+  cluster.it(
+    "fails with a clear error if nothing answers, or the server is not a node",
+    function()
+      local code, text = run("status", "--addr", "127.0.0.1:" .. cluster.free_port())
+      assert.are.equal(1, code)
+      assert.is_truthy(text:find("no node answers (Connection refused)", 1, true), text)
+      local web <close> =
+        fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
+      code, text = run("status", "--addr", web.address)
+      assert.is_true(code ~= 0)
+      assert.is_truthy(text:find("does not speak msgpack-RPC", 1, true), text)
+      local rude <close> = fake_node(function() return "close" end)
+      text = expect.exit(1, run("status", "--addr", rude.address))
+      assert.is_truthy(text:find("no node answers (it closed the connection)", 1, true), text)
+    end
+  )
 end)
 
-describe("bench", function()
+describe("moonclave bench", function()
   local function bench(node, ...)
     return run(
       "bench",
@@ -636,7 +646,7 @@ describe("bench", function()
     )
   end
 
-  cluster.it("puts values of the size asked for under the number of keys asked for", function()
+  cluster.it("puts values of the requested size under the requested number of keys", function()
     local seen, keys, wrong = 0, {}, 0
     local node <close> = fake_node(function(method, params)
       if method ~= "put" or #params[1].value ~= 100 then wrong = wrong + 1 end
@@ -659,7 +669,7 @@ describe("bench", function()
   end)
 
   cluster.it(
-    "writes every key before it reads any, and tells reads and writes apart",
+    "writes every key before it reads any, and reports reads and writes separately",
     function()
       local written, early = {}, 0
       local node <close> = fake_node(function(method, params)
@@ -689,7 +699,7 @@ describe("bench", function()
     assert.is_truthy(text:match "connection_lost: %d+", text)
   end)
 
-  cluster.it("takes an absent key for an error: all were written", function()
+  cluster.it("counts a missing key as an error, because all keys were written", function()
     local node <close> = fake_node(
       function(method) return method == "put" and { revision = 1 } or base.null end
     )
@@ -698,7 +708,7 @@ describe("bench", function()
     assert.is_truthy(text:find("no request succeeded", 1, true), text)
   end)
 
-  cluster.it("says when no node answers, or somebody else", function()
+  cluster.it("reports that nothing answers, or that the server is not a node", function()
     local code, text = bench { address = "127.0.0.1:" .. cluster.free_port() }
     assert.are.equal(1, code)
     assert.is_truthy(text:find("no node answers (connection refused)", 1, true), text)

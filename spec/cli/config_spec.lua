@@ -1,5 +1,5 @@
--- `moonclave config` and /v1/config, against real nodes: what people type and see, what lasts and
--- what does not.
+-- `moonclave config` and /v1/config against real nodes: their input and output, and which changes
+-- survive a restart.
 local base = require "native.base"
 local expect = require "support.expect"
 local http = require "native.http"
@@ -33,7 +33,7 @@ local function everywhere(c, name, wanted)
 end
 
 describe("moonclave config", function()
-  cluster.it("without a node, or with what cannot be, says so in a line", function()
+  cluster.it("reports invalid arguments or an unreachable node in one line", function()
     for words, part in pairs {
       ["frob"] = '"frob" is not list, get or set',
       ["get"] = "name the settings",
@@ -60,8 +60,7 @@ describe("moonclave config", function()
   end)
 
   cluster.it(
-    "changes the cluster's through any node for all of them, for good; "
-      .. "and a node's own there, for now",
+    "changes cluster settings permanently on all nodes, and node settings until a restart",
     function()
       local c <close> = cluster.new { flags = FAST }
       c:launch("n1", "n3")
@@ -153,7 +152,7 @@ describe("moonclave config", function()
       assert.are.equal(413, assert(c:http("n2", "PUT", "/kv/a", ("x"):rep(2500))).status)
       assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(2500))).status)
 
-      -- A refused change prints one line, and changes nothing.
+      -- A rejected change prints one line, and changes nothing.
       local before = done(c, "n1", "list", "--json")
       for words, part in pairs {
         ["comand_steps_max=5"] = "did you mean command_steps_max?",
@@ -190,8 +189,8 @@ describe("moonclave config", function()
       answer = c:http("n3", "DELETE", "/v1/config")
       assert.are.same({ 405, "GET, HEAD, PATCH, PUT" }, { answer.status, answer.headers.allow })
 
-      -- A restarted node has the cluster's settings again, and its own as they are given at its
-      -- start. So does a node that starts from a snapshot.
+      -- A restarted node has the cluster's settings again, and takes its own settings from its
+      -- flags and file. The same holds for a node that starts from a snapshot.
       assert.are.equal(
         0,
         (
@@ -215,7 +214,7 @@ describe("moonclave config", function()
     end
   )
 
-  cluster.it("is there for control scripts", function()
+  cluster.it("has an equivalent that handlers in api.lua can call", function()
     local removed = { __close = function(f) cluster.remove(f.path) end }
     local folder <close> = setmetatable({ path = cluster.folder() }, removed)
     cluster.write_file(folder.path .. "/fsm.lua", "return { commands = {} }")
@@ -241,9 +240,9 @@ describe("moonclave config", function()
   end)
 end)
 
-describe("flags and files", function()
+describe("settings in flags and config files", function()
   cluster.it(
-    "leave a setting to the node where a flag says default, also if the file sets it",
+    "return to the default if a flag says `default`, even if the file sets them",
     function()
       local c <close> = cluster.new { nodes = 1 }
       cluster.write_file(c.folder .. "/node.lua", "return { client_memory_max = '1GiB' }")
@@ -254,7 +253,7 @@ describe("flags and files", function()
     end
   )
 
-  cluster.it("take values with a unit, and refuse what could be two things", function()
+  cluster.it("accept values with units, and reject an ambiguous unit", function()
     local c <close> = cluster.started {
       nodes = 1,
       flags = {

@@ -1,5 +1,5 @@
--- The profiler and the debugger of `moonclave inspect replay`, on the history of a running node;
--- and their guide.
+-- The profiler and the debugger of `moonclave inspect replay` on the history of a running node, and
+-- the guide's page about them.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
@@ -60,18 +60,15 @@ describe("replay of a running node", function()
   end
   local function debug(flags, ...)
     cluster.write_file(folder .. "/input", table.concat({ ... }, "\n"))
-    return cluster.execute(
-      "sh",
-      {
-        "-c",
-        ("'%s' inspect replay --addr %s --debug %s <%s/input"):format(
-          cluster.program,
-          c:address "n1",
-          flags,
-          folder
-        ),
-      }
-    )
+    return cluster.execute("sh", {
+      "-c",
+      ("'%s' inspect replay --addr %s --debug %s <%s/input"):format(
+        cluster.program,
+        c:address "n1",
+        flags,
+        folder
+      ),
+    })
   end
   local function outcome(text)
     return (assert(text:match "\n    [lt=].*", text):gsub("\n%-%- .*", "\n"))
@@ -103,7 +100,7 @@ describe("replay of a running node", function()
   end)
 
   cluster.it(
-    "shows what commands logged, and says how to reach a node whose folder is in use",
+    "shows what commands logged, and suggests --addr if the data folder is in use",
     function()
       has(expect.exit(0, replay()), "    log: added 66\n", "matches the node's state")
       has(expect.exit(0, replay("--app", app("v2", 5))), "log of the next app: added 72")
@@ -138,7 +135,7 @@ describe("replay of a running node", function()
     has(expect.exit(74, replay("--flame", folder .. "/no/f.svg")), "cannot be written")
   end)
 
-  cluster.it("asks a query as a user", function()
+  cluster.it("runs a query as a given user", function()
     has(expect.exit(0, replay("--query", 'who {} as { id = "ann" }')), '=> "ann"')
     has(expect.exit(0, replay("--query", 'who as { id = "ann" }')), '=> "ann"')
     has(expect.exit(0, replay("--query", 'who { text = "as {" }')), '=> "as {"')
@@ -212,43 +209,46 @@ debug> n + 1
     end
   )
 
-  cluster.it("changes neither the result nor the budget by looking", function()
-    local text = expect.exit(
-      0,
-      debug(
-        ADD,
-        "n",
-        "n",
-        "rawset(state, 'x', 1)",
-        "math.random(9)",
-        "table.insert(seen, 'x')",
-        "rawset(command, 'c', 0)",
-        "log 'looked'",
-        "state.x"
+  cluster.it(
+    "gives the same result and budget although the debugger evaluates expressions",
+    function()
+      local text = expect.exit(
+        0,
+        debug(
+          ADD,
+          "n",
+          "n",
+          "rawset(state, 'x', 1)",
+          "math.random(9)",
+          "table.insert(seen, 'x')",
+          "rawset(command, 'c', 0)",
+          "log 'looked'",
+          "state.x"
+        )
       )
-    )
-    has(text, "{ sums = {}, x = 1 }", "state.x\nnil\n")
-    assert.equal(outcome(expect.exit(0, replay("--from", ADD, "--to", ADD))), outcome(text))
-    local last = expect.exit(0, debug(SPIN, "c", "i")):match "debug> i\n(%d+)\n"
-    text = expect.exit(
-      0,
-      debug(
-        SPIN,
-        "#('x'):rep(4000000)",
-        "(function() for _ = 1, 300000 do end end)()",
-        "c",
-        "i"
+      has(text, "{ sums = {}, x = 1 }", "state.x\nnil\n")
+      assert.equal(outcome(expect.exit(0, replay("--from", ADD, "--to", ADD))), outcome(text))
+      local last = expect.exit(0, debug(SPIN, "c", "i")):match "debug> i\n(%d+)\n"
+      text = expect.exit(
+        0,
+        debug(
+          SPIN,
+          "#('x'):rep(4000000)",
+          "(function() for _ = 1, 300000 do end end)()",
+          "c",
+          "i"
+        )
       )
-    )
-    has(
-      text,
-      "\n4000000\n",
-      "-- error: fsm.lua:",
-      "more than 100000 steps",
-      "debug> i\n" .. last .. "\n"
-    )
-    assert.equal(outcome(expect.exit(0, replay("--from", SPIN, "--to", SPIN))), outcome(text))
-  end)
+      has(
+        text,
+        "\n4000000\n",
+        "-- error: fsm.lua:",
+        "more than 100000 steps",
+        "debug> i\n" .. last .. "\n"
+      )
+      assert.equal(outcome(expect.exit(0, replay("--from", SPIN, "--to", SPIN))), outcome(text))
+    end
+  )
 
   cluster.it("debugs timers, queries and another app", function()
     has(
@@ -268,7 +268,7 @@ debug> n + 1
     )
   end)
 
-  cluster.it("explains wrong input, and goes on", function()
+  cluster.it("explains invalid debugger input, and continues", function()
     has(
       expect.exit(
         1,
@@ -303,30 +303,36 @@ debug> n + 1
     has(expect.exit(2, debug "3 --profile"), "--debug cannot be used with --profile")
   end)
 
-  cluster.it("completes, repeats and cancels at a terminal", function()
-    local address = "--addr=" .. c:address "n1"
-    local function processes() -- pgrep has hung under the sanitizers' preload
-      return shell.must("LD_PRELOAD= pgrep -cf '^[^ ]*moonclave inspect replay %s'", address)
+  cluster.it(
+    "has a debugger that completes, repeats and cancels input in a terminal",
+    function()
+      local address = "--addr=" .. c:address "n1"
+      local function processes() -- pgrep has hung under the sanitizers' preload
+        return shell.must("LD_PRELOAD= pgrep -cf '^[^ ]*moonclave inspect replay %s'", address)
+      end
+      local screen <close> =
+        screens.open { cluster.program, "inspect", "replay", address, "--debug=3" }
+      screen:expect "debug>"
+      screen:type "n\n\n"
+      screen:expect "fsm.lua:7 in .*debug>"
+      screen:type "state.su\t\n"
+      screen:expect "debug> state.sums\n{}\ndebug>"
+      screen:type "(function() while true do end end)()\n"
+      cluster.eventually(
+        "a child evaluates it",
+        function() return tonumber(processes()) == 2 end
+      )
+      screen:keys "C-c"
+      screen:expect "error: cancelled\ndebug>"
+      assert.equal(1, tonumber(processes()))
+      screen:keys "C-d"
+      screen:expect "=> { 66, 3, "
     end
-    local screen <close> =
-      screens.open { cluster.program, "inspect", "replay", address, "--debug=3" }
-    screen:expect "debug>"
-    screen:type "n\n\n"
-    screen:expect "fsm.lua:7 in .*debug>"
-    screen:type "state.su\t\n"
-    screen:expect "debug> state.sums\n{}\ndebug>"
-    screen:type "(function() while true do end end)()\n"
-    cluster.eventually("a child evaluates it", function() return tonumber(processes()) == 2 end)
-    screen:keys "C-c"
-    screen:expect "error: cancelled\ndebug>"
-    assert.equal(1, tonumber(processes()))
-    screen:keys "C-d"
-    screen:expect "=> { 66, 3, "
-  end)
+  )
 end)
 
--- Returns a reader who also looks at `top`, types at the debugger's prompt, and debugs the entry
--- that replay has shown.
+-- Returns a reader (support/reader.lua) that can also check `top`, type commands into the debugger,
+-- and debug the entry that replay has shown.
 local function debugging_reader(folder)
   local someone = reader.new(folder)
   function someone:type(command, shown, varies)
@@ -359,7 +365,7 @@ local function debugging_reader(folder)
   return someone
 end
 
-cluster.it("the guide finds a slow command and a wrong one", function()
+cluster.it("the steps of the debugging guide find a slow command and a wrong one", function()
   cluster.in_folder(function(folder)
     shell.must("mkdir %s/examples && cp -r examples/bank %s/examples", folder, folder)
     local someone <close> = debugging_reader(folder)

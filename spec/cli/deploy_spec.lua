@@ -1,5 +1,5 @@
--- `moonclave deploy` as a person types it, against one real node: what it shows before anything is
--- sent, what it refuses, JSON, and the prompt's deploy.
+-- `moonclave deploy` against one real node: the report that it shows before it sends anything, the
+-- apps that it rejects, its JSON output, and `deploy` in the REPL.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -45,10 +45,10 @@ function fsm.migrate(state, from)
   return state
 end]]
 
-describe("deploy", function()
+describe("moonclave deploy", function()
   local c, address
 
-  -- A session of `moonclave`, with the node's address.
+  -- Runs the command with the node's address.
   local function deploy(path, ...) return run("deploy", path, "--addr", address, ...) end
   local function eval(text, ...) return run("repl", address, "-e", text, ...) end
   local function hash() return select(2, eval "status().app.hash"):match "%x+" end
@@ -75,7 +75,7 @@ describe("deploy", function()
     end)
   end)
 
-  it("says what is wrong with its words, and with what is not an app", function()
+  it("explains invalid arguments, and a path that is not an app", function()
     local nothing = folder .. "/nothing"
     for _, row in ipairs {
       { 2, "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file" },
@@ -96,7 +96,7 @@ describe("deploy", function()
     assert.matches("fsm%.lua", complaint)
   end)
 
-  it("has nothing to do where the same app runs", function()
+  it("does nothing if the cluster already runs the same app", function()
     local code, printed, complaint = deploy(c.app)
     assert.same({ 0, "" }, { code, complaint })
     assert.matches(
@@ -140,7 +140,7 @@ describe("deploy", function()
     assert.matches("^keys that will expire: 1 now, 0 after migrate", found.report.warnings[1])
   end)
 
-  it("shows what would change, and sends nothing", function()
+  it("shows what would change with --dry-run, and sends nothing", function()
     local before = hash()
     local next_version = app(2, MIGRATE, {
       ["more.lua"] = "return 1\nlocal x = os.time()\n",
@@ -196,7 +196,7 @@ describe("deploy", function()
     assert.matches(("x"):rep(300) .. '!.*"more":false', printed)
   end)
 
-  it("says how long commands will wait, where that is long", function()
+  it("says how long commands will wait if the migration is slow", function()
     local slow = app(2, "function fsm.migrate(state) for _ = 1, 6e7 do end return state end")
     local printed = expect.exit(0, deploy(slow, "--dry-run"))
     assert.matches(
@@ -206,7 +206,7 @@ describe("deploy", function()
   end)
 
   it(
-    "tells what the cluster would refuse, with the reason and where, and does not send it",
+    "does not send an app that the cluster would reject, and gives the reason and line",
     function()
       local before = hash()
       for _, row in ipairs {
@@ -253,56 +253,53 @@ describe("deploy", function()
     end
   )
 
-  it(
-    "refuses a version with which commands fail that did their work: it tries the log's last ones",
-    function()
-      local before = hash()
-      local function put(body)
-        return "function fsm.commands.put(state, command)\n  " .. body .. "\nend"
-      end
-      -- init makes it, and there is no migrate
-      local forgotten = app(2, put "state.totals.puts = state.totals.puts + 1")
-      local code, printed, complaint = deploy(forgotten, "-y")
-      assert.equal(1, code)
-      assert.is_truthy(
-        printed:find(
-          "\ntried     the log's last 12 commands: 12 fail, and 0 with the version that "
-            .. "runs\n          ! put  12 of 12: fsm.lua:6: attempt to index a nil value "
-            .. "(field 'totals')\n",
-          1,
-          true
-        ),
-        printed
-      )
-      assert.is_truthy(
-        complaint:find(
-          "nothing was sent: every put fails with the new version, 12 of 12, and 0 with "
-            .. "the one that runs: fsm.lua:6: ",
-          1,
-          true
-        ),
-        complaint
-      )
-      assert.matches(
-        '"tried":{"commands":12,"error":"fsm.lua:6: .-","failed_after":12,"failed_before":0}',
-        select(2, deploy(forgotten, "--dry-run", "--json"))
-      )
-      assert.equal(0, (deploy(forgotten, "--dry-run", "--force")))
-      code, printed = deploy(
-        app(2, put "assert(command.key > 'k03') return state.items.k01.value"),
-        "--dry-run"
-      )
-      assert.equal(0, code)
-      assert.matches("\ntried     the log's last 12 commands: 3 fail, and 0 with", printed)
-      assert.matches(
-        "\ntried     the log's last 12 commands: none fails\n",
-        select(2, deploy(app(2), "--dry-run"))
-      )
-      assert.equal(before, hash())
+  it("rejects a version in which recent commands from the log always fail", function()
+    local before = hash()
+    local function put(body)
+      return "function fsm.commands.put(state, command)\n  " .. body .. "\nend"
     end
-  )
+    -- Only init would create state.totals, and there is no migrate.
+    local forgotten = app(2, put "state.totals.puts = state.totals.puts + 1")
+    local code, printed, complaint = deploy(forgotten, "-y")
+    assert.equal(1, code)
+    assert.is_truthy(
+      printed:find(
+        "\ntried     the log's last 12 commands: 12 fail, and 0 with the version that "
+          .. "runs\n          ! put  12 of 12: fsm.lua:6: attempt to index a nil value "
+          .. "(field 'totals')\n",
+        1,
+        true
+      ),
+      printed
+    )
+    assert.is_truthy(
+      complaint:find(
+        "nothing was sent: every put fails with the new version, 12 of 12, and 0 with "
+          .. "the one that runs: fsm.lua:6: ",
+        1,
+        true
+      ),
+      complaint
+    )
+    assert.matches(
+      '"tried":{"commands":12,"error":"fsm.lua:6: .-","failed_after":12,"failed_before":0}',
+      select(2, deploy(forgotten, "--dry-run", "--json"))
+    )
+    assert.equal(0, (deploy(forgotten, "--dry-run", "--force")))
+    code, printed = deploy(
+      app(2, put "assert(command.key > 'k03') return state.items.k01.value"),
+      "--dry-run"
+    )
+    assert.equal(0, code)
+    assert.matches("\ntried     the log's last 12 commands: 3 fail, and 0 with", printed)
+    assert.matches(
+      "\ntried     the log's last 12 commands: none fails\n",
+      select(2, deploy(app(2), "--dry-run"))
+    )
+    assert.equal(before, hash())
+  end)
 
-  it("asks, and where nobody can be asked it does nothing", function()
+  it("asks for confirmation, and does nothing without a terminal", function()
     local before = hash()
     local printed, complaint = expect.exit(2, deploy(app(2)))
     assert.matches("version   1 %-> 2\n.*state     stays as it is", printed)
@@ -319,7 +316,7 @@ describe("deploy", function()
     assert.equal(before, hash())
   end)
 
-  it("deploys: the state is made over, the routes are the new ones, the names too", function()
+  it("migrates the state, and switches to the new routes and commands", function()
     local path = app(2, MIGRATE, {
       ["api.lua"] = "local api = { routes = {} }\n"
         .. 'api.routes["GET /new"] = function() return 200, "new" end\nreturn api\n',
@@ -339,7 +336,7 @@ describe("deploy", function()
   end)
 
   it(
-    "goes without the state where it is told so, and back where migrate knows the way",
+    "skips the trial with --no-dry-run, and can downgrade to a version with migrate",
     function()
       local back =
         app(1, "function fsm.migrate(state, from) state.came_from = from return state end")
@@ -360,7 +357,7 @@ describe("deploy", function()
     end
   )
 
-  it("is refused where somebody else has deployed since the dry run", function()
+  it("is rejected if somebody else has deployed since the dry run", function()
     local bundle = require "moonclave.fsm".bundle(app(7))
     local before = hash()
     local client = require "moonclave".connect { addresses = { address } }
@@ -373,7 +370,7 @@ describe("deploy", function()
     assert.equal(before, hash())
   end)
 
-  it("asks for api.lua's force, and is `deploy` at the prompt", function()
+  it("sends a broken api.lua with --force, and is available in the REPL", function()
     local code, printed =
       deploy(app(8, nil, { ["api.lua"] = "error 'no api'" }), "--force", "-y")
     assert.equal(0, code, printed)
@@ -399,11 +396,10 @@ describe("deploy", function()
     assert.matches('"deployed":false', printed, 1, true)
   end)
 
-  -- luv calls back, while its state closes, on the thread that has loaded it: a handler's, which is
-  -- collected by then.
+  -- While its Lua state closes, luv runs callbacks on the thread that loaded it. That is a
+  -- handler's coroutine, which has been collected by then.
   it(
-    "outlives what a handler has opened with luv: timers, sockets, "
-      .. "closed by one deploy after the other",
+    "repeatedly replaces an app whose handlers have left luv timers and sockets open",
     function()
       local files = {
         ["api.lua"] = [[

@@ -25,24 +25,21 @@ local function session(story)
   )
   author.folder, author.url = folder.path, "http://127.0.0.1:" .. port + 3
   function author.start(...)
-    author.screen = screens.open(
-      {
-        "env",
-        "-C",
-        folder.path,
-        shell.program,
-        "dev",
-        "shop",
-        "--port=" .. port,
-        "--http-port=" .. port + 3,
-        ...,
-      },
-      {
-        columns = 250,
-        rows = 150,
-        environment = { BROWSER = "sh browser", TMPDIR = folder.path .. "/tmp" },
-      }
-    )
+    author.screen = screens.open({
+      "env",
+      "-C",
+      folder.path,
+      shell.program,
+      "dev",
+      "shop",
+      "--port=" .. port,
+      "--http-port=" .. port + 3,
+      ...,
+    }, {
+      columns = 250,
+      rows = 150,
+      environment = { BROWSER = "sh browser", TMPDIR = folder.path .. "/tmp" },
+    })
   end
   function author.save(file, text) -- by renaming, as many editors do
     shell.write(app .. ".new", text)
@@ -152,7 +149,7 @@ describe("moonclave dev", function()
   end)
 
   cluster.it(
-    "starts and reloads with a secret in its config, and has a prompt that kills nodes",
+    "starts and reloads with a secret in its config, and has a REPL that kills nodes",
     function()
       session(function(author)
         shell.must("cd '%s' && umask 077 && '%s' secret >secret", author.folder, shell.program)
@@ -185,20 +182,23 @@ describe("moonclave dev", function()
     end
   )
 
-  it("shows once what every node logs, and an error at most every two seconds", function()
-    local show, output = require "moonclave.cli.dev.show".new "shop", {}
-    function show.say(_, label) output[#output + 1] = label end
-    for _, now in ipairs { 10, 11, 13 } do
-      for node = 1, 3 do
-        for _, line in ipairs {
-          "INFO  fsm    hello",
-          "DEBUG fsm    add failed: no",
-          "INFO  raft   leads",
-        } do
-          show:log(node, "2026-11-23T10:04:53.123Z " .. line, nil, now)
+  it(
+    "shows a line that all nodes log only once, and an error at most every two seconds",
+    function()
+      local show, output = require "moonclave.cli.dev.show".new "shop", {}
+      function show.say(_, label) output[#output + 1] = label end
+      for _, now in ipairs { 10, 11, 13 } do
+        for node = 1, 3 do
+          for _, line in ipairs {
+            "INFO  fsm    hello",
+            "DEBUG fsm    add failed: no",
+            "INFO  raft   leads",
+          } do
+            show:log(node, "2026-11-23T10:04:53.123Z " .. line, nil, now)
+          end
         end
       end
+      assert.same({ "log", "error", "log", "log", "error" }, output)
     end
-    assert.same({ "log", "error", "log", "log", "error" }, output)
-  end)
+  )
 end)

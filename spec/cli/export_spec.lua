@@ -1,5 +1,5 @@
--- `moonclave export` and `import`, and the state and the shell's commands at the prompt, on one
--- real cluster.
+-- `moonclave export` and `import` on one real cluster, and how the REPL exposes the state and the
+-- CLI commands.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local secret = require "moonclave.secret"
@@ -174,7 +174,7 @@ describe("a cluster's state", function()
     must(import(lines, "--table=items"))
   end)
 
-  it("keeps the table of a module from losing its timers", function()
+  it("does not lose a module's timers silently when its table is imported", function()
     eval "fill{ count = 1 }"
     local timer = eval 'remind{ command = "items.wake" }'
     local whole, part = must(run "export"), must(run("export", "--table=items"))
@@ -220,7 +220,7 @@ describe("a cluster's state", function()
     assert.equal(lines, export [=[--table=["\b\127"]]=])
   end)
 
-  it("gets back one inner table that the export has within the line of an outer one", function()
+  it("can import an inner table that the export holds within an outer table's line", function()
     eval "odd{}"
     local wanted = export "--table=odd.keys[7]"
     must(import '{"path":["odd","keys"],"value":{"$pairs":[[7,["changed"]],[8,"kept"]]}}')
@@ -233,13 +233,13 @@ describe("a cluster's state", function()
     assert.matches("has no lines to import", complaint(1, import(ODD, "--table=odd.keys[8]")))
   end)
 
-  it("is not replaced without a word if an import has many tables", function()
+  it("is not replaced without a warning if an import has many tables", function()
     local lines = ("abcdefghij"):gsub(".", '{"path":["%0"],"value":1}\n')
       .. '{"path":["items"],"value":{}}'
     assert.equal("may replace: 1 more at the top of the state\n", complaint(0, import(lines)))
   end)
 
-  it("is exported as of one moment while commands go on", function()
+  it("is exported as of one moment while commands continue", function()
     eval "fill{ count = 9000 }"
     local pipe = assert(
       io.popen(
@@ -260,7 +260,7 @@ describe("a cluster's state", function()
     assert(pipe:close())
   end)
 
-  it("stays as it is if any line is bad, and the line is named", function()
+  it("is unchanged if any imported line is invalid, and the error names the line", function()
     for line, why in pairs {
       ['{"path":["a"],"value":'] = "this is not JSON: column 22",
       ["[1]"] = "a line must be an object",
@@ -288,7 +288,7 @@ describe("a cluster's state", function()
     assert.equal("0", eval "count(state.items)")
   end)
 
-  it("has exactly the lines before one that the cluster refuses, and --from goes on", function()
+  it("has exactly the lines before a rejected one, and --from resumes the import", function()
     local lines = records(1, 3000) .. '{"path":["none","a"],"value":1}\n' .. records(3001, 3010)
     assert.matches(
       "line 3001: the state has no table at key 1 of the path. The lines before line 3001 are "
@@ -302,7 +302,7 @@ describe("a cluster's state", function()
     assert.equal("3010", eval "count(state.items)")
   end)
 
-  it("loses imported keys whose time has passed, with what is in them", function()
+  it("loses imported keys that have already expired, with their contents", function()
     assert.matches(
       "deletes: 2 keys whose expiry has passed, first in line 3",
       complaint(
@@ -317,7 +317,7 @@ describe("a cluster's state", function()
     assert.equal('{"k00002":{"n":2}}', eval "json(state.items)")
   end)
 
-  it("is not imported beyond its limit", function()
+  it("is not imported beyond state_bytes_max", function()
     local limit = eval "status().state_bytes_max"
     eval "config{ state_bytes_max = 1048576 }"
     local code, _, text =
@@ -350,7 +350,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("is written through a link, and never in place of a pipe or a device", function()
+  it("is exported through a symbolic link, but never over a pipe", function()
     shell.must("cd '%s' && mkfifo pipe && touch target && ln -s target link", folder.path)
     for _, command in ipairs { "export", "backup" } do
       assert.matches("pipe is not a regular file", complaint(2, run(command, path "pipe")))
@@ -401,7 +401,7 @@ describe("a cluster's state", function()
     assert.equal(hash, eval "status().state_hash")
   end)
 
-  it("is `state` at the prompt, with the functions of fsm.lua", function()
+  it("is available as `state` in the REPL, with the helper functions of fsm.lua", function()
     eval("odd{}", "large{}", "fill{ count = 1200 }")
     for text, wanted in pairs {
       ["state.items.k00700.n, state.items.none, state.odd.keys[-1], #state.list, #state.large.text"] = "700\nnil\nfalse\n2\n300000",
@@ -424,7 +424,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("keeps its nulls at the prompt, here and on the node", function()
+  it("keeps its nulls in the REPL, locally and over the control socket", function()
     must(import '{"path":["items"],"value":{"a":null,"b":{"c":null,"d":[1,null]}}}')
     local wanted = '{"a":null,"b":{"c":null,"d":[1,null]}}'
     assert.equal(wanted .. "\ntrue", eval "json(state.items), state.items.a == null")
@@ -440,7 +440,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("is tried by a deploy with the nulls that its commands had", function()
+  it("is given recent commands with their nulls intact in a deploy's dry run", function()
     eval "echo{ inner = { a = null } }"
     shell.write(
       path "next.lua",
@@ -450,25 +450,31 @@ describe("a cluster's state", function()
     assert.matches("has a null", printed .. text)
   end)
 
-  it("is not confused with a mistyped name, here or on the node", function()
-    assert.matches(
-      "there is no name stat: did you mean state%?",
-      complaint(1, repl "stat.items")
-    )
-    assert.matches(
-      "there is no name stauts: did you mean status%?",
-      complaint(1, repl "stauts")
-    )
-    assert.matches("`export` shows expiry times", complaint(1, repl "expires(state, 'items')"))
-    assert.matches("only the prompt of `moonclave cluster`", complaint(1, repl 'kill "n1"'))
-    assert.equal("nil", eval("x = nil", "x"))
-    assert.matches(
-      "there is no name stat: did you mean state%?",
-      expect.exit(1, shell.run("'%s' repl '%s' -e stat", shell.program, c.nodes.n1.data))
-    )
-  end)
+  it(
+    "is suggested by the REPL for a mistyped name, locally and over the control socket",
+    function()
+      assert.matches(
+        "there is no name stat: did you mean state%?",
+        complaint(1, repl "stat.items")
+      )
+      assert.matches(
+        "there is no name stauts: did you mean status%?",
+        complaint(1, repl "stauts")
+      )
+      assert.matches(
+        "`export` shows expiry times",
+        complaint(1, repl "expires(state, 'items')")
+      )
+      assert.matches("only the prompt of `moonclave cluster`", complaint(1, repl 'kill "n1"'))
+      assert.equal("nil", eval("x = nil", "x"))
+      assert.matches(
+        "there is no name stat: did you mean state%?",
+        expect.exit(1, shell.run("'%s' repl '%s' -e stat", shell.program, c.nodes.n1.data))
+      )
+    end
+  )
 
-  it("is exported and imported at the prompt, which has every command of the shell", function()
+  it("can be exported and imported in the REPL, which has every CLI command", function()
     local file = ("%q"):format(path "it's.jsonl")
     assert.matches(
       "imported 3 lines.*\n2$",
@@ -494,7 +500,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("is explained by the prompt's help, which also searches", function()
+  it("is explained by the REPL's help, which also searches the guide", function()
     for word, wanted in pairs {
       restore = "usage: moonclave restore",
       propose = "client:propose(name, arguments",
@@ -511,7 +517,7 @@ end)
 
 describe("an import #extra", function()
   cluster.it(
-    "is done exactly once while the leader is killed, and says where it stopped after Ctrl-C",
+    "applies each line once while the leader is killed, and says where Ctrl-C stopped it",
     function()
       local nodes <close> = cluster.started { nodes = 3 }
       local file, leader = nodes.folder .. "/lines", nodes:leader()

@@ -1,5 +1,5 @@
--- The guide in a terminal, at the prompt, as manual pages and at /docs; and that its HTTP page
--- lacks nothing.
+-- The guide in a terminal, in the REPL, as manual pages and at /docs. The specs also check that its
+-- page about HTTP is complete.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
@@ -49,7 +49,7 @@ describe("moonclave help", function()
   end)
 
   it(
-    "prefers a command, which points to the topic of its name",
+    "prefers a command to a topic of the same name, and refers to the topic",
     function()
       assert.matches("^usage: moonclave backup.*moonclave help guide/backup", help "backup")
     end
@@ -202,11 +202,11 @@ describe("a node", function()
   )
 end)
 
-describe("the page about HTTP", function()
+describe("the guide's page about HTTP", function()
   local page = shell.read(GUIDE .. "http.md")
 
-  -- The rows of a table in C, each written by `row`, are exactly the matches of `pattern` in a
-  -- section.
+  -- Asserts that a section has one match of `pattern` for each row of a table in C. `row` formats
+  -- the expected text of a row.
   local function assert_lists(section, pattern, file, in_c, row)
     local rows = {}
     local _, count = shell.read(file):gsub(in_c, function(...) rows[#rows + 1] = row(...) end)
@@ -221,7 +221,7 @@ describe("the page about HTTP", function()
     assert.equal(#rows, #sorted(written, pattern))
   end
 
-  it("has each operation, with its verbs, role and RPC method", function()
+  it("lists each operation, with its HTTP methods, role and RPC method", function()
     assert_lists(
       "Routes",
       "\n| `",
@@ -236,7 +236,7 @@ describe("the page about HTTP", function()
     )
   end)
 
-  it("has each error, with its status and outcome", function()
+  it("lists each error, with its status and outcome", function()
     assert_lists(
       "Errors",
       "\n| %d",
@@ -252,7 +252,7 @@ describe("the page about HTTP", function()
     )
   end)
 
-  it("has each action", function()
+  it("lists each admin action", function()
     local actions = sorted(shell.read "src/host/members/admin.c", '\n    {"(%l+)",')
     assert.is_true(#actions > 10)
     for _, name in ipairs(actions) do
@@ -260,7 +260,7 @@ describe("the page about HTTP", function()
     end
   end)
 
-  cluster.it("shows what its commands print", function()
+  cluster.it("shows the real output of its commands", function()
     local someone <close> = reader.new(uv.cwd())
     assert.is_true(someone:follow(GUIDE .. "http.md") >= 10)
   end)

@@ -1,4 +1,5 @@
--- moonclave health and moonclave events: one line and an exit code; what happens, as it happens.
+-- `moonclave health`, which prints one line and sets an exit code, and `moonclave events`, which
+-- prints events as they happen.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -18,7 +19,7 @@ local function others(c, leader) return table.unpack(c:others(leader)) end
 
 describe("moonclave health", function()
   cluster.it(
-    "says whether the cluster can lose a server, and why not, whomever it asks",
+    "says whether the cluster can lose a server, and why not, through any node",
     function()
       local c <close> = cluster.started()
       local leader = c:leader()
@@ -98,16 +99,13 @@ describe("moonclave health", function()
     end
   )
 
-  cluster.it("notes a learner, and calls a lone voter what it is", function()
+  cluster.it("notes a learner, and reports a single voter as degraded", function()
     local c <close> = cluster.started { nodes = 1 }
     local code, text = health(c, "n1")
-    assert.same(
-      {
-        1,
-        "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n",
-      },
-      { code, text }
-    )
+    assert.same({
+      1,
+      "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n",
+    }, { code, text })
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- first it has to be let in
       local done, output = moonclave("member", "promote", "n2", "--addr", c:address "n1")
@@ -120,20 +118,16 @@ describe("moonclave health", function()
     end)
   end)
 
-  cluster.it(
-    "passes over a process that hangs, and ends in order where nobody else answers",
-    function()
-      local port, hangs = cluster.free_port(), uv.new_tcp()
-      assert(hangs:bind("127.0.0.1", port) and hangs:listen(1, function() end))
-      local code, text =
-        moonclave("health", "--addr", ("127.0.0.1:%d,127.0.0.1:1"):format(port))
-      hangs:close()
-      assert.equal(3, code, text)
-      assert.matches("^unavailable: no node answers: ", text)
-    end
-  )
+  cluster.it("skips a process that hangs, and exits with code 3 if no node answers", function()
+    local port, hangs = cluster.free_port(), uv.new_tcp()
+    assert(hangs:bind("127.0.0.1", port) and hangs:listen(1, function() end))
+    local code, text = moonclave("health", "--addr", ("127.0.0.1:%d,127.0.0.1:1"):format(port))
+    hangs:close()
+    assert.equal(3, code, text)
+    assert.matches("^unavailable: no node answers: ", text)
+  end)
 
-  cluster.it("refuses what it does not understand with exit code 2", function()
+  cluster.it("rejects invalid arguments with exit code 2", function()
     for _, row in ipairs {
       { "health", "--addr", "nowhere" },
       { "health", "--what" },
@@ -150,7 +144,7 @@ describe("moonclave health", function()
 end)
 
 describe("moonclave events", function()
-  cluster.it("has every type in its help and in the guide", function()
+  cluster.it("documents every event type in its help and in the guide", function()
     local _, help = moonclave("help", "events")
     local guide = cluster.read_file "lua/moonclave/guide/monitoring.md"
     for _, kind in ipairs(base.event_types "") do
@@ -160,7 +154,7 @@ describe("moonclave events", function()
   end)
 
   cluster.it(
-    "prints what was and then what happens, and goes on when the node comes back",
+    "prints past events and then new ones, and resumes when the node restarts",
     function()
       local c <close> = cluster.started()
       local leader = c:leader()
@@ -187,7 +181,7 @@ describe("moonclave events", function()
         function() return cluster.read_file(follower.log):match '"leader":"n' end
       )
       cluster.eventually("--new listens", function()
-        -- a failover can be over before the command has connected
+        -- A failover can finish before the command has connected.
         c:http(watched, "PUT", "/kv/a", "1")
         c:http(watched, "POST", "/v1/snapshot")
         return cluster.read_file(new.log):find "snapshot_taken"

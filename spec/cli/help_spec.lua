@@ -1,5 +1,5 @@
--- Every command of the program has a complete and correct help. Manual pages and completion come
--- from the same table. A new command is tested without a change here.
+-- Every command of the program has complete and correct help. Manual pages and shell completion are
+-- generated from the same table. A new command is tested without any change to this file.
 local expect = require "support.expect"
 local shell = require "support.shell"
 
@@ -10,8 +10,8 @@ local sh, has = shell.run, shell.has
 
 local function run(arguments) return sh("'%s' %s", program, arguments) end
 
--- The full names of everything that has a help; the commands among them that run; the subcommands
--- of each group.
+-- `names` has the full name of every command and group, `commands` has those that can be run, and
+-- `groups` maps each group to its subcommands.
 local names, commands, groups = shell.lines(select(2, run "help --commands")), {}, {}
 for _, name in ipairs(names) do
   local group, subcommand = name:match "^(%S+) (%S+)$"
@@ -81,7 +81,7 @@ describe("the commands", function()
   end)
 
   it(
-    "of a group are shown if none is named, and each has its help under its short name, too",
+    "of a group are listed if none is named, and have help under their short names too",
     function()
       assert.is_truthy(groups.member and groups.repair)
       for group, subcommands in pairs(groups) do
@@ -145,7 +145,7 @@ describe("the commands", function()
     describe(name, function()
       local help = help_of(name)
 
-      it("has usage, text and an example of itself", function()
+      it("has help with a usage line, a description and an example", function()
         assert.matches("^" .. name:gsub("%-", "%%-") .. "%f[%s\0]", help.usage)
         assert.is_true(#help.text > 20, help.text)
         local example = ("\n" .. help.text):find(
@@ -157,7 +157,7 @@ describe("the commands", function()
         )
       end)
 
-      it("documents each flag, and its usage and examples name none that it has not", function()
+      it("documents each flag, and uses no unknown flag in its usage or examples", function()
         for flag, row in pairs(help.flags) do
           assert.is_true(#row.help > 3, "--" .. flag .. " has no help")
         end
@@ -178,12 +178,12 @@ describe("the commands", function()
       end)
 
       it(
-        "says the same to --help",
+        "prints the same help for --help",
         function() assert.same({ 0, help.whole }, { run(name .. " --help") }) end
       )
 
       it(
-        "refuses a flag that it has not in one line with 2, and suggests the one that was meant",
+        "rejects an unknown flag in one line with exit code 2, and suggests a similar one",
         function()
           local text = expect.exit(2, run(name .. " --zzzzzzzzzzzz"))
           assert.matches("^moonclave: [^\n]+\n$", text)
@@ -203,7 +203,7 @@ describe("the commands", function()
         end
       )
 
-      it("complains of a flag's missing value", function()
+      it("reports a flag whose value is missing", function()
         for flag, row in pairs(help.flags) do
           if row.value then
             local text = expect.exit(2, run(("%s --%s"):format(name, flag)))
@@ -215,7 +215,7 @@ describe("the commands", function()
     end)
   end
 
-  it("is suggested where a name is mistyped", function()
+  it("are suggested when a name is mistyped", function()
     for _, name in ipairs(names) do
       if #name > 3 then
         local text = expect.exit(2, run(name .. "q"))
@@ -292,24 +292,28 @@ describe("manual pages", function()
     end
   )
 
-  it("keep an example as it is typed, and what man(7) would obey", function()
-    if not has "man" then return pending "man is not installed" end
-    local _, text =
-      sh(("'%s' help --man start | LD_PRELOAD= MANWIDTH=120 man -l - | col -b"):format(program))
-    assert.matches(
-      "moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004",
-      text,
-      1,
-      true
-    )
-    local file =
-      'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }'
-    assert.matches(file, text, 1, true)
-    assert.matches("`peers` may be a list", text, 1, true)
-  end)
+  it(
+    "show examples exactly as they are typed, including characters special to man(7)",
+    function()
+      if not has "man" then return pending "man is not installed" end
+      local _, text = sh(
+        ("'%s' help --man start | LD_PRELOAD= MANWIDTH=120 man -l - | col -b"):format(program)
+      )
+      assert.matches(
+        "moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004",
+        text,
+        1,
+        true
+      )
+      local file =
+        'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }'
+      assert.matches(file, text, 1, true)
+      assert.matches("`peers` may be a list", text, 1, true)
+    end
+  )
 end)
 
-describe("completion of bash", function()
+describe("bash completion", function()
   local folder = os.tmpname()
   os.remove(folder)
   setup(function()
@@ -349,7 +353,7 @@ _moonclave
 
   if not has "bash" then return end
 
-  it("is a script without an error, and knows every command and flag", function()
+  it("is a valid script, and offers every command and flag", function()
     assert.equal(0, (sh(("bash -n '%s/completion'"):format(folder))))
     local all = { "--help", "--version" }
     for _, name in ipairs(names) do
@@ -376,7 +380,7 @@ _moonclave
     end
   end)
 
-  it("completes commands, flags and what flags take", function()
+  it("completes commands, flags and their values", function()
     assert.same({ "snapshot" }, offered "sn")
     assert.same({ "start", "status" }, offered "sta")
     assert.same({ "--join" }, offered("start", "--jo"))
@@ -388,7 +392,7 @@ _moonclave
     assert.same({ "false", "true" }, offered("status", "--json", "=", ""))
   end)
 
-  it("completes files and folders, and apps where there are arguments", function()
+  it("completes files and folders, and apps in argument positions", function()
     assert.same({ "an app", "data" }, offered("start", "--data", ""))
     assert.same({ "data" }, offered("start", "--data", "=", "d"))
     assert.same({ "one.lua" }, offered("start", "--config", "on"))
@@ -406,18 +410,15 @@ _moonclave
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)
 
-  it(
-    "has nothing to say after a command that there is not, nor for values it cannot know",
-    function()
-      assert.same({}, offered("zzz", ""))
-      assert.same({}, offered("start", "--id", ""))
-      assert.same({}, offered("bench", "--addr", "127.0.0.1", ":", "50"))
-    end
-  )
+  it("offers nothing after an unknown command, or for values that it cannot know", function()
+    assert.same({}, offered("zzz", ""))
+    assert.same({}, offered("start", "--id", ""))
+    assert.same({}, offered("bench", "--addr", "127.0.0.1", ":", "50"))
+  end)
 end)
 
-describe("completion of zsh", function()
-  it("is a script without an error", function()
+describe("zsh completion", function()
+  it("is a valid script that covers every command", function()
     local code, text = run "help --completion zsh"
     assert.equal(0, code)
     assert.matches("^#compdef moonclave\n", text)
@@ -429,7 +430,7 @@ describe("completion of zsh", function()
     assert.same({ 0, "" }, { code, text })
   end)
 
-  it("is for no other shell", function()
+  it("is the only alternative to bash: other shells are rejected", function()
     local code, text = run "help --completion fish"
     assert.same(
       { 2, "moonclave: help: --completion fish: must be bash or zsh\n" },
@@ -439,15 +440,15 @@ describe("completion of zsh", function()
 end)
 
 describe("colours", function()
-  it("are not in what is not a terminal", function()
+  it("are not used in help that is not printed to a terminal", function()
     for _, name in ipairs(commands) do
       assert.is_nil(help_of(name).whole:find "\27")
     end
   end)
 end)
 
-describe("env", function()
-  it("lets lua5.4 find the library, where it would not", function()
+describe("moonclave env", function()
+  it("sets the paths with which lua5.4 finds the library", function()
     local code, text = sh(
       ("cd / && eval \"$(LUA_PATH= LUA_CPATH= '%s' env)\" && lua5.4 -e '%s'"):format(
         program:match "^/" and program or os.getenv "PWD" .. "/" .. program,
@@ -458,7 +459,7 @@ describe("env", function()
   end)
 
   it(
-    "keeps the paths that Lua 5.4 has, and leaves the variables of other versions alone",
+    "keeps the existing paths of Lua 5.4, and changes no variable of other versions",
     function()
       local show = (
         'eval "$(\'%s\' env)" && echo "$LUA_PATH $LUA_CPATH" ' .. "&& lua5.4 -e '%s'"

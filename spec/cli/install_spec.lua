@@ -1,4 +1,4 @@
--- `make install` and `make uninstall`, and that what is installed works wherever the tree is moved.
+-- `make install` and `make uninstall`. The installed tree must work wherever it is moved.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
@@ -39,7 +39,7 @@ describe("make install", function()
   end)
 
   it(
-    "puts the program, the library, its modules, examples, manual pages, completion and the unit",
+    "installs the program, library, modules, examples, manual pages, completion and unit",
     function()
       local tree = shell.tree(prefix)
       for _, path in ipairs {
@@ -71,34 +71,31 @@ describe("make install", function()
     end
   )
 
-  it(
-    "puts all of the library, and of the modules in C those that it requires and no others",
-    function()
-      local tree = shell.tree(prefix)
-      local wanted = {}
-      for _, path in ipairs(shell.lines(shell.must "find lua/moonclave -type f -name '*.lua'")) do
-        local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
-        assert.is_true(contains(tree, installed), installed)
-        for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
-          if io.open("src/bindings/" .. name .. ".c") then
-            wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true
-          end
+  it("installs the whole Lua library, and exactly the C modules that it requires", function()
+    local tree = shell.tree(prefix)
+    local wanted = {}
+    for _, path in ipairs(shell.lines(shell.must "find lua/moonclave -type f -name '*.lua'")) do
+      local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
+      assert.is_true(contains(tree, installed), installed)
+      for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
+        if io.open("src/bindings/" .. name .. ".c") then
+          wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true
         end
-      end
-      for _, path in ipairs(tree) do
-        if path:match "%.so$" then
-          assert.is_true(wanted[path], path .. " is for our own specs")
-          wanted[path] = nil
-        end
-      end
-      assert.is_nil(next(wanted))
-      for _, path in ipairs(tree) do
-        assert.is_nil(path:match "%.md$" and path:match "share/lua", path)
       end
     end
-  )
+    for _, path in ipairs(tree) do
+      if path:match "%.so$" then
+        assert.is_true(wanted[path], path .. " is for our own specs")
+        wanted[path] = nil
+      end
+    end
+    assert.is_nil(next(wanted))
+    for _, path in ipairs(tree) do
+      assert.is_nil(path:match "%.md$" and path:match "share/lua", path)
+    end
+  end)
 
-  it("leaves programs that run and files that are read", function()
+  it("gives programs mode 755 and other files mode 644", function()
     for _, line in
       ipairs(shell.lines(shell.must("cd '%s' && find . -type f -printf '%%m %%P\\n'", prefix)))
     do
@@ -137,7 +134,7 @@ describe("make install", function()
     shell.must("cd / && LUA_PATH= LUA_CPATH= lua5.4 -e %s", shell.quote(table.concat(script)))
   end)
 
-  it("makes a unit that systemd takes, and that leaves the service little", function()
+  it("installs a valid systemd unit that restricts the service tightly", function()
     local unit = prefix .. "/lib/systemd/system/moonclave@.service"
     assert.matches(
       ('\nExecStart="%s/bin/moonclave" start --config'):format(prefix),
@@ -152,52 +149,46 @@ describe("make install", function()
     assert.is_true(tonumber(text:match "exposure level for [^:]+: ([%d.]+)") <= 2, text)
   end)
 
-  it(
-    "takes away again what it put there and nothing else; what is not there cannot be",
-    function()
-      assert.same({ 0, "" }, { make("uninstall", "PREFIX='%s'", prefix) })
-      assert.same(folder.before, shell.tree(folder.path))
-      local code, text = make("uninstall", "PREFIX='%s'", prefix)
-      assert.is_true(code ~= 0)
-      assert.matches(
-        "installed.list is not there: nothing is installed with this PREFIX and DESTDIR",
-        text,
-        1,
-        true
-      )
-    end
-  )
+  it("is reversed exactly by `make uninstall`, which fails if nothing is installed", function()
+    assert.same({ 0, "" }, { make("uninstall", "PREFIX='%s'", prefix) })
+    assert.same(folder.before, shell.tree(folder.path))
+    local code, text = make("uninstall", "PREFIX='%s'", prefix)
+    assert.is_true(code ~= 0)
+    assert.matches(
+      "installed.list is not there: nothing is installed with this PREFIX and DESTDIR",
+      text,
+      1,
+      true
+    )
+  end)
 
-  it(
-    "leaves a tree that works where it is moved to: sim, env, and kv where no app is named",
-    function()
-      local tree = moved.path
-      local program = tree .. "/bin/moonclave"
-      local clean = "cd / && LUA_PATH= LUA_CPATH= "
-      local text = shell.must(
-        clean .. "'%s' sim '%s/share/moonclave/examples/kv' --seeds 1 --jobs 1",
-        program,
-        tree
-      )
-      assert.matches("1 seed, 0 violations", text, 1, true)
-      text = shell.must(clean .. "'%s' env", program)
-      assert.matches(("'%s/share/lua/5.4/?.lua;"):format(tree), text, 1, true)
-      cluster.run(function()
-        local one <close> = cluster.new { nodes = 1, app = false }
-        local spec_program = cluster.program
-        cluster.program = program
-        local launched, problem = pcall(one.start, one)
-        cluster.program = spec_program
-        assert(launched, problem)
-        assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
-        assert.equal("1", one:http("n1", "GET", "/kv/a").body)
-      end)
-    end
-  )
+  it("produces a tree that can be moved: sim, env and the default app still work", function()
+    local tree = moved.path
+    local program = tree .. "/bin/moonclave"
+    local clean = "cd / && LUA_PATH= LUA_CPATH= "
+    local text = shell.must(
+      clean .. "'%s' sim '%s/share/moonclave/examples/kv' --seeds 1 --jobs 1",
+      program,
+      tree
+    )
+    assert.matches("1 seed, 0 violations", text, 1, true)
+    text = shell.must(clean .. "'%s' env", program)
+    assert.matches(("'%s/share/lua/5.4/?.lua;"):format(tree), text, 1, true)
+    cluster.run(function()
+      local one <close> = cluster.new { nodes = 1, app = false }
+      local spec_program = cluster.program
+      cluster.program = program
+      local launched, problem = pcall(one.start, one)
+      cluster.program = spec_program
+      assert(launched, problem)
+      assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
+      assert.equal("1", one:http("n1", "GET", "/kv/a").body)
+    end)
+  end)
 end)
 
 describe("make install with DESTDIR", function()
-  it("stages a tree for a package, and forgets what a version before it has left", function()
+  it("stages a tree for a package, and removes files left by an earlier version", function()
     local folder <close> = shell.folder()
     local stage = folder.path .. "/stage"
     installs("PREFIX=/opt/moon DESTDIR='%s'", stage)
@@ -221,7 +212,7 @@ describe("make install with DESTDIR", function()
   end)
 end)
 
-describe("the guide's commands install", function()
+describe("the commands in the guide install", function()
   local home
   before_each(function() home = shell.folder() end)
   after_each(function() home.remove() end)
@@ -256,7 +247,7 @@ describe("the guide's commands install", function()
     return pending "the packages (they need Debian on x86-64, and no sanitizers)"
   end
 
-  cluster.it("one file", function()
+  cluster.it("the single-file program", function()
     expect.exit(
       0,
       cluster.execute(
@@ -270,10 +261,11 @@ describe("the guide's commands install", function()
     end
   end)
 
-  -- The other packages are slow to make. scripts/package/release has them, and names their folder.
+  -- The other packages are slow to build. scripts/package/release builds them, and passes their
+  -- folder in MOONCLAVE_RELEASE.
   if not os.getenv "MOONCLAVE_RELEASE" then return end
 
-  cluster.it("the .deb, of which apt only resolves the dependencies", function()
+  cluster.it("the .deb (apt only resolves its dependencies)", function()
     local text =
       types("sudo apt", 'cd "$MOONCLAVE_RELEASE"; sudo() { "$@" --simulate --reinstall; }')
     assert.matches("\nInst moonclave ", text)
@@ -292,8 +284,7 @@ end)
 
 describe("the commit of `moonclave --version`", function()
   it(
-    "is right in a clone, a changed clone and an archive, and is never that of a "
-      .. "repository around it",
+    "is correct in a clone, a modified clone and an archive, and ignores an outer repository",
     function()
       local folder <close> = shell.folder()
       local function run(line) return shell.must("cd '%s' && %s", folder.path, line) end
@@ -312,7 +303,7 @@ describe("the commit of `moonclave --version`", function()
 end)
 
 describe("make", function()
-  it("says in one line, before it compiles, that the Lua it finds is not 5.4", function()
+  it("reports in one line, before compiling, that the installed Lua is not 5.4", function()
     local folder <close> = shell.folder()
     shell.write(
       folder.path .. "/lua.h",
@@ -336,7 +327,7 @@ end)
 describe("scripts/deps", function()
   -- The system has no packages, and its package lists are locked the first two times.
   it(
-    "waits for apt's locks, also for that of the package lists, which apt itself does not wait for",
+    "waits for apt's locks, including the package list lock that apt does not wait for",
     function()
       local folder = shell.folder()
       local stubs = folder.path

@@ -1,4 +1,4 @@
--- `moonclave monitor`: promtool judges the alert rules and the board's expressions.
+-- `moonclave monitor`: promtool checks the alert rules and the expressions of the Grafana board.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.cli.printer".json
@@ -6,8 +6,8 @@ local reader = require "support.reader"
 local shell = require "support.shell"
 
 local SLOW = "disk_persist_duration_seconds_bucket"
--- A healthy node: each series, a value a minute. Then the values that make one alert fire, and no
--- other.
+-- Each row has a series, its values on a healthy node (one per minute), and the values that make
+-- exactly one alert fire.
 local SERIES = {
   { 'role{role="leader"}', "1x4 0 1x14", NoLeader = "0x20" },
   { 'role{role="follower"}', "0x20" },
@@ -124,7 +124,7 @@ describe("moonclave monitor", function()
     end
   )
 
-  it("refuses what it cannot print", function()
+  it("rejects an unknown subject and an invalid job name", function()
     assert.matches(
       "say what to print",
       expect.exit(2, shell.run("'%s' monitor bored", shell.program))

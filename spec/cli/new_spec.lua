@@ -1,4 +1,4 @@
--- `moonclave new`: the app that it makes is one that works, as its own README says.
+-- `moonclave new` creates an app that works as its own README says.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -17,26 +17,23 @@ describe("moonclave new", function()
     return shell.run("cd '%s/shop' && %s%s", folder.path, environment, command)
   end
 
-  it("writes an app, tells what it wrote, and puts its name in", function()
+  it("writes an app with the given name, and lists the files", function()
     local tree = shell.lines(
       (table.concat(shell.tree(folder.path .. "/shop"), "\n"):gsub("%.types/%S+", ""))
     )
-    assert.same(
-      {
-        ".busted",
-        ".editorconfig",
-        ".luacheckrc",
-        ".luarc.json",
-        ".types/",
-        "README.md",
-        "api.lua",
-        "fsm.lua",
-        "sim.lua",
-        "spec/",
-        "spec/app_spec.lua",
-      },
-      tree
-    )
+    assert.same({
+      ".busted",
+      ".editorconfig",
+      ".luacheckrc",
+      ".luarc.json",
+      ".types/",
+      "README.md",
+      "api.lua",
+      "fsm.lua",
+      "sim.lua",
+      "spec/",
+      "spec/app_spec.lua",
+    }, tree)
     for _, path in ipairs(tree) do
       if not path:match "/$" then
         assert.matches("\n  shop/" .. path .. "\n", folder.said, 1, true)
@@ -71,7 +68,7 @@ describe("moonclave new", function()
     end
   end)
 
-  it("has a README that names every file, and commands that there are", function()
+  it("writes a README that names every file, and only commands that exist", function()
     local text = shell.read(folder.path .. "/shop/README.md")
     for _, name in ipairs { "fsm.lua", "api.lua", "sim.lua", "spec/" } do
       assert.matches("| `" .. name .. "` |", text, 1, true)
@@ -81,7 +78,7 @@ describe("moonclave new", function()
     end
   end)
 
-  it("has a spec that passes by `busted`, whatever Lua that is", function()
+  it("writes a spec that passes with plain `busted`, whichever Lua that uses", function()
     local unset = "unset LUA_PATH LUA_CPATH LUA_PATH_5_4 LUA_CPATH_5_4"
     local text = expect.exit(
       0,
@@ -125,7 +122,7 @@ describe("moonclave new", function()
     end
   end)
 
-  it("has nothing for `moonclave check` to say", function()
+  it("writes an app in which `moonclave check` finds nothing", function()
     local code, text = in_shop "moonclave check . --entries 500"
     assert.same(
       { 0, "check: 2 files, 0 findings; 500 entries applied alike by three machines\n" },
@@ -133,27 +130,30 @@ describe("moonclave new", function()
     )
   end)
 
-  it("survives `moonclave sim .`, which sees when it is broken", function()
-    local text = expect.exit(0, in_shop "moonclave sim . --seeds 6")
-    assert.matches("sim: 6 seeds, 0 violations", text, 1, true)
-    local broken = shell.folder()
-    local close <close> = broken
-    shell.must("cp -R '%s/shop/.' '%s'", folder.path, broken.path)
-    local fsm = shell.read(broken.path .. "/fsm.lua")
-    local from, to = fsm:find("if count < 0 then", 1, true)
-    shell.write(
-      broken.path .. "/fsm.lua",
-      fsm:sub(1, from - 1) .. "if count < -2 then" .. fsm:sub(to + 1)
-    )
-    text = expect.exit(
-      1,
-      shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path)
-    )
-    assert.matches("take ", text, 1, true)
-  end)
+  it(
+    "writes an app that passes `moonclave sim .`, which fails once the app is broken",
+    function()
+      local text = expect.exit(0, in_shop "moonclave sim . --seeds 6")
+      assert.matches("sim: 6 seeds, 0 violations", text, 1, true)
+      local broken = shell.folder()
+      local close <close> = broken
+      shell.must("cp -R '%s/shop/.' '%s'", folder.path, broken.path)
+      local fsm = shell.read(broken.path .. "/fsm.lua")
+      local from, to = fsm:find("if count < 0 then", 1, true)
+      shell.write(
+        broken.path .. "/fsm.lua",
+        fsm:sub(1, from - 1) .. "if count < -2 then" .. fsm:sub(to + 1)
+      )
+      text = expect.exit(
+        1,
+        shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path)
+      )
+      assert.matches("take ", text, 1, true)
+    end
+  )
 
   it(
-    "has nothing for luacheck to say, which says what a state machine may not touch",
+    "writes an app that passes luacheck, which flags what a state machine may not use",
     function()
       if not shell.has "luacheck" then return pending "luacheck is not installed" end
       local code, text = in_shop "luacheck --no-color ."
@@ -171,7 +171,7 @@ describe("moonclave new", function()
     end
   )
 
-  it("is served by nodes, and answers what its README says", function()
+  it("writes an app that gives the responses shown in its README", function()
     cluster.run(function()
       local one <close> = cluster.started { nodes = 1, app = folder.path .. "/shop" }
       local function ask(method, path, body)
@@ -198,7 +198,7 @@ describe("moonclave new", function()
     assert.matches('# [{"count":1,"name":"apple"}]', readme, 1, true)
   end)
 
-  it("writes nothing over", function()
+  it("never overwrites an existing file or folder", function()
     local before = shell.read(folder.path .. "/shop/fsm.lua")
     for _, name in ipairs { "shop", "./shop" } do
       local text =
@@ -239,7 +239,7 @@ describe("moonclave new", function()
     },
     { "new /proc/shop", 74, "new: /proc/shop cannot be created: " },
   } do
-    it("refuses `" .. row[1] .. "`", function()
+    it("rejects `" .. row[1] .. "`", function()
       local before = shell.tree(folder.path)
       local code, text = shell.run("cd '%s' && '%s' %s", folder.path, shell.program, row[1])
       assert.equal(row[2], code, text)
@@ -249,7 +249,7 @@ describe("moonclave new", function()
     end)
   end
 
-  it("takes a path, and the longest name", function()
+  it("accepts a path, and a name of the maximum length", function()
     shell.must("cd '%s' && mkdir -p apps && '%s' new apps/%s", folder.path, shell.program, long)
     local text = shell.read(("%s/apps/%s/fsm.lua"):format(folder.path, long))
     assert.matches("^%-%- " .. long .. ": ", text)
@@ -258,7 +258,7 @@ describe("moonclave new", function()
     end
   end)
 
-  it("leaves nothing where the disk is full", function()
+  it("leaves nothing behind if the disk is full", function()
     if not shell.has "unshare" then return pending "there is no unshare" end
     local code, text = shell.run(
       [[unshare -rm sh -c 'mkdir "%s/small" && mount -t tmpfs -o size=8k none "%s/small" &&

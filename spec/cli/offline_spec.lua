@@ -111,8 +111,8 @@ local function commands(count)
   return list
 end
 
--- Returns a closed folder with that many commands. The store makes it once, which is slow, and
--- later calls copy it.
+-- Creates a closed folder with `count` commands. The store builds it only once, because that is
+-- slow, and later calls copy it.
 local made = {}
 local function folder_of(where, count)
   if not made[count] then
@@ -126,7 +126,7 @@ local function folder_of(where, count)
   end
 end
 
--- Runs `body` with the path of a folder that is gone afterwards.
+-- Runs `body` with the path of a temporary folder.
 local function with_folder(body)
   return function()
     cluster.run(function()
@@ -139,7 +139,7 @@ end
 
 describe("moonclave inspect log", function()
   it(
-    "prints an entry a line, commands as Lua, and changes nothing",
+    "prints one entry per line, with commands as Lua, and changes no file",
     with_folder(function(folder)
       local entries = commands(2)
       entries[4] = {
@@ -188,7 +188,7 @@ describe("moonclave inspect log", function()
   )
 
   it(
-    "picks by range, count, type, term and text",
+    "filters by range, count, type, term and text",
     with_folder(function(folder)
       local entries = commands(40)
       for i = 30, 41 do
@@ -217,7 +217,7 @@ describe("moonclave inspect log", function()
   )
 
   it(
-    "cuts long values short only at a terminal, unless all is wanted",
+    "shortens long values only in a terminal, and not with --all",
     with_folder(function(folder)
       local long, list = ("x"):rep(100), {}
       for i = 1, 20 do
@@ -248,7 +248,7 @@ describe("moonclave inspect log", function()
   )
 
   it(
-    "says which entry is damaged, prints the others, and ends with 70",
+    "names a damaged entry, prints the others, and exits with code 70",
     with_folder(function(folder)
       folder_of(folder, 9)
       os.remove(folder .. "/moonclave.db-wal")
@@ -274,7 +274,7 @@ describe("moonclave inspect log", function()
   )
 
   it(
-    "refuses a folder that is in use, one that is none, and nonsense",
+    "rejects a folder that is in use or has no node data, and invalid flags",
     with_folder(function(folder, top)
       local s = folder_with(folder, commands(1), { kill = true })
       local code, text = run("inspect", "log", folder)
@@ -334,7 +334,7 @@ end
 
 describe("moonclave repair doctor", function()
   it(
-    "finds a sound folder sound, and changes nothing",
+    "reports an intact folder as valid, and changes no file",
     with_folder(function(folder)
       folder_of(folder, 50)
       local before = contents(folder)
@@ -350,7 +350,7 @@ describe("moonclave repair doctor", function()
   )
 
   it(
-    "refuses a folder that is in use, and names what it cannot read",
+    "rejects a folder that is in use, missing or not named",
     with_folder(function(folder, top)
       local s = folder_with(folder, commands(1), { kill = true })
       assert.are.equal(1, (run("repair", "doctor", folder)))
@@ -370,7 +370,7 @@ describe("moonclave repair doctor", function()
   end
 
   it(
-    "says that it may not, where it may not: as the others do",
+    "reports missing permissions, as log, recover and start do",
     with_folder(function(folder, top)
       folder_of(folder, 1)
       local file = top .. "/file"
@@ -400,7 +400,7 @@ describe("moonclave repair doctor", function()
   )
 
   it(
-    "takes a file for wrong input, not for a failed disk: as the others do",
+    "has sibling commands that treat a file as a usage error, not as a disk failure",
     with_folder(function(_, top)
       local file = top .. "/file"
       cluster.write_file(file, "")
@@ -426,18 +426,18 @@ describe("moonclave repair doctor", function()
   local function rows(folder) return folder .. "/moonclave.db" end
   local damages = {
     { "an entry", function(f) flip(rows(f), "v017") end, { "log", index = 18 } },
-    { "who it is", function(f) flip(rows(f), "\1\2n1") end, { "identity" } },
-    { "its vote", function(f) flip(rows(f), "\1\2n2") end, { "hard_state" } },
+    { "the node's identity", function(f) flip(rows(f), "\1\2n1") end, { "identity" } },
+    { "the vote", function(f) flip(rows(f), "\1\2n2") end, { "hard_state" } },
     { "the database's header", function(f) flip(rows(f), 70) end, { "database" } },
     { "a page of the tree", function(f) flip(rows(f), 4096) end, { "database" } },
     {
-      "the whole database",
+      "the database (emptied)",
       function(f) cluster.write_file(rows(f), "") end,
       { "database" },
       keeps_wal = true,
     },
     {
-      "the database, gone",
+      "the database (deleted)",
       function(f) os.remove(rows(f)) end,
       { "database" },
       keeps_wal = true,
@@ -451,7 +451,7 @@ describe("moonclave repair doctor", function()
   }
   for _, damage in ipairs(damages) do
     it(
-      "finds " .. damage[1],
+      "finds damage to " .. damage[1],
       with_folder(function(folder)
         folder_of(folder, 50)
         if not damage.keeps_wal then os.remove(folder .. "/moonclave.db-wal") end
@@ -478,7 +478,7 @@ describe("moonclave repair doctor", function()
         if expected.index then
           assert.are.equal(expected.index, parts[expected[1]].index, found.text)
         end
-        -- A node agrees with the doctor: it starts on a sound folder, and on no other.
+        -- A node agrees with doctor: it starts only on a folder that doctor accepts.
         local s, why = store.open { folder = folder, id = "n1", incarnation = 11 }
         if s then s:close() end
         assert.are.equal(damage.sound or false, s ~= nil, tostring(why))
@@ -529,13 +529,13 @@ describe("moonclave repair doctor", function()
   end
 
   it(
-    "looks into the snapshot: its file, its blocks, its trees",
+    "checks the snapshot's file, blocks and trees",
     with_folder(function(folder)
       with_snapshot(folder, ("junk"):rep(100))
       local found = expect.exit(70, doctor(folder))
       assert.are.equal("snapshot", found.findings[1].part)
       assert.is_truthy(found.text:find("the system's tree: ", 1, true), found.text)
-      -- a node would not start from it
+      -- A node would not start from this snapshot either.
       assert.are.equal(70, (run("repair", "recover", folder, "--yes")))
 
       local snapshot = folder .. "/snapshot-0"
@@ -565,7 +565,7 @@ describe("moonclave repair doctor", function()
   )
 
   it(
-    "finds each of several, and counts those it does not list",
+    "lists the first damaged entries, and counts the rest",
     with_folder(function(folder)
       folder_of(folder, 60)
       os.remove(folder .. "/moonclave.db-wal")
@@ -589,7 +589,7 @@ describe("moonclave repair recover", function()
   end
 
   it(
-    "makes a survivor the only member, with all of its log, and keeps the files as they were",
+    "makes a survivor the only member with its whole log, and keeps a copy of the files",
     with_folder(function(folder)
       folder_with(folder, commands(20), { term = 7 })
       local before = contents(folder)
@@ -627,7 +627,7 @@ describe("moonclave repair recover", function()
   )
 
   it(
-    "says where the folder as it was is, where it could not write",
+    "says where the original folder is if a write fails",
     with_folder(function(folder)
       folder_with(folder, commands(3), { term = 7 })
       vote_and_die(folder)
@@ -655,7 +655,7 @@ describe("moonclave repair recover", function()
   )
 
   it(
-    "takes no half copy of one that was interrupted for the files as they were",
+    "does not mistake the partial copy of an interrupted run for the original files",
     with_folder(function(folder)
       folder_of(folder, 3)
       local before, partial = contents(folder), folder .. ".before-recovery.partial"
@@ -680,7 +680,7 @@ describe("moonclave repair recover", function()
   )
 
   it(
-    "gives each recovery another cluster",
+    "gives each recovered cluster a new id",
     with_folder(function(folder, top)
       local clusters = {}
       for i = 1, 2 do
@@ -697,12 +697,12 @@ describe("moonclave repair recover", function()
   )
 
   it(
-    "changes nothing unless it is meant",
+    "changes nothing without confirmation, or if --id names another node",
     with_folder(function(folder)
       folder_of(folder, 3)
       local before = contents(folder)
       for _, flags in ipairs { {}, { "--id=n2", "--yes" } } do
-        -- its input ends at once; another node was meant
+        -- Either stdin ends before the confirmation, or the id is that of another node.
         expect.exit(2, recover(folder, table.unpack(flags)))
         assert.are.same(before, contents(folder))
       end
@@ -711,7 +711,7 @@ describe("moonclave repair recover", function()
   )
 
   it(
-    "compares survivors: the one with the later last entry is to be recovered",
+    "compares survivors, and recovers only the one with the latest last entry",
     with_folder(function(folder, top)
       folder_of(folder, 9)
       local longer = commands(4)
@@ -731,7 +731,7 @@ describe("moonclave repair recover", function()
   )
 
   it(
-    "refuses folders that are uninitialized, removed or damaged",
+    "rejects folders that are uninitialized, removed or damaged",
     with_folder(function(folder, top)
       folder_with(top .. "/new", {}, { cluster = 0 })
       folder_with(

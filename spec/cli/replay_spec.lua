@@ -51,7 +51,7 @@ return fsm
 
 local function replay(...) return run("inspect", "replay", ...) end
 
-describe("replay", function()
+describe("moonclave inspect replay", function()
   local folder, c, data, hash
 
   local function app(version, limit)
@@ -109,7 +109,7 @@ describe("replay", function()
   end)
 
   cluster.it(
-    "reaches the node's state through a duplicate, a deploy and a restore, and writes nothing",
+    "reaches the node's state across a duplicate, a deploy and a restore, and writes no file",
     function()
       local files = shell.must("cksum %s/*", data)
       local text = expect.exit(0, replay(data))
@@ -131,7 +131,7 @@ describe("replay", function()
     end
   )
 
-  cluster.it("prints long values whole where its output is not a terminal", function()
+  cluster.it("prints long values in full if its output is not a terminal", function()
     local node <close> = cluster.started { nodes = 1 }
     node:http("n1", "PUT", "/kv/a", ("x"):rep(300) .. "!")
     node:stop "n1"
@@ -141,7 +141,7 @@ describe("replay", function()
     )
   end)
 
-  cluster.it("selects by key and by index", function()
+  cluster.it("filters by key and by index", function()
     has(expect.exit(0, replay(data, "--key", "prices.7")), ", 3 shown")
     has(expect.exit(0, replay(data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")
     local index = expect.exit(0, replay(data)):match "\n(%d+) [^\n]*by = 90"
@@ -154,7 +154,7 @@ describe("replay", function()
   end)
 
   cluster.it(
-    "shows what differs with the next app",
+    "shows which results and writes differ with the next app",
     function()
       has(
         expect.exit(0, replay(data, "--app", app(3, 50))),
@@ -178,19 +178,15 @@ describe("replay", function()
 
   -- Makes a folder whose log has an INIT, and then these entries: { type, payload }.
   local function forged(name, list)
-    table.insert(
-      list,
-      1,
+    table.insert(list, 1, {
+      2,
       {
-        2,
-        {
-          bundle = fsm.bundle(app(1, 1000)),
-          config = {},
-          format_level = 1,
-          settings = { session_window = 128 },
-        },
-      }
-    )
+        bundle = fsm.bundle(app(1, 1000)),
+        config = {},
+        format_level = 1,
+        settings = { session_window = 128 },
+      },
+    })
     for i, given in ipairs(list) do
       list[i] = {
         type = given[1],
@@ -212,7 +208,7 @@ describe("replay", function()
   end
 
   cluster.it(
-    "skips what a later entry skips, and marks entries that may not be committed",
+    "honours a later skip entry, and marks entries that may not be committed",
     function()
       local add = { 4, { "add", { id = 1, by = 5 } } }
       local text =
@@ -222,7 +218,7 @@ describe("replay", function()
     end
   )
 
-  cluster.it("misses no change of random writes, moves and shifts", function()
+  cluster.it("reports every change made by random writes, moves and shifts", function()
     local list, replica, count = {}, replicas.new(), 0
     for i = 1, 400 do
       list[i] = { 4, { "shake", {} } }
@@ -237,7 +233,7 @@ describe("replay", function()
   end)
 
   cluster.it(
-    "starts from the snapshot of a shortened log, and refuses backups that do not fit",
+    "starts from the snapshot of a compacted log, and rejects an unrelated backup",
     function()
       local other <close>, its_hash = history("/other", { "--trailing-entries=2" })
       local short = other.nodes.n1.data
@@ -254,7 +250,7 @@ describe("replay", function()
     end
   )
 
-  describe("of the history", function()
+  describe("uses a history that", function()
     local node
 
     local function ask(command, ...) return run(command, "--addr", node:address "n1", ...) end
@@ -264,8 +260,8 @@ describe("replay", function()
       return tonumber((shell.must("ls %s | grep -c snapshot-", node.nodes.n1.data)))
     end
 
-    -- Adds 1 so many times, with entries that are large enough for several reads and for the
-    -- journal.
+    -- Adds 1 `count` times, with entries that are large enough to need several reads and to start
+    -- the journal.
     local function add(count)
       local body = ('{"id":1,"by":1,"pad":"%s"}'):format(("x"):rep(20000))
       for _ = 1, count do
@@ -296,7 +292,7 @@ describe("replay", function()
     end
 
     cluster.it(
-      "outlasts a stop with a snapshot, a start and a kill, and Raft does not load it",
+      "survives a stop with a snapshot, a restart and a kill, and is not loaded by Raft",
       function()
         local zero, _ <close> = start { 10, 10 }, node
         add(30)
@@ -321,7 +317,7 @@ describe("replay", function()
     )
 
     cluster.it(
-      "begins at the newest snapshot once the log after that is longer than history_bytes",
+      "begins at the newest snapshot once the log after it exceeds history_bytes",
       function()
         -- With this election timeout, the node does not count as idle during the spec.
         local zero, _ <close> =
@@ -360,66 +356,66 @@ describe("replay", function()
       )
     end)
 
-    cluster.it("is in a backup, which is checked and restored like any other", function()
-      local zero, path, _ <close> = start { 10 }, folder .. "/past", node
-      add(20)
-      local range = ("entries %d to %d"):format(zero + 11, zero + 30)
-      has(expect.exit(0, ask("backup", path, "--history")), range)
-      has(expect.exit(0, run("backup", "--verify", path)), range)
-      has(
-        expect.exit(0, replay(path)),
-        range,
-        "prices[1]: 29 -> 30",
-        ", 20 shown",
-        "matches the node's"
-      )
-      has(expect.exit(0, replay(path, "--app", app(3, 29))), "=> 30, next app: 29")
-      add(1)
-      expect.exit(0, ask("restore", path, "--yes"))
-      has(expect.exit(0, eval "at(status().applied_index).prices[1] == 30"), "true")
-      local file <close> = assert(io.open(path, "rb"))
-      local bytes = file:read "a"
-      local past = require "moonclave.cli.history".decode(bytes:match "mcH1........(.*)")
-      past.state_hash = ("0"):rep(16)
-      has(select(2, pcall(past.state, past, zero + 11)).message, "ask another node")
-      for _, damaged in ipairs { bytes:sub(1, -2), (bytes:gsub("xxxxxx", "xxxxxy", 1)) } do
-        cluster.write_file(path, damaged)
-        has(expect.exit(70, run("backup", "--verify", path)), "its history is damaged")
+    cluster.it(
+      "can be included in a backup, which is verified and restored like any other",
+      function()
+        local zero, path, _ <close> = start { 10 }, folder .. "/past", node
+        add(20)
+        local range = ("entries %d to %d"):format(zero + 11, zero + 30)
+        has(expect.exit(0, ask("backup", path, "--history")), range)
+        has(expect.exit(0, run("backup", "--verify", path)), range)
+        has(
+          expect.exit(0, replay(path)),
+          range,
+          "prices[1]: 29 -> 30",
+          ", 20 shown",
+          "matches the node's"
+        )
+        has(expect.exit(0, replay(path, "--app", app(3, 29))), "=> 30, next app: 29")
+        add(1)
+        expect.exit(0, ask("restore", path, "--yes"))
+        has(expect.exit(0, eval "at(status().applied_index).prices[1] == 30"), "true")
+        local file <close> = assert(io.open(path, "rb"))
+        local bytes = file:read "a"
+        local past = require "moonclave.cli.history".decode(bytes:match "mcH1........(.*)")
+        past.state_hash = ("0"):rep(16)
+        has(select(2, pcall(past.state, past, zero + 11)).message, "ask another node")
+        for _, damaged in ipairs { bytes:sub(1, -2), (bytes:gsub("xxxxxx", "xxxxxy", 1)) } do
+          cluster.write_file(path, damaged)
+          has(expect.exit(70, run("backup", "--verify", path)), "its history is damaged")
+        end
       end
-    end)
+    )
 
     for what, faults in pairs {
       ["is nearly full"] = { free_mib = 400 },
-      ["refuses a write"] = { full = true },
+      ["rejects a write"] = { full = true },
     } do
-      (shim.library() and cluster.it or pending)(
-        "is given up when the disk " .. what,
-        function()
-          local zero, _ <close> = start { 10 }, node
-          expect.exit(0, ask("backup", folder .. "/early"))
-          add(10)
-          expect.exit(0, ask "snapshot")
-          add(1)
-          assert.are.equal(2, files())
-          shim.set(node, "n1", faults)
-          if faults.full then assert.are_not.equal(0, (ask "snapshot")) end
-          cluster.eventually("one snapshot is left", function() return files() == 1 end)
-          shim.set(node, "n1", {})
-          cluster.eventually(
-            "the log is cut",
-            function()
-              return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == zero + 15
-            end
-          )
-          node:stop "n1"
-          local its = node.nodes.n1.data
-          has(expect.exit(0, replay(its)), "give --backup", ", 1 shown")
-          has(
-            expect.exit(2, replay(its, "--backup", folder .. "/early")),
-            "use a backup of index"
-          )
-        end
-      )
+      (shim.library() and cluster.it or pending)("is deleted when the disk " .. what, function()
+        local zero, _ <close> = start { 10 }, node
+        expect.exit(0, ask("backup", folder .. "/early"))
+        add(10)
+        expect.exit(0, ask "snapshot")
+        add(1)
+        assert.are.equal(2, files())
+        shim.set(node, "n1", faults)
+        if faults.full then assert.are_not.equal(0, (ask "snapshot")) end
+        cluster.eventually("one snapshot is left", function() return files() == 1 end)
+        shim.set(node, "n1", {})
+        cluster.eventually(
+          "the log is cut",
+          function()
+            return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == zero + 15
+          end
+        )
+        node:stop "n1"
+        local its = node.nodes.n1.data
+        has(expect.exit(0, replay(its)), "give --backup", ", 1 shown")
+        has(
+          expect.exit(2, replay(its, "--backup", folder .. "/early")),
+          "use a backup of index"
+        )
+      end)
     end
   end)
 end)

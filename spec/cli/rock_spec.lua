@@ -1,5 +1,6 @@
--- The rock: what its rockspec says is true of the source, and it puts down what `make install`
--- does. A whole build by luarocks takes minutes: scripts/package/release --check goes that round.
+-- The rockspec must agree with the source, and the rock must install the same files as
+-- `make install`. A full build by luarocks takes minutes, so only `scripts/package/release --check`
+-- runs one.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -44,49 +45,46 @@ describe("the rockspec", function()
   end)
 
   it(
-    "names the license that the tree has",
+    "names the same license as the LICENSE file",
     function()
       assert.matches("^" .. rockspec.description.license .. " License\n", shell.read "LICENSE")
     end
   )
 
-  it("has nothing for `luarocks lint` to say", function()
+  it("passes `luarocks lint`", function()
     if not shell.has "luarocks" then return pending "luarocks is not installed" end
     assert.same({ 0, "" }, { shell.run("luarocks --lua-version 5.4 lint %s", path) })
   end)
 
-  it(
-    "names the header of every C library that the source includes, and none that it does not",
-    function()
-      local files, named = libraries_included(), {}
-      for name, one in pairs(rockspec.external_dependencies) do
-        local header = name == "CURL" and "curl/curl.h" or one.header
-        assert.is_truthy(files[header], ("%s: %s is not included in src"):format(name, header))
-        named[header:match "^[^/]+/" or header] = true
-      end
-      for header, file in pairs(files) do
-        -- make asks for llhttp or http-parser, whichever is there; msgpack.h brings its folder
-        -- along
-        if header == "curl/curl.h" then
-          -- LuaRocks would not find it on Debian, so the build itself asks for it
-          assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
-        elseif
-          header ~= "llhttp.h"
-          and header ~= "http_parser.h"
-          and not header:match "^msgpack/"
-        then
-          assert.is_true(
-            named[header:match "^[^/]+/" or header] == true,
-            ("%s, which %s includes, is in no external dependency of %s"):format(
-              header,
-              file,
-              path
-            )
+  it("names the headers of exactly the C libraries that the source includes", function()
+    local files, named = libraries_included(), {}
+    for name, one in pairs(rockspec.external_dependencies) do
+      local header = name == "CURL" and "curl/curl.h" or one.header
+      assert.is_truthy(files[header], ("%s: %s is not included in src"):format(name, header))
+      named[header:match "^[^/]+/" or header] = true
+    end
+    for header, file in pairs(files) do
+      -- make looks for either llhttp or http-parser, and msgpack.h implies the headers in its
+      -- folder.
+      if header == "curl/curl.h" then
+        -- LuaRocks would not find this header on Debian, so the build checks for it itself.
+        assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
+      elseif
+        header ~= "llhttp.h"
+        and header ~= "http_parser.h"
+        and not header:match "^msgpack/"
+      then
+        assert.is_true(
+          named[header:match "^[^/]+/" or header] == true,
+          ("%s, which %s includes, is in no external dependency of %s"):format(
+            header,
+            file,
+            path
           )
-        end
+        )
       end
     end
-  )
+  end)
 
   it("names every library that the program is linked with", function()
     local known = { llhttp = true, http_parser = true } -- make asks for one of these
@@ -113,7 +111,7 @@ describe("the rockspec", function()
     assert.is_true(count >= 4, text)
   end)
 
-  it("hands make no variable that the Makefile does not know", function()
+  it("passes only variables that the Makefile defines", function()
     local makefile = shell.read "Makefile"
     for _, list in ipairs { rockspec.build.build_variables, rockspec.build.install_variables } do
       for name in pairs(list) do
@@ -161,64 +159,57 @@ describe("the rock", function()
   end)
   teardown(function() folder.remove() end)
 
-  it(
-    "puts down the program, library, modules and examples that `make install` does, and no more",
-    function()
-      local folders = {
-        bin = "bin",
-        lua = "share/lua/5.4",
-        lib = "lib/lua/5.4",
-        examples = "share/moonclave/examples",
-        doc = "share/doc/moonclave",
-      }
-      local wanted = {}
-      for staged, installed in pairs(folders) do
-        wanted[#wanted + 1] = staged .. "/"
-        for _, one in ipairs(shell.tree(folder.path .. "/usr/" .. installed)) do
-          wanted[#wanted + 1] = staged .. "/" .. one
-        end
+  it("installs exactly the program, library, modules and examples of `make install`", function()
+    local folders = {
+      bin = "bin",
+      lua = "share/lua/5.4",
+      lib = "lib/lua/5.4",
+      examples = "share/moonclave/examples",
+      doc = "share/doc/moonclave",
+    }
+    local wanted = {}
+    for staged, installed in pairs(folders) do
+      wanted[#wanted + 1] = staged .. "/"
+      for _, one in ipairs(shell.tree(folder.path .. "/usr/" .. installed)) do
+        wanted[#wanted + 1] = staged .. "/" .. one
       end
-      table.sort(wanted)
-      assert.is_true(#wanted > 50)
-      assert.same(wanted, folder.staged)
     end
-  )
+    table.sort(wanted)
+    assert.is_true(#wanted > 50)
+    assert.same(wanted, folder.staged)
+  end)
 
-  it("gives the same files, to the byte, and none knows where it was staged", function()
+  it("installs identical files, none of which contains the staging path", function()
     shell.must("diff -r '%s/share/lua/5.4' '%s/usr/share/lua/5.4'", tree, folder.path)
     shell.must("cmp '%s/bin/moonclave' '%s/usr/bin/moonclave'", tree, folder.path)
     local code, text = shell.run("grep -rlF '%s' '%s'", stage, tree)
     assert.same({ 1, "" }, { code, text })
   end)
 
-  it(
-    "works in its tree: another Lua program requires moonclave.sim, "
-      .. "and a new app passes its simulation",
-    function()
-      local clean = (
-        "cd '%s' && LUA_PATH= LUA_CPATH= && eval " .. "\"$('%s/bin/moonclave' env)\" && "
-      ):format(folder.path, tree)
-      shell.write(
-        folder.path .. "/elsewhere.lua",
-        [[
+  it("works in its tree: Lua can require moonclave.sim, and a new app passes `sim`", function()
+    local clean = (
+      "cd '%s' && LUA_PATH= LUA_CPATH= && eval " .. "\"$('%s/bin/moonclave' env)\" && "
+    ):format(folder.path, tree)
+    shell.write(
+      folder.path .. "/elsewhere.lua",
+      [[
       local sim = require "moonclave.sim"
       local cluster <close> = sim.cluster { app = "shop", nodes = 3, seed = 7 }
       io.write(cluster:propose("add", { name = "apple", count = 3 }).count)]]
-      )
-      assert.equal(
-        "3",
-        shell.must(clean .. "moonclave new shop >/dev/null && lua5.4 elsewhere.lua")
-      )
-      assert.matches(
-        "sim: 3 seeds, 0 violations",
-        shell.must(clean .. "moonclave sim shop --seeds 3"),
-        1,
-        true
-      )
-    end
-  )
+    )
+    assert.equal(
+      "3",
+      shell.must(clean .. "moonclave new shop >/dev/null && lua5.4 elsewhere.lua")
+    )
+    assert.matches(
+      "sim: 3 seeds, 0 violations",
+      shell.must(clean .. "moonclave sim shop --seeds 3"),
+      1,
+      true
+    )
+  end)
 
-  cluster.it("finds the key-value example where no app is named", function()
+  cluster.it("runs the key-value example if no app is named", function()
     local one <close> = cluster.new { nodes = 1, app = false }
     local spec_program = cluster.program
     cluster.program = tree .. "/bin/moonclave"
@@ -230,7 +221,7 @@ describe("the rock", function()
 end)
 
 describe("scripts/package/release", function()
-  it("refuses words that it does not know", function()
+  it("rejects unknown arguments", function()
     local code, text = shell.run "./scripts/package/release --upload"
     assert.same(
       { 1, "scripts/package/release: usage: scripts/package/release [--check] [--url URL]\n" },
@@ -238,7 +229,7 @@ describe("scripts/package/release", function()
     )
   end)
 
-  it("leaves a tree that is not clean, and one whose version is taken, alone", function()
+  it("stops if the tree is not clean, or its version is already tagged", function()
     local folder <close> = shell.folder()
     local git = "git -c user.name=a -c user.email=a@localhost -c init.defaultBranch=main"
     shell.must("cd '%s' && mkdir -p scripts/package", folder.path)

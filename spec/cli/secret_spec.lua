@@ -1,4 +1,4 @@
--- Secrets and tokens in a shell, and how `start` asks for them.
+-- Creating secrets and tokens on the command line, and when `start` requires a secret.
 local expect = require "support.expect"
 local shell = require "support.shell"
 
@@ -19,14 +19,14 @@ end
 
 teardown(function() folder.remove() end)
 
-describe("secrets in a shell", function()
-  it("are made in a file that only its owner can read", function()
+describe("secrets on the command line", function()
+  it("are written to a file that only its owner can read", function()
     assert.are.same({ 0, "" }, { run "secret > cluster.secret" })
     assert.matches("^mcs1%." .. ("%x"):rep(64) .. "\n$", shell.read(file))
     assert.are.equal("600\n", shell.must("stat -c %%a '%s'", file))
   end)
 
-  it("make tokens", function()
+  it("can be used to create tokens", function()
     assert.matches(
       "^mct1%.read%.grafana%.%d+%." .. ("%x"):rep(64) .. "\n$",
       select(2, run "token --name grafana --secret-file cluster.secret")
@@ -96,7 +96,7 @@ describe("an empty MOONCLAVE_SECRET_FILE", function()
     "token --name a",
     "start --id n1 --data n1 --addr 127.0.0.1:5001",
   } do
-    it("is refused by name: " .. words, function()
+    it("is rejected with an error that names it: " .. words, function()
       local code, text = shell.run(
         "cd '%s' && MOONCLAVE_SECRET_FILE= '%s' %s",
         folder.path,
@@ -114,7 +114,7 @@ describe("an empty MOONCLAVE_SECRET_FILE", function()
   end
 end)
 
-describe("start", function()
+describe("moonclave start", function()
   local cure = [[
  and without a secret they could take over the cluster. Make one, and start each node with it:
   moonclave secret > cluster.secret
@@ -122,7 +122,7 @@ describe("start", function()
 (--insecure starts without one, for networks where you trust everybody.)
 ]]
 
-  it("asks for a secret where other machines reach the node", function()
+  it("requires a secret if other machines can reach the node", function()
     assert.are.equal(
       "other machines can reach --addr 0.0.0.0:5001," .. cure,
       refused "--addr 0.0.0.0:5001 --advertise 10.0.0.1:5001"
@@ -137,7 +137,7 @@ describe("start", function()
     )
   end)
 
-  it("asks for an address that others can connect to", function()
+  it("requires an address that other nodes can connect to", function()
     for _, flags in ipairs {
       "--addr 0.0.0.0:5001",
       "--addr '[::]:5001'",
@@ -152,7 +152,7 @@ describe("start", function()
     end
   end)
 
-  it("takes no secret that others can read, and no certificate without its key", function()
+  it("rejects a secret file that others can read, and a certificate without its key", function()
     shell.must("cd '%s' && cp cluster.secret open.secret && chmod 644 open.secret", folder.path)
     assert.matches(
       "the secret file open.secret is accessible to other users %(mode 644%): "

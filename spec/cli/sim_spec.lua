@@ -1,5 +1,4 @@
--- `moonclave sim` as a person meets it: its help, mistakes in the command line, what it prints when
--- all is well.
+-- `moonclave sim` as a user sees it: its help, usage errors, and the output of a successful run.
 local expect = require "support.expect"
 local shell = require "support.shell"
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
@@ -8,7 +7,7 @@ local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 local function run(arguments) return shell.run_apart(("'%s' %s"):format(program, arguments)) end
 
 describe("moonclave sim", function()
-  it("explains itself: every flag, and examples", function()
+  it("has help with every flag and an example", function()
     local text = expect.exit(0, run "help sim")
     for _, name in ipairs {
       "seeds",
@@ -63,7 +62,7 @@ describe("moonclave sim", function()
     { "sim examples", 1, "has no fsm.lua" },
   }
   for _, mistake in ipairs(mistakes) do
-    it("refuses `" .. mistake[1] .. "` with one line", function()
+    it("rejects `" .. mistake[1] .. "` with one line", function()
       local code, text, complaint = run(mistake[1])
       assert.equal(mistake[2], code, complaint)
       assert.equal("", text)
@@ -79,7 +78,7 @@ describe("moonclave sim", function()
     end
   end)
 
-  it("says how many seeds, and nothing of its progress where it is not a terminal", function()
+  it("prints a summary, and no progress if its output is not a terminal", function()
     local code, text, complaint = run "sim examples/kv --seeds 6 --nodes 3 --jobs 2"
     assert.equal(0, code, complaint)
     assert.equal("", complaint)
@@ -93,7 +92,7 @@ describe("moonclave sim", function()
     )
   end)
 
-  it("runs the same whatever the number of processes", function()
+  it("gives the same results with any number of processes", function()
     local function steps(jobs)
       local _, output = run("sim examples/kv --seeds 5 --seed 40 --jobs " .. jobs)
       return output:match "^%d+ raft steps, %d+ requests"
@@ -103,7 +102,7 @@ describe("moonclave sim", function()
     assert.equal(one, steps(3))
   end)
 
-  it("leaves out faults, shows what was met, and speaks JSON", function()
+  it("can select faults, report the situations that occurred, and print JSON", function()
     local _, text = run "sim examples/kv --seeds 12 --faults disk-full,one_way --situations"
     assert.matches("\n%s+full_disks%s+[1-9]", text)
     assert.matches("\n%s+pauses%s+0\n", text)
@@ -113,38 +112,35 @@ describe("moonclave sim", function()
     assert.matches('^{.*"seeds":3,.*"violations":0}\n$', json)
   end)
 
-  it(
-    "counts the lines that ran in all processes, in runs that are the same as without counting",
-    function()
-      local path = os.tmpname()
-      local function lcov(jobs)
-        local text = expect.exit(
-          0,
-          run("sim examples/counter.lua --seeds 2 --jobs " .. jobs .. " --coverage " .. path)
-        )
-        local file <close> = assert(io.open(path))
-        return file:read "a", text
-      end
-      local counts, text = lcov(2)
-      assert.matches("^TN:\nSF:examples/counter.lua\n", counts)
-      assert.equal(counts, (lcov(1)))
-      os.remove(path)
-      assert.matches("examples/counter.lua: %d+ of %d+ lines ran", text)
-      assert.matches(
-        text:match "\n(%d+ raft steps)",
-        expect.exit(0, run "sim examples/counter.lua --seeds 2")
+  it("merges the line coverage of all processes, without changing the runs", function()
+    local path = os.tmpname()
+    local function lcov(jobs)
+      local text = expect.exit(
+        0,
+        run("sim examples/counter.lua --seeds 2 --jobs " .. jobs .. " --coverage " .. path)
       )
+      local file <close> = assert(io.open(path))
+      return file:read "a", text
     end
-  )
+    local counts, text = lcov(2)
+    assert.matches("^TN:\nSF:examples/counter.lua\n", counts)
+    assert.equal(counts, (lcov(1)))
+    os.remove(path)
+    assert.matches("examples/counter.lua: %d+ of %d+ lines ran", text)
+    assert.matches(
+      text:match "\n(%d+ raft steps)",
+      expect.exit(0, run "sim examples/counter.lua --seeds 2")
+    )
+  end)
 
-  it("refuses a file for the coverage before it runs a seed", function()
+  it("rejects an unwritable coverage file before it runs a seed", function()
     local code, text, complaint =
       run "sim examples/counter.lua --seeds 1 --coverage /none/lcov.info"
     assert.same({ 74, "" }, { code, text })
     assert.matches("--coverage: /none/lcov.info: ", complaint, 1, true)
   end)
 
-  it("names what fails every time", function()
+  it("reports a command that always fails", function()
     local app = os.tmpname()
     local file <close> = assert(io.open(app .. ".lua", "w"))
     file:write(
@@ -164,12 +160,12 @@ describe("moonclave sim", function()
     )
   end)
 
-  it("one seed, one run: --seed alone is that seed", function()
+  it("runs only one seed if --seed is given alone", function()
     local _, text = run "sim examples/kv --seed 7"
     assert.matches("\nsim: 1 seed, 0 violations", text, 1, true)
   end)
 
-  it("ends in time with --minutes, whatever is left", function()
+  it("stops after --seeds although --minutes has time left", function()
     local began = os.time()
     local text = expect.exit(0, run "sim examples/counter.lua --minutes 1 --seeds 5")
     assert.matches("sim: 5 seeds", text, 1, true)

@@ -49,7 +49,7 @@ describe("moonclave top", function()
   end
 
   cluster.it(
-    "shows who leads, each member with its log, and what the member chosen is like",
+    "shows the leader, each member's log, and the details of the selected member",
     function()
       start()
       local leader = c:leader()
@@ -77,7 +77,7 @@ describe("moonclave top", function()
   )
 
   cluster.it(
-    "follows what happens: writes, a transfer by a key, a node that is killed and comes back",
+    "shows writes, a transfer by keystroke, and a node that is killed and restarts",
     function()
       assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
       local text =
@@ -120,20 +120,23 @@ describe("moonclave top", function()
     end
   )
 
-  cluster.it("says why a change is refused, and adds by name and address", function()
-    keys "a"
-    sees "add %(ID HOST:PORT of a node started with %-%-join%): _"
-    keys "n4 Enter"
-    sees "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004"
-    keys "a"
-    keys "n1 Space 127.0.0.1:1 Enter"
-    sees "\nadd n1: [^\n]*n1[^\n]+\n"
-    keys "a"
-    keys "Escape"
-    sees "x remove   q quit"
-  end)
+  cluster.it(
+    "asks for the id and address of a new member, and says why a change is rejected",
+    function()
+      keys "a"
+      sees "add %(ID HOST:PORT of a node started with %-%-join%): _"
+      keys "n4 Enter"
+      sees "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004"
+      keys "a"
+      keys "n1 Space 127.0.0.1:1 Enter"
+      sees "\nadd n1: [^\n]*n1[^\n]+\n"
+      keys "a"
+      keys "Escape"
+      sees "x remove   q quit"
+    end
+  )
 
-  cluster.it("fits whatever the window becomes", function()
+  cluster.it("adapts to the size of the window", function()
     for _, size in ipairs { { 40, 8 }, { 20, 3 }, { 130, 40 }, { 80, 24 } } do
       tmux("resize-window -t top -x %d -y %d", size[1], size[2])
       cluster.eventually("it is drawn anew", function()
@@ -152,7 +155,7 @@ describe("moonclave top", function()
     end
   end)
 
-  cluster.it("gives the terminal back as it was, also when it is told to stop", function()
+  cluster.it("restores the terminal on exit, also after SIGTERM", function()
     keys "q"
     local text = sees "ended 0"
     assert.is_nil(text:find("what happened", 1, true))
@@ -171,7 +174,7 @@ describe("moonclave top", function()
   end)
 
   cluster.it(
-    "has a neighbour, bench, that shows where it is while it runs, and then its table alone",
+    "shares its terminal with bench, whose progress bar gives way to its table",
     function()
       keys(
         (
@@ -185,7 +188,7 @@ describe("moonclave top", function()
     end
   )
 
-  cluster.it("has no colours with NO_COLOR, and some without", function()
+  cluster.it("uses colours unless NO_COLOR is set", function()
     for _, row in ipairs { { "NO_COLOR=1", false }, { "NO_COLOR=", true } } do
       keys(
         ("\"clear; %s '%s' top --addr 127.0.0.1:%d; echo ended\" Enter"):format(

@@ -50,40 +50,34 @@ local function edit(test)
 end
 
 describe("the line editor", function()
-  it(
-    "moves and deletes by characters, words and lines, and inserts what was deleted",
-    function()
-      edit(function(_, typed)
-        assert.equal("xab日", typed("ab日", "C-a", "x"))
-        assert.equal("aöc", typed("abc", "Left", "BSpace", "ö"))
-        assert.equal("ONE two x", typed("one two three", "M-b", "C-k", "x", "C-a", "M-u"))
-        assert.equal("b a", typed("a b", "C-w", "BSpace", "BSpace", "C-y", " a"))
-        assert.equal("ab", typed("ba", "C-t"))
-        assert.equal("acb!", typed("abc", "Left", "C-t", "!"))
-        assert.equal("acb", typed("ab", "Escape", "Left", "C-z", "c"))
-        assert.equal("x", typed("gone", "C-u", "x"))
-        assert.equal("a\\9b", typed("a", "C-v", "Tab", "b"))
-        assert.equal(
-          "cb",
-          typed("a b", "Home", "M-f", "C-u", "a b", "Home", "M-d", "Delete", "c")
-        )
-      end)
-    end
-  )
+  it("moves and deletes by character, word and line, and reinserts deleted text", function()
+    edit(function(_, typed)
+      assert.equal("xab日", typed("ab日", "C-a", "x"))
+      assert.equal("aöc", typed("abc", "Left", "BSpace", "ö"))
+      assert.equal("ONE two x", typed("one two three", "M-b", "C-k", "x", "C-a", "M-u"))
+      assert.equal("b a", typed("a b", "C-w", "BSpace", "BSpace", "C-y", " a"))
+      assert.equal("ab", typed("ba", "C-t"))
+      assert.equal("acb!", typed("abc", "Left", "C-t", "!"))
+      assert.equal("acb", typed("ab", "Escape", "Left", "C-z", "c"))
+      assert.equal("x", typed("gone", "C-u", "x"))
+      assert.equal("a\\9b", typed("a", "C-v", "Tab", "b"))
+      assert.equal(
+        "cb",
+        typed("a b", "Home", "M-f", "C-u", "a b", "Home", "M-d", "Delete", "c")
+      )
+    end)
+  end)
 
-  it(
-    "goes through the history and searches it, and comes back to what was being typed",
-    function()
-      edit(function(_, typed)
-        assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
-        assert.equal("one", typed("C-r", "o", "C-r", "C-r"))
-        assert.equal("two words", typed("C-r", "o", "C-r", "C-r", "C-s"))
-        assert.equal("mine", typed("mine", "C-r", "one", "C-g"))
-      end)
-    end
-  )
+  it("browses and searches the history, and returns to the unfinished input", function()
+    edit(function(_, typed)
+      assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
+      assert.equal("one", typed("C-r", "o", "C-r", "C-r"))
+      assert.equal("two words", typed("C-r", "o", "C-r", "C-r", "C-s"))
+      assert.equal("mine", typed("mine", "C-r", "one", "C-g"))
+    end)
+  end)
 
-  it("completes, and shows what there is below the input", function()
+  it("completes a word, and lists the candidates below the input", function()
     edit(function(screen, typed)
       screen:keys "Tab"
       screen:expect "^>\nabc  abd\n>$"
@@ -91,7 +85,7 @@ describe("the line editor", function()
     end)
   end)
 
-  it("shows inputs that are longer than a line, and higher than the screen", function()
+  it("shows input that is wider or taller than the screen", function()
     edit(function(screen, typed)
       assert.equal(("x"):rep(17) .. "yz", typed(("x"):rep(17), "y", "z"))
       screen:type(("日"):rep(12))

@@ -1,6 +1,6 @@
--- `moonclave repl` without a terminal: what is typed and how it is taken apart, what is shown, what
--- Tab offers; and against a real cluster -e, pipes, --json, exit codes, and Lua on a node over its
--- unix socket.
+-- `moonclave repl` without a terminal. The first specs cover how input is parsed, how results are
+-- printed, and Tab completion. The others use a real cluster for -e, pipes, --json, exit codes, and
+-- running Lua on a node over its Unix socket.
 local cluster = require "support.cluster"
 local completer = require "moonclave.cli.repl.completer"
 local expect = require "support.expect"
@@ -21,7 +21,7 @@ local function run(arguments, input)
   return code, printed, complaint
 end
 
-describe("an input", function()
+describe("REPL input", function()
   -- Each row has a text, and whether Enter ends the input.
   for _, row in ipairs {
     { "1 + 1", true },
@@ -50,18 +50,18 @@ describe("an input", function()
     { "put{\n", true },
   } do
     it(
-      ("%q is %s"):format(row[1], row[2] and "whole" or "not whole yet"),
+      ("%q is %s"):format(row[1], row[2] and "complete" or "incomplete"),
       function() assert.equal(row[2], reader.finished(row[1])) end
     )
   end
 
-  it("of a file is not ended by an empty line", function()
+  it("from a file is not ended by an empty line", function()
     assert.is_true(reader.finished "function f()\n")
     assert.is_false(reader.finished("function f()\n", true))
     assert.is_true(reader.finished("function f()\n\nend", true))
   end)
 
-  it("is an expression where it can be one", function()
+  it("is compiled as an expression if possible", function()
     assert.equal(3, reader.compile("1 + 2", {})())
     assert.equal(4, reader.compile("local x = 4 return x", {})())
     local made, problem = reader.compile("a b", {}, 7)
@@ -84,8 +84,8 @@ describe("an input", function()
   end)
 end)
 
-describe("what is shown", function()
-  it("is Lua, in one order, and can be read back", function()
+describe("REPL output", function()
+  it("is Lua with sorted keys, which can be loaded again", function()
     local value = {
       3,
       2,
@@ -111,26 +111,23 @@ describe("what is shown", function()
     assert.equal("0.1", printer.lua(0.1))
   end)
 
-  it(
-    "goes over lines where it is wide, is cut where it is deep or long, and survives a cycle",
-    function()
-      assert.equal(
-        '{\n  a = "1234567890",\n  b = { "1234567890" },\n}',
-        printer.lua({ a = "1234567890", b = { "1234567890" } }, { width = 30 })
-      )
-      assert.equal("{ { { ... } } }", printer.lua({ { { { 1 } } } }, { depth = 2 }))
-      local t = {}
-      t.t = t
-      assert.equal("{ t = { a cycle } }", printer.lua(t))
-      local long = {}
-      for i = 1, 300 do
-        long[i] = i
-      end
-      assert.matches("  200,\n  %-%- 100 more\n}$", printer.lua(long))
+  it("wraps wide values, truncates deep or long ones, and handles cycles", function()
+    assert.equal(
+      '{\n  a = "1234567890",\n  b = { "1234567890" },\n}',
+      printer.lua({ a = "1234567890", b = { "1234567890" } }, { width = 30 })
+    )
+    assert.equal("{ { { ... } } }", printer.lua({ { { { 1 } } } }, { depth = 2 }))
+    local t = {}
+    t.t = t
+    assert.equal("{ t = { a cycle } }", printer.lua(t))
+    local long = {}
+    for i = 1, 300 do
+      long[i] = i
     end
-  )
+    assert.matches("  200,\n  %-%- 100 more\n}$", printer.lua(long))
+  end)
 
-  it("is a table with aligned columns where it is a list of records", function()
+  it("shows a list of records as aligned columns", function()
     local list = { { id = "n1", lag = 5, address = "h:1" }, { id = "n22", lag = 12 } }
     assert.equal(
       "id   address  lag\nn1   h:1        5\nn22  -         12",
@@ -159,7 +156,7 @@ describe("what is shown", function()
     end
   end)
 
-  it("is JSON where that is asked for", function()
+  it("is JSON on request", function()
     assert.equal(
       '{"a":[1,2.5,true],"b":null}',
       (printer.json({ a = { 1, 2.5, true } }):gsub("}$", ',"b":null}'))
@@ -185,7 +182,7 @@ describe("what is shown", function()
   end)
 end)
 
-describe("Tab", function()
+describe("Tab completion", function()
   local called = false
   local object = setmetatable({ field = 1 }, { __index = { method = function() end } })
   local trap = setmetatable({ seen = 1 }, { __index = function() called = true end })
@@ -258,9 +255,9 @@ describe("Tab", function()
     { "f() .. pu", "f() .. put{" },
   } do
     it(
-      ("makes %q %s"):format(
+      ("turns %q into %s"):format(
         row[1],
-        row[2] and ("%q"):format(row[2]) or row[3] and "a list" or "nothing"
+        row[2] and ("%q"):format(row[2]) or row[3] and "a list of candidates" or "nothing new"
       ),
       function()
         local gone, instead, below = table.unpack(tab(row[1]), 1, 3)
@@ -271,7 +268,7 @@ describe("Tab", function()
     )
   end
 
-  it("works in the middle of a line, and does not double what stands there", function()
+  it("works in the middle of a line, and does not duplicate the following text", function()
     assert.same({ 3, "members(" }, tab("x + mem + y", 7))
     assert.same({ 3, "members" }, tab("mem() + y", 3))
   end)
@@ -289,7 +286,7 @@ describe("Tab", function()
   end)
 end)
 
-describe("before a change of voters", function()
+describe("the warning before a change of voters", function()
   -- Returns the members as the leader n1 lists them. The argument has their ids, with a suffix on
   -- those that are silent.
   local function members(ids, leader)
@@ -335,7 +332,10 @@ describe("before a change of voters", function()
     { { "n1" }, "n1", "no voter: the cluster will refuse" },
   } do
     it(
-      ("of %s it is said what removing %s means"):format(table.concat(row[1], " "), row[2]),
+      ("in a cluster of %s explains what removing %s means"):format(
+        table.concat(row[1], " "),
+        row[2]
+      ),
       function()
         assert.equal(
           ("removing %s leaves %s"):format(row[2], row[3]),
@@ -345,7 +345,7 @@ describe("before a change of voters", function()
     )
   end
 
-  it("nobody is called silent by a follower's list, and an unknown server is named", function()
+  it("calls nobody silent based on a follower's list, and names an unknown server", function()
     assert.equal(
       "removing n2 leaves 2 voters: the cluster will not survive a failure",
       (voters.consequence("removing", "n2", members { "n1", "n2", "n3" }))
@@ -356,8 +356,8 @@ describe("before a change of voters", function()
   end)
 end)
 
-describe("the help", function()
-  it("has an entry, with an example that can be read, for each function and command", function()
+describe("the REPL's help", function()
+  it("has an entry with valid examples for each function and command", function()
     for _, row in ipairs(help.functions) do
       local text = help.topic(row[1])
       assert.is_truthy(text:find(row[3], 1, true))
@@ -381,7 +381,7 @@ describe("the help", function()
     end
   end)
 
-  it("shows the app's own, with the comment above it", function()
+  it("describes an app's command with the comment from its source", function()
     local app = {
       commands = { "cas" },
       queries = {},
@@ -412,7 +412,7 @@ describe("the help", function()
 end)
 
 describe("moonclave repl", function()
-  it("says what is wrong with a command line, and where no node answers", function()
+  it("reports an invalid command line, and an address where no node answers", function()
     local _, complaint = expect.exit(2, run { "--jsn" })
     assert.is_truthy(complaint:find("did you mean --json?", 1, true), complaint)
     _, complaint = expect.exit(2, run { "-e" })
@@ -425,55 +425,52 @@ describe("moonclave repl", function()
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
   end)
 
-  cluster.it(
-    "reaches the app's functions that are named like its own, or says how to",
-    function()
-      cluster.in_folder(function(app)
-        cluster.write_file(
-          app .. "/fsm.lua",
-          [[
+  cluster.it("calls app functions that share a built-in's name, or explains how to", function()
+    cluster.in_folder(function(app)
+      cluster.write_file(
+        app .. "/fsm.lua",
+        [[
         local function own(_, arguments) return "the app's " .. arguments.id end
         return { commands = { transfer = own, add = own, snapshot = own, next = own },
           queries = { status = own, show = own } }]]
-        )
-        local c <close> = cluster.started { nodes = 1, app = app }
-        local function eval(text) return run { c:address "n1", "-e", text } end
-        for _, name in ipairs {
-          "transfer",
-          "snapshot",
-          "status",
-          "command.add",
-          "command.next",
-          "query.show",
-        } do
-          assert.equal("the app's x\n", (expect.exit(0, eval(name .. '{ id = "x" }'))))
-        end
-        assert.equal("n1\n", (expect.exit(0, eval "status().id")))
-        for text, form in pairs {
-          ['add{ id = "x" }'] = "command.add{",
-          ['next{ id = "x" }'] = "command.next{",
-          ['show({ id = "x" })'] = "query.show{",
-          ['transfer "n9"'] = "command.transfer{",
-          ["transfer x"] = "command.transfer{ id",
-        } do
-          assert.matches(
-            "the app's own is " .. form,
-            select(2, expect.exit(1, eval(text))),
-            1,
-            true
-          )
-        end
+      )
+      local c <close> = cluster.started { nodes = 1, app = app }
+      local function eval(text) return run { c:address "n1", "-e", text } end
+      for _, name in ipairs {
+        "transfer",
+        "snapshot",
+        "status",
+        "command.add",
+        "command.next",
+        "query.show",
+      } do
+        assert.equal("the app's x\n", (expect.exit(0, eval(name .. '{ id = "x" }'))))
+      end
+      assert.equal("n1\n", (expect.exit(0, eval "status().id")))
+      for text, form in pairs {
+        ['add{ id = "x" }'] = "command.add{",
+        ['next{ id = "x" }'] = "command.next{",
+        ['show({ id = "x" })'] = "query.show{",
+        ['transfer "n9"'] = "command.transfer{",
+        ["transfer x"] = "command.transfer{ id",
+      } do
         assert.matches(
-          '^transfer "n2".*\ncommand%.transfer{ id',
-          (expect.exit(0, eval 'help "transfer"'))
+          "the app's own is " .. form,
+          select(2, expect.exit(1, eval(text))),
+          1,
+          true
         )
-        assert.matches("command%.add{},.*query%.status{}", (expect.exit(0, eval "help()")))
-      end)
-    end
-  )
+      end
+      assert.matches(
+        '^transfer "n2".*\ncommand%.transfer{ id',
+        (expect.exit(0, eval 'help "transfer"'))
+      )
+      assert.matches("command%.add{},.*query%.status{}", (expect.exit(0, eval "help()")))
+    end)
+  end)
 
   cluster.it(
-    "fails where a node cannot return all of a result, and tells how to get it",
+    "fails if a node cannot return a whole result, and explains how to get it",
     function()
       cluster.in_folder(function(app)
         cluster.write_file(
@@ -523,7 +520,7 @@ describe("moonclave repl", function()
       cluster.run(function() c:close() end)
     end)
 
-    it("runs expressions, prints what they give, and ends at the first that fails", function()
+    it("runs expressions, prints their results, and stops at the first error", function()
       local code, text, complaint = run {
         address,
         "-e",
@@ -553,7 +550,7 @@ describe("moonclave repl", function()
       )
     end)
 
-    it("says what went wrong, and the line that matters", function()
+    it("reports an error with the line that caused it", function()
       -- Each row has expressions, and the error of the last one.
       for _, row in ipairs {
         { { "memberss()" }, "did you mean members?" },
@@ -601,7 +598,7 @@ describe("moonclave repl", function()
       end
     end)
 
-    it("does what a newcomer means, or says how it is written", function()
+    it("accepts common shorthand, or shows the correct syntax", function()
       -- Each row has an input, and what it prints.
       for _, row in ipairs {
         { "members", "id +address +role" },
@@ -618,7 +615,7 @@ describe("moonclave repl", function()
         assert.same({ 0, "" }, { code, complaint }, row[1])
         assert.truthy(text:find(row[2]) or text:find(row[2], 1, true), row[1] .. ": " .. text)
       end
-      -- Each row has an input, and the right form that the error shows.
+      -- Each row has an input, and the correct form that the error shows.
       for _, row in ipairs {
         { 'get "a"', 'get takes one table: get{ key = "a" }' },
         { "get(greeting)", 'write "greeting" if it is a text' },
@@ -649,7 +646,7 @@ describe("moonclave repl", function()
       assert.same({ 0, "5\n", "" }, { run({ address }, "quit = 5\nquit\n") })
     end)
 
-    it("takes a pipe, each input as soon as it is whole", function()
+    it("reads from a pipe, and runs each input as soon as it is complete", function()
       local code, text, complaint = run(
         { address },
         [[
@@ -682,7 +679,7 @@ error "not reached"
       assert.is_truthy(complaint:find("near <eof>", 1, true), complaint)
     end)
 
-    it("speaks JSON, one line for each result, errors too", function()
+    it("prints one line of JSON for each result or error with --json", function()
       local code, text, complaint = run {
         address,
         "--json",
@@ -718,7 +715,7 @@ error "not reached"
       )
     end)
 
-    it("never paints what is not for a terminal", function()
+    it("uses no colours if its output is not a terminal", function()
       local _, text = run { address, "-e", "members()", "-e", "status()", "-e", "help()" }
       assert.is_nil(text:find "\27")
       assert.matches("^id  address +role   state     match  lag  contact\nn1  ", text)
@@ -728,7 +725,7 @@ error "not reached"
       )
     end)
 
-    it("asks one node, or all", function()
+    it("can address one node or all nodes", function()
       local code, text = run {
         address,
         "-e",
@@ -748,7 +745,7 @@ error "not reached"
       assert.equal('n3\nn3\n{ n1 = "n1", n2 = "n2", n3 = "n3" }\ntrue\n2\n3\ntrue\n', text)
     end)
 
-    it("does what cannot be taken back only with -y", function()
+    it("needs -y for a change that requires confirmation", function()
       local code, _, complaint = run { address, "-e", 'demote "n3"' }
       assert.equal(1, code)
       assert.is_truthy(complaint:find("add -y to confirm", 1, true), complaint)
@@ -757,91 +754,81 @@ error "not reached"
       assert.equal(0, code)
     end)
 
-    it(
-      "shows settings and health as the nodes have them, and changes the setting of a "
-        .. "node on that node",
-      function()
-        local code, text, complaint = run {
-          address,
-          "-y",
-          "-e",
-          "config()",
-          "-e",
-          "health()",
-          "-e",
-          "config{ session_timeout_ms = 7200000 }.index > 0",
-          "-e",
-          'config{ session_timeout_ms = "1h" }.index > 0',
-          "-e",
-          'on("n3", function() return config{ trailing_entries = 7777 } end).id',
-          "-e",
-          "all 'config().settings.trailing_entries.value'",
-        }
-        assert.equal("", complaint)
-        assert.equal(0, code)
-        assert.matches(
-          "^name +value +default +scope +source\nblock_bytes_max +16777216 +16777216 "
-            .. "+cluster +cluster\n",
-          text
-        )
-        assert.matches(
-          "\nhealthy: 3 of 3 voters, survives the loss of 1\nid  address +role +state +ready ",
-          text
-        )
-        assert.matches("\ntrue\ntrue\nn3\n{ n1 = 10000, n2 = 10000, n3 = 7777 }\n$", text)
-      end
-    )
+    it("shows settings and health, and changes a node's setting on that node only", function()
+      local code, text, complaint = run {
+        address,
+        "-y",
+        "-e",
+        "config()",
+        "-e",
+        "health()",
+        "-e",
+        "config{ session_timeout_ms = 7200000 }.index > 0",
+        "-e",
+        'config{ session_timeout_ms = "1h" }.index > 0',
+        "-e",
+        'on("n3", function() return config{ trailing_entries = 7777 } end).id',
+        "-e",
+        "all 'config().settings.trailing_entries.value'",
+      }
+      assert.equal("", complaint)
+      assert.equal(0, code)
+      assert.matches(
+        "^name +value +default +scope +source\nblock_bytes_max +16777216 +16777216 "
+          .. "+cluster +cluster\n",
+        text
+      )
+      assert.matches(
+        "\nhealthy: 3 of 3 voters, survives the loss of 1\nid  address +role +state +ready ",
+        text
+      )
+      assert.matches("\ntrue\ntrue\nn3\n{ n1 = 10000, n2 = 10000, n3 = 7777 }\n$", text)
+    end)
 
-    cluster.it(
-      "shows the labels that servers have, as the command does that gives them",
-      function()
-        local function member(...)
-          local words = { "member", ... }
-          words[#words + 1] = "--addr=" .. address
-          return cluster.execute(cluster.program, words)
-        end
-        local heads, of_n1 = {}, "\nn1  [^\n]*  (%S+)\n"
-        local rows = {
-          { { "zone=b", "rack=7" }, "rack=7,zone=b" },
-          { { "zone=", "row=2" }, "rack=7,row=2" },
-        }
-        for i, row in ipairs(rows) do
-          assert.same(
-            { 0, "n1 is labelled\n" },
-            { member("label", "n1", table.unpack(row[1])) }
-          )
-          local text = expect.exit(0, member "list")
-          heads[i] = text:match "^[^\n]+"
-          assert.equal(row[2], text:match(of_n1), text)
-          local _, shown = run { address, "-e", "members()" }
-          assert.equal(row[2], shown:match(of_n1), shown)
-          local answer = c:http("n2", "GET", "/v1/members")
-          assert.is_truthy(
-            answer.body:find('"id":"n1","labels":{"rack":"7",', 1, true),
-            answer.body
-          )
-        end
-        assert.matches("contact  labels$", heads[1])
-        assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", "rack=", "row=") })
-        local _, text = member "list"
-        assert.matches("contact\n", text)
-        assert.is_nil(c:http("n2", "GET", "/v1/members").body:find "labels")
-        for _, row in ipairs {
-          { { "n1" }, "NAME=TEXT is missing" },
-          { { "n1", "zone" }, '"zone" is not NAME=TEXT' },
-          { { "n1", "=b" }, '"=b" is not NAME=TEXT' },
-        } do
-          local problem = expect.exit(2, member("label", table.unpack(row[1])))
-          assert.matches(row[2], problem, 1, true)
-        end
-        local code, problem = member("label", "n9", "zone=a")
-        assert.is_true(code ~= 0 and problem:find "n9" ~= nil, problem)
-        code, problem = member("label", "n1", "moonclave.wants=voter")
-        assert.is_true(code ~= 0 and problem:find "reserved for the program" ~= nil, problem)
+    cluster.it("shows the labels that `member label` sets, as `member list` does", function()
+      local function member(...)
+        local words = { "member", ... }
+        words[#words + 1] = "--addr=" .. address
+        return cluster.execute(cluster.program, words)
       end
-    )
+      local heads, of_n1 = {}, "\nn1  [^\n]*  (%S+)\n"
+      local rows = {
+        { { "zone=b", "rack=7" }, "rack=7,zone=b" },
+        { { "zone=", "row=2" }, "rack=7,row=2" },
+      }
+      for i, row in ipairs(rows) do
+        assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", table.unpack(row[1])) })
+        local text = expect.exit(0, member "list")
+        heads[i] = text:match "^[^\n]+"
+        assert.equal(row[2], text:match(of_n1), text)
+        local _, shown = run { address, "-e", "members()" }
+        assert.equal(row[2], shown:match(of_n1), shown)
+        local answer = c:http("n2", "GET", "/v1/members")
+        assert.is_truthy(
+          answer.body:find('"id":"n1","labels":{"rack":"7",', 1, true),
+          answer.body
+        )
+      end
+      assert.matches("contact  labels$", heads[1])
+      assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", "rack=", "row=") })
+      local _, text = member "list"
+      assert.matches("contact\n", text)
+      assert.is_nil(c:http("n2", "GET", "/v1/members").body:find "labels")
+      for _, row in ipairs {
+        { { "n1" }, "NAME=TEXT is missing" },
+        { { "n1", "zone" }, '"zone" is not NAME=TEXT' },
+        { { "n1", "=b" }, '"=b" is not NAME=TEXT' },
+      } do
+        local problem = expect.exit(2, member("label", table.unpack(row[1])))
+        assert.matches(row[2], problem, 1, true)
+      end
+      local code, problem = member("label", "n9", "zone=a")
+      assert.is_true(code ~= 0 and problem:find "n9" ~= nil, problem)
+      code, problem = member("label", "n1", "moonclave.wants=voter")
+      assert.is_true(code ~= 0 and problem:find "reserved for the program" ~= nil, problem)
+    end)
 
-    it("knows what the app's source says of its commands", function()
+    it("knows the arguments and comments of the app's commands", function()
       local _, text = run { address, "--json", "-e", 'call "app"' }
       assert.is_truthy(
         text:find(
@@ -929,7 +916,7 @@ error "not reached"
       end
     end)
 
-    it("prints all of a result for a program, however long, deep or wide it is", function()
+    it("prints a result in full for a pipe, however long, deep or wide it is", function()
       local make =
         "local t = {} for i = 1, 300 do t[i] = i end for _ = 1, 12 do t = { t } end return t"
       local text = expect.exit(0, run { address, "-e", make })
@@ -941,7 +928,7 @@ error "not reached"
       assert.matches(("k"):rep(99) .. "!  { { { 7 } } }", text, 1, true)
     end)
 
-    cluster.it("fails where its output cannot be written, like every other command", function()
+    cluster.it("fails if its output cannot be written, like every other command", function()
       for _, words in ipairs {
         { "repl", address, "--json", "-e", "status()" },
         { "status", "--addr", address },
@@ -980,7 +967,7 @@ error "not reached"
       assert.same({ 0, "n2\n" }, { code, text })
     end)
 
-    it("carries the globals of Lua on a node from one input to the next", function()
+    it("keeps the globals of Lua on a node from one input to the next", function()
       local function inputs(...)
         local words = { data }
         for _, text in ipairs { ... } do
@@ -1012,35 +999,38 @@ error "not reached"
       end
     end)
 
-    it("runs none that comes over the network", function()
+    it("cannot run Lua on a node over the network", function()
       local _, _, complaint = run { address, "-e", 'call("console/eval", { { text = "1" } })' }
       assert.is_truthy(complaint:find("unauthorized", 1, true), complaint)
       _, _, complaint = run { address, "-e", 'call("query/$console", { { text = "1" } })' }
       assert.is_truthy(complaint:find("no_such_command", 1, true), complaint)
     end)
 
-    cluster.it("answers a client of the socket that only sends no more", function()
-      local long =
-        "(function() local n = 0 for _ = 1, 500000 do n = n + 1 end return n - 499958 end)()"
-      for _, text in ipairs { "6 * 7", long } do
-        local pipe, answer = uv.new_pipe(), ""
-        cluster.await(function(resume) pipe:connect(data .. "/control.sock", resume) end)
-        local params = "\x91\x81\xa4text\xd9" .. string.char(#text) .. text
-        pipe:write("\x94\x00\x01\xacconsole/eval" .. params)
-        pipe:shutdown()
-        cluster.await(function(resume)
-          pipe:read_start(function(problem, chunk)
-            answer = answer .. (chunk or "")
-            if problem or not chunk then resume() end
+    cluster.it(
+      "gets an answer on the control socket after shutting down its sending side",
+      function()
+        local long =
+          "(function() local n = 0 for _ = 1, 500000 do n = n + 1 end return n - 499958 end)()"
+        for _, text in ipairs { "6 * 7", long } do
+          local pipe, answer = uv.new_pipe(), ""
+          cluster.await(function(resume) pipe:connect(data .. "/control.sock", resume) end)
+          local params = "\x91\x81\xa4text\xd9" .. string.char(#text) .. text
+          pipe:write("\x94\x00\x01\xacconsole/eval" .. params)
+          pipe:shutdown()
+          cluster.await(function(resume)
+            pipe:read_start(function(problem, chunk)
+              answer = answer .. (chunk or "")
+              if problem or not chunk then resume() end
+            end)
           end)
-        end)
-        pipe:close()
-        assert.equal("\x94\x01\x01\xc0", answer:sub(1, 4)) -- a response to request 1, no error
-        assert.matches("\xa6values\x91*", answer, 1, true) -- [42]
+          pipe:close()
+          assert.equal("\x94\x01\x01\xc0", answer:sub(1, 4)) -- a response to request 1, no error
+          assert.matches("\xa6values\x91*", answer, 1, true) -- [42]
+        end
       end
-    end)
+    )
 
-    cluster.it("has a node's Lua end when the client goes", function()
+    cluster.it("stops its Lua on a node when the client disconnects", function()
       local function ticks() -- of the node's processor time
         local file = assert(io.open("/proc/" .. c.nodes.n2.process.pid .. "/stat"))
         local fields = file:read "a":match "%) (.*)"

@@ -1,6 +1,6 @@
--- The REPL as a person sees it: keys are sent, screens are compared. The cluster is real. The first
--- test is a whole session, with each screen as it is; what differs from run to run is in `alike`.
--- The others are about one thing each.
+-- The REPL as a user sees it: the specs send keystrokes and compare screens, against a real
+-- cluster. The first test is a whole session that checks each screen exactly, except for the parts
+-- that `alike` masks. Each of the other tests covers a few features.
 local cluster = require "support.cluster"
 local screens = require "support.screen"
 
@@ -19,7 +19,8 @@ local function open(c, options)
   options.environment = options.environment or { MOONCLAVE_HISTORY = c.folder .. "/history" }
   local command = { cluster.program, "repl", options.address or addresses(c) }
   if options.kept then
-    -- called by its short name; the settings of the terminal before and after, into that folder
+    -- Call the program by its short name, and save the terminal's settings before and after the run
+    -- in the folder `kept`.
     options.environment.PATH = cluster.program:match "^(.*)/" .. ":" .. os.getenv "PATH"
     command = {
       "sh",
@@ -35,8 +36,8 @@ local function open(c, options)
   return screen
 end
 
--- What stands before the prompt of the next input; types it. Returns the lines since the input was
--- typed.
+-- Types `text` and waits for the next prompt. Returns the screen after the input, and the screen
+-- before it.
 local function ask(screen, text)
   local before = screen:text()
   screen:type(text .. "\n")
@@ -58,8 +59,8 @@ local function cancel(screen, prompt)
   end)
 end
 
--- Returns a screen without what differs from run to run: the version, ports, the node that is asked
--- while none leads, terms, indexes, durations, and the numbers in a member's row.
+-- Returns a screen with the parts masked that vary between runs: the version, ports, the node that
+-- is asked while there is no leader, terms, indexes, durations, and the numbers in a member's row.
 local function alike(text)
   return (
     text
@@ -76,7 +77,7 @@ local function alike(text)
   )
 end
 
--- Waits until the screen ends with these whole lines, except for what differs; returns the screen.
+-- Waits until the screen ends with these lines, ignoring the parts that vary. Returns the screen.
 local function see(screen, lines)
   local expected, text = "\n" .. alike(lines):gsub("%s+$", "")
   local ok = pcall(cluster.eventually, "the screen", function()
@@ -101,7 +102,7 @@ end
 
 describe("moonclave repl at a terminal", function()
   cluster.it(
-    "is a session: from the greeting to \\quit, through members that come, lead, die and go",
+    "shows a whole session in which members join, lead, die and are removed",
     function()
       local c <close> = cluster.started()
       lead(c, "n1")
@@ -248,7 +249,7 @@ n4: Connection refused
 -- 20.3 ms
 n2 leader t3 #10>]]
 
-      -- The prompt says what will be left before it removes a server.
+      -- The REPL says what will be left before it removes a server.
       screen:type 'remove "n1"\n'
       shows [[
 n2 leader t3 #10> remove "n1"
@@ -281,8 +282,8 @@ n1 follower t3 #11> \use
 everything goes to the leader
 n2 leader t3 #11>]]
 
-      -- \watch repeats an expression, also after the window is resized. Ending the prompt leaves
-      -- nothing behind.
+      -- \watch repeats an expression, also after the window is resized. Leaving the REPL restores
+      -- the terminal.
       screen:type "\\watch 0.2 members()\n"
       shows [[
 every 0.2 s (Enter or Ctrl-C ends it): members()
@@ -314,8 +315,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
   )
 
   cluster.it(
-    "edits over lines, pastes, paints where that is wanted, searches, "
-      .. "keeps its history, and cancels",
+    "supports multi-line editing, pasting, colours, history, search and cancelling",
     function()
       local c <close> = cluster.started { nodes = 1 }
       do
@@ -378,7 +378,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     end
   )
 
-  cluster.it("edits over lines at a terminal that the system cannot describe, too", function()
+  cluster.it("supports multi-line editing in a terminal of an unknown type", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> =
       open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
@@ -400,8 +400,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
   end)
 
   cluster.it(
-    "takes letters beyond ASCII, and runs state machines between the lines, "
-      .. "which must not know its locale",
+    "accepts non-ASCII input, and its locale does not affect a dry run's state machine",
     function()
       local c <close> = cluster.started { nodes = 1 }
       local screen <close> = open(c)
@@ -433,7 +432,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       )
       screen:type 'flows.signal{ name = "answer", value = {}, id = "a6'
       cluster.eventually("Tab completes", function()
-        -- which asks the node, and waits half a second at most
+        -- Completion asks the node, and waits for at most half a second.
         screen:keys "Tab"
         return screen:text():find 'id = "a60"$' ~= nil, screen:text()
       end)
@@ -452,7 +451,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     end)
   end)
 
-  cluster.it("goes within a node, and says when none answers", function()
+  cluster.it("attaches to a node's control socket, and shows when no node answers", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> = open(c)
     ask(screen, 'put{ key = "deep", value = "1" }')
@@ -460,7 +459,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:expect "\nn1 inside leader t%d+ #%d+>$"
     screen:type "state.items.de"
     cluster.eventually("Tab completes", function()
-      -- which asks the node, and waits half a second at most
+      -- Completion asks the node, and waits for at most half a second.
       screen:keys "Tab"
       local text = screen:text()
       return text:find "> state.items.deep$" ~= nil, text
@@ -478,7 +477,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:expect "\nn1 leader t%d+ #%d+>$"
   end)
 
-  cluster.it("is where `moonclave cluster` ends, which goes with it", function()
+  cluster.it("is opened by `moonclave cluster`, and stops the cluster when it exits", function()
     local folder = cluster.folder()
     local port, http = cluster.free_port(), cluster.free_port()
     local screen <close> = screens.open({
@@ -499,7 +498,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       text:find("The nodes' logs continue in\n  " .. folder .. "/data/cluster.log\n", 1, true),
       text
     )
-    -- the app's, and the cluster's: the cluster's has the short name
+    -- Both the app and the REPL have an `add`, and the REPL's keeps the short name.
     screen:type 'add{ name = "x", by = 3 }\n'
     screen:expect(
       "\nerror: usage: add takes a server, as in [^;]+; the app's own%s+is "
