@@ -40,7 +40,7 @@ local MISTAKES = [[
 server { listen 127.0.0.1:%d; location / { proxy_pass http://moonclave; } }
 server { listen 127.0.0.1:%d; location / { proxy_pass http://moonclave; proxy_set_header Host $host; } }]]
 
-describe("a load balancer in front of three nodes:", function()
+describe("#extra with a load balancer in front of three nodes,", function()
   local c, folder
   local fronts = {}
 
