@@ -1,6 +1,6 @@
--- Runs a whole app in one process, without a cluster: its api in an API VM, connected to its fsm.
--- Requests and responses are JSON and bytes, as clients see them. `fail_next` plays the failures
--- that a real cluster adds.
+-- Runs a whole app in one process, without a cluster: its api.lua in an API VM, connected to its
+-- fsm.lua. Requests and responses are JSON and bytes, as clients see them. `fail_next` injects the
+-- failures that a real cluster adds.
 local base = require "native.base"
 local fsm = require "native.machine"
 local http = require "native.http"
@@ -18,10 +18,10 @@ function M.new(path, config)
   return app
 end
 
--- The next command or query fails with this code instead of being done.
+-- Makes the next command or query fail with this code instead of being executed.
 function M:fail_next(code) self.failure = code end
 
--- Serves what handlers wait for until there is nothing more.
+-- Executes the commands and queries that handlers wait for, until none is left.
 function M:serve()
   while #self.node.waiting > 0 do
     local request = table.remove(self.node.waiting, 1)
@@ -41,13 +41,13 @@ function M:serve()
   end
 end
 
--- { status, body }
+-- Sends a request, and returns { status, body }.
 function M:pair(line, body)
   local status, text = self:request(line, body)
   return { status, text }
 end
 
--- status, body, headers
+-- Sends a request, and returns the status, the body and the headers.
 function M:request(line, body)
   local exchange = assert(self.node:request(line, body), "no route: " .. line)
   self:serve()

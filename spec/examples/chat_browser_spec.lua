@@ -7,7 +7,7 @@ local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"
 
--- a part of the title, the names and each message of the room that Eve is not in
+-- This text is in the title, the names and each message of the room that Eve is not in.
 local PRIVATE = "hush"
 local c, app, site, ann, bob, eve
 local sockets, browsers = {}, {}
@@ -192,8 +192,8 @@ local function talk_goes_on()
   )
 end
 
--- Kills the leader, then the node that has just done a message of Ann, before she learns that, and
--- then any other node.
+-- Kills the leader, then a node that has just applied a message from Ann but not yet confirmed it
+-- to her, and then any remaining node.
 local function kill_each_node()
   local killed = {}
   local function survive(name)
@@ -214,8 +214,8 @@ local function kill_each_node()
   end
 end
 
--- Ends the talk. Both pages must show the same: each message once, and each person's messages in
--- their order.
+-- Ends the conversation. Both pages must show the same messages: each one once, and each person's
+-- messages in order.
 local function each_message_is_shown_once()
   for _, person in ipairs { ann, bob } do
     person:eval "last = 0"
@@ -329,12 +329,12 @@ describe("the chat example in Chromium #extra", function()
   end)
 
   cluster.it(
-    "loses, doubles and leaks no message while nodes are killed, in a page of a node",
+    "loses, duplicates and leaks no message while nodes are killed, when a node serves the page",
     function() talk_through_kills(origin(c:others(c:leader())[1]), "1") end
   )
 
   cluster.it(
-    "loses, doubles and leaks no message while nodes are killed, in a page of another origin",
+    "loses, duplicates and leaks no message while nodes are killed, from another origin",
     function()
       site.node = origin(c:others(c:leader())[1])
       talk_through_kills(site.origin, "2")
@@ -400,7 +400,7 @@ describe("the chat example in Chromium #extra", function()
     end
   )
 
-  cluster.it("signs people in at an OpenID provider, through a change of its keys", function()
+  cluster.it("signs people in with an OpenID provider, across a key rotation", function()
     site.node = origin "n1"
     local provider <close> =
       oidc.start { audience = "chat", redirect_uris = { site.origin .. "/" } }

@@ -1,5 +1,5 @@
--- examples/chat in the test kit. chat_browser_spec.lua has its page, and seeds_spec.lua runs its
--- sim.lua.
+-- examples/chat in the test kit. chat_browser_spec.lua tests its web page, and seeds_spec.lua runs
+-- its sim.lua.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -14,8 +14,7 @@ local function new_cluster()
   }
 end
 
--- Returns a function that sends this user's commands, and returns the result or the code of the
--- refusal.
+-- Returns a function that sends this user's commands, and returns the result or the error code.
 local function person(c, name)
   local function send(command, arguments)
     local result, err = c:propose(command, arguments or {}, { user = { id = name } })
@@ -36,7 +35,7 @@ describe("the chat example", function()
     end
   )
 
-  it("signs people up and in, and limits guesses", function()
+  it("signs people up and in, and limits password guesses", function()
     local c <close> = new_cluster()
     local function post(path, name, password)
       return c:request { path = path, json = { name = name, password = password } }
@@ -84,7 +83,7 @@ describe("the chat example", function()
     end
   )
 
-  it("limits rooms and members, and gives messages in pages", function()
+  it("limits rooms and members, and returns messages in pages", function()
     local c <close> = new_cluster()
     local ann = person(c, "ann")
     for room = 1, 50 do
@@ -132,7 +131,7 @@ describe("the chat example", function()
     end
   )
 
-  it("forgets people after a year away, and rooms with their last member", function()
+  it("deletes people after a year of absence, and rooms with their last member", function()
     local c <close> = new_cluster()
     local ann, bob = person(c, "ann"), person(c, "bob")
     local function after(days)

@@ -8,8 +8,8 @@ local uv = require "luv"
 
 local GO = "GO111MODULE=off GOPATH=/usr/share/gocode go %s -tags notfastpath rpc.go"
 
--- Passes a request on to `port`, and drops the answer. The client gets `instead`. `dropped` counts
--- answers with 200.
+-- Forwards a request to `port`, and drops the response. The client gets `instead`. `dropped` counts
+-- the responses with status 200.
 local function lossy_proxy(port, instead)
   local server = uv.new_tcp()
   local proxy = setmetatable({ dropped = 0 }, { __close = function() server:close() end })
@@ -50,21 +50,24 @@ describe("clients in other languages #extra", function()
         folder .. "/node_modules"
       )
     )
-    -- slow at first
+    -- The first build is slow.
     cluster.run(
       function() assert.equal("", run(GO:format "build" .. " && go build client.go")) end
     )
   end)
   teardown(function() cluster.remove(folder) end)
 
-  cluster.it("print what the guide shows; one is generated from /v1/openapi.json", function()
-    local someone <close> = reader.new(folder)
-    assert.equal(14, someone:follow "lua/moonclave/guide/clients.md")
-    assert.matches("limit?: number", cluster.read_file(folder .. "/Api.d.ts"), 1, true)
-  end)
+  cluster.it(
+    "print the output shown in the guide, including a client generated from OpenAPI",
+    function()
+      local someone <close> = reader.new(folder)
+      assert.equal(14, someone:follow "lua/moonclave/guide/clients.md")
+      assert.matches("limit?: number", cluster.read_file(folder .. "/Api.d.ts"), 1, true)
+    end
+  )
 
   cluster.it(
-    "send their token, and do a command once although nodes are down and answers get lost",
+    "send their token, and apply a command once although nodes are down and responses are lost",
     function()
       local c <close> = cluster.new { nodes = 1 }
       local file = c.folder .. "/secret"

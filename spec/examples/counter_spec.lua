@@ -1,5 +1,5 @@
--- The smallest example: one file, no api. It is served by the generated routes; here its commands
--- alone are tried.
+-- The smallest example: one file, and no api.lua. Nodes serve it through the generated routes. This
+-- spec tests only its state machine.
 local fsm = require "moonclave.fsm"
 
 describe("the counter example", function()
@@ -11,7 +11,7 @@ describe("the counter example", function()
     assert.truthy(lines < 20)
   end)
 
-  it("counts, each name by itself", function()
+  it("keeps a separate count for each name", function()
     local machine = fsm.new()
     assert.equal(
       "ok",

@@ -4,7 +4,7 @@ local reader = require "support.reader"
 local uv = require "luv"
 
 local function follows(page)
-  cluster.it(page .. " print what it shows", function()
+  cluster.it(page .. " print the output that it shows", function()
     cluster.in_folder(function(folder)
       assert(uv.fs_symlink(uv.cwd() .. "/examples", folder .. "/examples"))
       local someone <close> = reader.new(folder)

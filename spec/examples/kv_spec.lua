@@ -17,7 +17,7 @@ describe("the kv example", function()
     assert.equal(404, (kv:request "GET /kv/greeting"))
   end)
 
-  it("says 404 with a reason for what is not there", function()
+  it("returns 404 with a reason for a missing key", function()
     for _, line in ipairs { "GET /kv/none", "DELETE /kv/none" } do
       local status, body = kv:request(line)
       assert.equal(404, status)
@@ -25,7 +25,7 @@ describe("the kv example", function()
     end
   end)
 
-  it("takes any bytes for a value, none at all too, and any for a key", function()
+  it("accepts any bytes in keys and values, and an empty value", function()
     local bytes = {}
     for byte = 0, 255 do
       bytes[#bytes + 1] = string.char(byte)
@@ -42,7 +42,7 @@ describe("the kv example", function()
     assert.equal(400, (kv:request "GET /kv/a%2"))
   end)
 
-  it("refuses values over the limit, 1 MiB by default, and leaves the old one", function()
+  it("rejects a value over the limit (1 MiB by default), and keeps the old value", function()
     local largest = ("x"):rep(1024 * 1024)
     assert.equal(200, (kv:request("PUT /kv/big", largest)))
     local status, body = kv:request("PUT /kv/big", largest .. "y")
@@ -56,13 +56,13 @@ describe("the kv example", function()
     small:close()
   end)
 
-  it("appends, to nothing too", function()
+  it("appends to a value, and creates a missing key", function()
     assert.equal(200, (kv:request("POST /kv/log/append", "a")))
     assert.same({ 200, '{"revision":3}' }, kv:pair("POST /kv/log/append", "b\0"))
     assert.equal("ab\0", select(2, kv:request "GET /kv/log"))
   end)
 
-  it("compares and sets, and tells the present value when it is another", function()
+  it("compares and sets, and returns the current value on a conflict", function()
     local function cas(json)
       local status, body = kv:request("POST /kv/k/cas", json)
       return status, body
@@ -102,7 +102,7 @@ describe("the kv example", function()
     assert.equal("", select(2, kv:request "GET /kv/k"))
   end)
 
-  it("lists by prefix, in the order of keys, page by page", function()
+  it("lists keys by prefix, in order and in pages", function()
     assert.same({ 200, "[]" }, kv:pair "GET /kv")
     for _, key in ipairs { "b", "a2", "a10", "a1", "c%2F", "B" } do
       kv:request("PUT /kv/" .. key, "v" .. key)
@@ -133,7 +133,7 @@ describe("the kv example", function()
     assert.equal(200, (kv:request "GET /kv?limit=1000000"))
   end)
 
-  it("ends a page of large values early, and goes on after it", function()
+  it("ends a page of large values early, and continues on the next page", function()
     for i = 1, 6 do
       kv:request("PUT /kv/k" .. i, ("x"):rep(1000000))
     end
@@ -150,7 +150,7 @@ describe("the kv example", function()
     assert.same({ 3, "k6" }, { pages, after })
   end)
 
-  it("shows all of it on a page, escaped", function()
+  it("shows all items on an HTML page, escaped", function()
     kv:request("PUT /kv/%3Cscript%3E", "<b>\"&'</b>")
     kv:request("PUT /kv/bytes", "\xff\xfe")
     kv:request("PUT /kv/long", ("é"):rep(300))
@@ -172,7 +172,7 @@ describe("the kv example", function()
     assert.truthy(utf8.len(body))
   end)
 
-  it("serves the seed's routes", function()
+  it("serves POST /store and DELETE /delete", function()
     assert.same({ 200, '{"revision":2}' }, kv:pair("POST /store", '{"key":"a","value":"1"}'))
     assert.equal("1", select(2, kv:request "GET /kv/a"))
     assert.equal(200, (kv:request("DELETE /delete", '{"key":"a"}')))
@@ -191,37 +191,34 @@ describe("the kv example", function()
     assert.equal(404, (kv:request("DELETE /delete", '{"key":"none"}')))
   end)
 
-  it(
-    "tells what is certain: 503 was not done, 504 is unknown, and of 507 the code says it",
-    function()
-      for code, expected in pairs {
-        not_leader = 503,
-        unavailable = 503,
-        shutting_down = 503,
-        disk_full = 507,
-        overloaded = 429,
-        timeout = 504,
-        commit_unknown = 507,
+  it("maps each cluster error to its HTTP status, and includes the error code", function()
+    for code, expected in pairs {
+      not_leader = 503,
+      unavailable = 503,
+      shutting_down = 503,
+      disk_full = 507,
+      overloaded = 429,
+      timeout = 504,
+      commit_unknown = 507,
+    } do
+      for _, line in ipairs {
+        "PUT /kv/k",
+        "GET /kv/k",
+        "DELETE /kv/k",
+        "POST /kv/k/append",
+        "GET /kv",
+        "GET /inspect",
       } do
-        for _, line in ipairs {
-          "PUT /kv/k",
-          "GET /kv/k",
-          "DELETE /kv/k",
-          "POST /kv/k/append",
-          "GET /kv",
-          "GET /inspect",
-        } do
-          kv:fail_next(code)
-          local status, body = kv:request(line, "v")
-          assert.equal(expected, status, line)
-          assert.truthy(body:find('"code":"' .. code .. '"', 1, true), body)
-        end
+        kv:fail_next(code)
+        local status, body = kv:request(line, "v")
+        assert.equal(expected, status, line)
+        assert.truthy(body:find('"code":"' .. code .. '"', 1, true), body)
       end
-      assert.equal(404, (kv:request "GET /kv/k"))
     end
-  )
+    assert.equal(404, (kv:request "GET /kv/k"))
+  end)
 
-  it("reads linearizably, or as the client asks", function()
+  it("reads linearizably unless the client requests stale reads", function()
     kv:request "GET /kv/k"
     assert.equal("linearizable", kv.consistency)
     for _, line in ipairs { "GET /kv/k", "GET /kv", "GET /inspect" } do
@@ -232,7 +229,7 @@ describe("the kv example", function()
     end
   end)
 
-  it("gives the same state for the same commands, whatever way they came", function()
+  it("has the same hash for the same state, whichever commands produced it", function()
     local other = app_of.new "examples/kv"
     kv:request("PUT /kv/a", "1")
     kv:request("POST /kv/a/append", "2")
@@ -247,7 +244,7 @@ describe("the kv example", function()
   end)
 
   it(
-    "can be followed by the second version of its README, which takes every item along",
+    "can be upgraded to the second version in its README, which migrates every item",
     function()
       local fsm = require "moonclave.fsm"
       local block = shell.read "examples/kv/README.md":match "```lua\n(local fsm = .-)```"

@@ -1,4 +1,4 @@
--- What the Markdown files refer to must exist: files, headings, commands and flags.
+-- Every file, heading, command and flag that the Markdown files refer to must exist.
 local commands = require "moonclave.cli.shell.commands"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -32,7 +32,7 @@ local function check_commands(file, text, wrong)
   for name, rest in
     text:gsub("(`moonclave %l+)\n(%l)", "%1 %2"):gmatch "`moonclave%s(%l+)([^`\n#|&;]*)"
   do
-    -- a node runs `moonclave worker` by itself
+    -- A node starts `moonclave worker` by itself, so the command is not in the table.
     local command = name == "worker" and {} or commands.load(name)
     local subcommand = command and command.subcommands and rest:match "^ (%l[%l-]*)"
     if subcommand then
@@ -57,13 +57,16 @@ describe("the messages, help texts and comments in the source", function()
       "find src lua examples -type f | grep -E '[.]([ch]|lua|js)$' | grep -v node_modules"
     )
     for _, file in ipairs(shell.lines(files)) do
-      -- a string that goes on
+      -- Join strings that continue on the next line.
       local text = shell
         .read(file)
         :gsub('"%s*\n%s*"', "")
         :gsub('"%s*%.%.%s*"', "")
-        -- a comment or an example that goes on
-        :gsub("\n %* ", "\n")
+        -- Join comments and examples that continue on the next line.
+        :gsub(
+          "\n %* ",
+          "\n"
+        )
         :gsub("\n *%-%- ", "\n")
         :gsub("\\\n", "")
       if file:find "^lua/moonclave/cli/" then
@@ -112,7 +115,7 @@ describe("the Markdown files", function()
   end)
 
   it(
-    "begin with a README of at most 150 lines",
+    "include a top-level README of at most 150 lines",
     function() assert.is_true(select(2, shell.read "README.md":gsub("\n", "")) <= 150) end
   )
 end)

@@ -15,12 +15,12 @@ describe("the commands of", function()
     end
   )
 
-  cluster.it("the page on installing print the version that it describes", function()
+  cluster.it("the installation guide print the version that it describes", function()
     local someone <close> = reader.new(uv.cwd())
     assert.equal(1, someone:follow "lua/moonclave/guide/install.md")
   end)
 
-  cluster.it("the README of chat print what it shows", function()
+  cluster.it("the README of chat print the output that it shows", function()
     local someone <close> = reader.new(uv.cwd())
     local _ <close> = setmetatable({}, { __close = function() uv.os_unsetenv "LOGIN_KEY" end })
     uv.os_setenv("LOGIN_KEY", select(2, cluster.moonclave "secret"))
@@ -38,7 +38,7 @@ describe("the commands of", function()
   )
 
   cluster.it(
-    "the page on modules call two of them over HTTP and at the prompt, and deploy a third",
+    "the page on modules call two modules over HTTP and in the REPL, and deploy a third",
     function()
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
@@ -58,7 +58,7 @@ describe("the commands of", function()
     "mailer",
     "redis",
   } do
-    cluster.it(("the README of %s print what it shows"):format(name), function()
+    cluster.it(("the README of %s print the output that it shows"):format(name), function()
       local someone <close> = reader.new(uv.cwd())
       assert.is_true(someone:follow(("examples/%s/README.md"):format(name)) > 2)
     end)

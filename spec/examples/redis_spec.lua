@@ -1,5 +1,5 @@
--- examples/redis beside a real Redis; and what a comparison cannot show: expiry, scans under
--- change, waiting, costs.
+-- Compares examples/redis with a real Redis, and tests the behaviour that a comparison cannot show:
+-- expiry, scans during changes, blocking commands and costs.
 package.path = "scripts/verify/?.lua;" .. package.path
 
 local base = require "native.base"
@@ -19,36 +19,39 @@ local function words(line)
   return list
 end
 
-describe("beside a real Redis, examples/redis", function()
-  cluster.it("answers generated requests alike, and differs as COMMANDS.md says", function()
-    local pair <close> = pair_support.start()
-    for seed = 1, 28 do
-      assert.is_nil((select(2, compare.round(pair, seed, {}))))
-    end
-    assert.is_nil(
-      (
-        select(
-          2,
-          compare.replies(pair, { -- what only longer runs come upon
-            words "BITFIELD bits OVERFLOW SAT SET i8 0 -9223372036854775808 GET i8 0",
-            words "SET vast 7e4900",
-            words "INCRBYFLOAT vast 1",
-            { "EVAL", "return redis.call('INCRBYFLOAT', 'vast', '1e308')", "0" },
-          })
+describe("compared with a real Redis, examples/redis", function()
+  cluster.it(
+    "gives the same replies to generated requests, except as COMMANDS.md lists",
+    function()
+      local pair <close> = pair_support.start()
+      for seed = 1, 28 do
+        assert.is_nil((select(2, compare.round(pair, seed, {}))))
+      end
+      assert.is_nil(
+        (
+          select(
+            2,
+            compare.replies(pair, { -- what only longer runs come upon
+              words "BITFIELD bits OVERFLOW SAT SET i8 0 -9223372036854775808 GET i8 0",
+              words "SET vast 7e4900",
+              words "INCRBYFLOAT vast 1",
+              { "EVAL", "return redis.call('INCRBYFLOAT', 'vast', '1e308')", "0" },
+            })
+          )
         )
       )
-    )
-    local function without_counts(text)
-      return (text:gsub("| %d* |", "|"):gsub("Last run.-\n", ""))
+      local function without_counts(text)
+        return (text:gsub("| %d* |", "|"):gsub("Last run.-\n", ""))
+      end
+      assert.equal(
+        without_counts(cluster.read_file "examples/redis/COMMANDS.md"),
+        without_counts((report(pair, {})))
+      )
     end
-    assert.equal(
-      without_counts(cluster.read_file "examples/redis/COMMANDS.md"),
-      without_counts((report(pair, {})))
-    )
-  end)
+  )
 
   cluster.it(
-    "keeps what a transaction has changed about the connection, unless it was not done",
+    "keeps a transaction's changes to the connection, unless it was aborted",
     function()
       local pair <close> = pair_support.start()
       local requests = {}
@@ -63,7 +66,7 @@ describe("beside a real Redis, examples/redis", function()
     end
   )
 
-  cluster.it("has the same ranges by name if the scores differ", function()
+  cluster.it("returns the same lexicographic ranges when the scores differ", function()
     local pair <close> = pair_support.start()
     local replies, difference = compare.replies(pair, {
       words "ZADD z 1 a 2 b 3 c 4 d",
@@ -76,7 +79,7 @@ describe("beside a real Redis, examples/redis", function()
     assert.same({ "a", "b", "c", "d" }, replies[2].value)
   end)
 
-  cluster.it("trims long streams by the same nodes", function()
+  cluster.it("trims long streams at the same node boundaries", function()
     local pair <close> = pair_support.start()
     local requests, id = {}, 0
     local function ask(format, ...) requests[#requests + 1] = words(format:format(...)) end
@@ -96,7 +99,7 @@ describe("beside a real Redis, examples/redis", function()
     assert.is_nil((select(2, compare.replies(pair, requests))))
   end)
 
-  it("is judged strictly, also where replies may differ", function()
+  it("is compared strictly, even for replies that may legitimately differ", function()
     local function agrees(line, theirs, ours)
       local function replies(bytes)
         bytes = bytes:gsub(" ", "\r\n") .. "\r\n"
@@ -160,7 +163,7 @@ describe("beside a real Redis, examples/redis", function()
   end)
 end)
 
-describe("in one machine, examples/redis", function()
+describe("in a single state machine, examples/redis", function()
   local machine, now
 
   local function apply(name, args)
@@ -184,7 +187,7 @@ describe("in one machine, examples/redis", function()
     assert.equal("ok", machine:load(fsm.bundle "examples/redis", {}, { time = now }))
   end)
 
-  it("ends keys at their time, whatever has changed or moved them", function()
+  it("expires keys on time, however they were changed or moved", function()
     for _, line in ipairs {
       "SET n 1 PX 100",
       "INCR n",
@@ -213,7 +216,7 @@ describe("in one machine, examples/redis", function()
   end)
 
   it(
-    "finds, watches, expires and consumes keys when it is full, and takes no more data",
+    "still scans, watches, expires and consumes keys when full, but accepts no more data",
     function()
       machine = fsm.new { state_bytes_max = 200000 }
       assert.equal("ok", machine:load(fsm.bundle "examples/redis", {}, { time = now }))
@@ -270,25 +273,28 @@ describe("in one machine, examples/redis", function()
     end
   )
 
-  it("fails a transaction whose key has expired, and leaves no mark behind", function()
-    local function exec(tokens)
-      return (apply("EXEC", { tokens = tokens, requests = { { "PING" } } }))
+  it(
+    "aborts a transaction whose watched key has expired, and leaves no state behind",
+    function()
+      local function exec(tokens)
+        return (apply("EXEC", { tokens = tokens, requests = { { "PING" } } }))
+      end
+      call "SET k 1 PX 100"
+      call "DEL k"
+      local bytes = machine:bytes()
+      call "SET k 1 PX 100"
+      local tokens = call "WATCH k other"
+      assert.same({ { ok = "PONG" } }, exec(tokens))
+      now = 1100
+      assert.same({ none = true }, exec(tokens))
+      now = now + 3600 * 1000
+      call "PING"
+      assert.equal(bytes, machine:bytes())
     end
-    call "SET k 1 PX 100"
-    call "DEL k"
-    local bytes = machine:bytes()
-    call "SET k 1 PX 100"
-    local tokens = call "WATCH k other"
-    assert.same({ { ok = "PONG" } }, exec(tokens))
-    now = 1100
-    assert.same({ none = true }, exec(tokens))
-    now = now + 3600 * 1000
-    call "PING"
-    assert.equal(bytes, machine:bytes())
-  end)
+  )
 
   it(
-    "fails a transaction whose WATCH a restore has taken back, though the key is watched again",
+    "aborts a transaction whose WATCH was lost in a restore, even if the key is watched again",
     function()
       call "SET k 1"
       local tokens = call "WATCH k"
@@ -303,7 +309,7 @@ describe("in one machine, examples/redis", function()
   )
 
   it(
-    "begins a scan again whose cursor a restore has taken back, though another scan is under way",
+    "restarts a scan whose cursor was lost in a restore, even if another scan is running",
     function()
       call "MSET a 1 b 1 c 1"
       local cursor = call "SCAN 0 COUNT 1"[1]
@@ -318,7 +324,7 @@ describe("in one machine, examples/redis", function()
     end
   )
 
-  it("scans each name that stays, once, while others come and go", function()
+  it("scans each remaining name exactly once while others are added and removed", function()
     for scan, change in pairs {
       ["SCAN"] = { "SET %s 1", "DEL %s" },
       ["HSCAN h"] = { "HSET h %s 1", "HDEL h %s" },
@@ -348,25 +354,28 @@ describe("in one machine, examples/redis", function()
     end
   end)
 
-  it("scans a value with long texts in pages that fit a reply, whatever COUNT says", function()
-    local long = ("x"):rep(200000)
-    for i = 1, 100 do
-      apply("HSET", { "values", "f" .. i, long })
-      apply("HSET", { "fields", i .. long, "v" })
-      apply("ZADD", { "members", "1", i .. long })
-      apply("SADD", { "set", i .. long })
+  it(
+    "scans a value with long strings in pages that fit a reply, regardless of COUNT",
+    function()
+      local long = ("x"):rep(200000)
+      for i = 1, 100 do
+        apply("HSET", { "values", "f" .. i, long })
+        apply("HSET", { "fields", i .. long, "v" })
+        apply("ZADD", { "members", "1", i .. long })
+        apply("SADD", { "set", i .. long })
+      end
+      for _, scan in ipairs { "HSCAN values", "HSCAN fields", "ZSCAN members", "SSCAN set" } do
+        local width = scan:find "^S" and 1 or 2
+        assert.equal(width, #call("%s 0 COUNT 1", scan)[2])
+        local cursor, found = "0", 0
+        repeat
+          local page = call("%s %s COUNT 1000", scan, cursor)
+          cursor, found = page[1], found + #page[2] // width
+        until cursor == "0"
+        assert.equal(100, found)
+      end
     end
-    for _, scan in ipairs { "HSCAN values", "HSCAN fields", "ZSCAN members", "SSCAN set" } do
-      local width = scan:find "^S" and 1 or 2
-      assert.equal(width, #call("%s 0 COUNT 1", scan)[2])
-      local cursor, found = "0", 0
-      repeat
-        local page = call("%s %s COUNT 1000", scan, cursor)
-        cursor, found = page[1], found + #page[2] // width
-      until cursor == "0"
-      assert.equal(100, found)
-    end
-  end)
+  )
 
   it("repeats no name of a value that becomes small during a scan", function()
     call("HSET h a %s b 2 c 3", ("x"):rep(65))
@@ -375,8 +384,8 @@ describe("in one machine, examples/redis", function()
     assert.same({ "0", { "c", "3" } }, call("HSCAN h %s", cursor))
   end)
 
-  describe("gives back what a waiting client has not collected:", function()
-    -- A call as the Redis port makes it.
+  describe("returns items that a blocked client has not collected", function()
+    -- Makes a call in the same way as the Redis port.
     local function attempt(name, args)
       return base.unpack(apply("$redis", { 0, { name, false, 0, args } }):sub(2))
     end
@@ -395,7 +404,7 @@ describe("in one machine, examples/redis", function()
     end
 
     it(
-      "at once if the client leaves, with the key's time to live, and to the next in the queue",
+      "at once if the client leaves, with the key's TTL, or passes them to the next waiter",
       function()
         local first, second = wait "BLMPOP 0 1 w RIGHT COUNT 2", wait "BZPOPMIN z 0"
         apply(
@@ -411,7 +420,7 @@ describe("in one machine, examples/redis", function()
       end
     )
 
-    it("along a chain of moves, and into the database that has the keys now", function()
+    it("along a chain of moves, into the database that now has the keys", function()
       wait "BLMOVE a b LEFT RIGHT 0"
       wait "BLMOVE b c LEFT RIGHT 0"
       call "RPUSH a 1 2"
@@ -424,7 +433,7 @@ describe("in one machine, examples/redis", function()
     end)
 
     it(
-      "but not what was flushed, moved on or claimed; a slow node still gets that reply",
+      "unless they were flushed, consumed or claimed, and a slow node still gets its reply",
       function()
         wait "BLPOP flushed 0"
         call "RPUSH flushed 1"
@@ -453,7 +462,7 @@ describe("in one machine, examples/redis", function()
       end
     )
 
-    it("and keeps nothing of a waiter that has ended in any way", function()
+    it("and keeps no state for a waiter, however the wait has ended", function()
       local function play()
         call "XGROUP CREATE s g 0 MKSTREAM"
         call "PEXPIRE s 10"
@@ -473,23 +482,29 @@ describe("in one machine, examples/redis", function()
     end)
   end)
 
-  it("waits for what follows the id that $ had at first, and for a group to end", function()
-    call "XADD s 5 f 1"
-    call "XGROUP CREATE s g $"
-    local read, in_group =
-      call "XREAD BLOCK 9 STREAMS s $", call "XREADGROUP GROUP g ann BLOCK 9 STREAMS s >"
-    assert.same(
-      { false, false },
-      { apply(read.block, read.arguments), (apply(in_group.block, in_group.arguments)) }
-    )
-    call "XGROUP DESTROY s g"
-    assert.is_true((apply(in_group.block, in_group.arguments)))
-    call "XADD s 6 f 2"
-    assert.is_true((apply(read.block, read.arguments)))
-    assert.same({ keyed = { "s", { { "6-0", { "f", "2" } } } } }, (apply("XREAD", read.retry)))
-  end)
+  it(
+    "wakes XREAD for entries after the original $, and XREADGROUP if its group is destroyed",
+    function()
+      call "XADD s 5 f 1"
+      call "XGROUP CREATE s g $"
+      local read, in_group =
+        call "XREAD BLOCK 9 STREAMS s $", call "XREADGROUP GROUP g ann BLOCK 9 STREAMS s >"
+      assert.same(
+        { false, false },
+        { apply(read.block, read.arguments), (apply(in_group.block, in_group.arguments)) }
+      )
+      call "XGROUP DESTROY s g"
+      assert.is_true((apply(in_group.block, in_group.arguments)))
+      call "XADD s 6 f 2"
+      assert.is_true((apply(read.block, read.arguments)))
+      assert.same(
+        { keyed = { "s", { { "6-0", { "f", "2" } } } } },
+        (apply("XREAD", read.retry))
+      )
+    end
+  )
 
-  it("takes few steps for one item of a large value", function()
+  it("needs few steps to access one item of a large value", function()
     machine:configure { command_steps_max = 4000, query_steps_max = 4000 }
     for i = 1, 6000 do
       for _, line in ipairs {
@@ -526,7 +541,7 @@ describe("in one machine, examples/redis", function()
     assert.error_matches(function() call "LRANGE l 0 -1" end, "_steps_max")
   end)
 
-  it("refuses arguments that are not strings, also within a transaction", function()
+  it("rejects arguments that are not strings, even within a transaction", function()
     for _, request in ipairs {
       { "SET", { "k", 1 } },
       { "SET", { "k" } },

@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local machines = require "script.fsm.support"
 local uv = require "luv"
 
-describe("the scheduler's cron lines", function()
+describe("a cron expression of the scheduler", function()
   local next_time = require "moonclave.scheduler.cron"
   local FRIDAY_NOON = 1798200000000 -- 25 December 2026
 
@@ -20,14 +20,14 @@ describe("the scheduler's cron lines", function()
     ["0 0 */2 * 1"] = "Mon 2027-01-11 00:00:00",
   } do
     it(
-      line,
+      ("%q next matches on %s"):format(line, expected),
       function()
         assert.equal(expected, os.date("!%a %F %T", next_time(line, FRIDAY_NOON) // 1000))
       end
     )
   end
 
-  it("know the first of each month for 200 years", function()
+  it("finds the first of each month for 200 years", function()
     local time = 0
     for month = 1, 2400 do
       time = next_time("0 0 1 * *", time)
@@ -38,7 +38,7 @@ describe("the scheduler's cron lines", function()
     end
   end)
 
-  it("are refused if they name no time", function()
+  it("is rejected if it is malformed or never matches", function()
     for _, line in ipairs {
       "",
       "60 * * * *",
@@ -73,7 +73,7 @@ describe("the scheduler", function()
   end
 
   it(
-    "runs only the commands that it may, and goes on after one has refused or exceeded a limit",
+    "runs only permitted commands, and continues after one is rejected or exceeds a limit",
     function()
       local machine = machines.machine(
         app '{ commands = { "work" } }',
@@ -121,7 +121,7 @@ describe("the scheduler", function()
     end
   )
 
-  it("keeps clients from its own commands, although the app has no api.lua", function()
+  it("denies clients its internal commands, although the app has no api.lua", function()
     local c <close> = require "moonclave.sim".cluster { app = "examples/scheduler" }
     assert.equal(
       200,
@@ -133,7 +133,7 @@ describe("the scheduler", function()
     )
   end)
 
-  cluster.it("repeats a call that failed, and goes on under the next leader", function()
+  cluster.it("retries a failed webhook, and continues under the next leader", function()
     local server, times = uv.new_tcp(), {}
     local _ <close> = setmetatable({}, { __close = function() server:close() end })
     assert(server:bind("127.0.0.1", 0))

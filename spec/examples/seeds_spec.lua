@@ -73,7 +73,7 @@ describe("under the simulator's faults", function()
     "mailer",
     "redis",
   } do
-    it(app .. " is sound", function()
+    it(app .. " passes `sim` and `check`", function()
       sim.check("examples/" .. app, { seeds = app == "redis" and 2 or 5 })
       local code, findings = shell.moonclave { "check", "examples/" .. app, "--entries=500" }
       assert.equal(0, code, findings)

@@ -1,4 +1,5 @@
--- What locks, bank, leaderboard, queue and mailer promise, in simulated clusters on virtual time.
+-- The guarantees of the locks, bank, leaderboard, queue and mailer examples, tested in simulated
+-- clusters with virtual time.
 local machines = require "script.fsm.support"
 local read_file = require "support.cluster".read_file
 local sim = require "moonclave.sim"
@@ -7,7 +8,7 @@ local function refusal(_, err) return err and err.code end
 
 describe("the locks example", function()
   it(
-    "renews a lease, frees it at its end under another leader, and then gives a higher token",
+    "renews a lock's lease, expires it under another leader, and then issues a higher token",
     function()
       local c <close> = sim.cluster { app = "examples/locks" }
       local function acquire(owner)
@@ -30,7 +31,7 @@ describe("the locks example", function()
     end
   )
 
-  it("gives a higher token to each lease of one log entry", function()
+  it("issues increasing tokens to locks acquired within one log entry", function()
     local machine = machines.machine(read_file "examples/locks/fsm.lua")
     local function run(name, owner)
       return select(2, machine:apply({ index = 2 }, name, { name = "a", owner = owner }))
@@ -43,7 +44,7 @@ end)
 
 describe("the bank example", function()
   it(
-    "refuses what would make or lose money, and keeps the statements of similar names apart",
+    "rejects commands that would create or lose money, and separates similar account names",
     function()
       local c <close> = sim.cluster { app = "examples/bank" }
       local function transfer(to, amount)

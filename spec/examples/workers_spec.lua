@@ -3,8 +3,8 @@ local cluster = require "support.cluster"
 local shop = require "support.shop"
 
 describe("the workers in Lua, Python and Node #extra", function()
-  cluster.it("each charge, refund and retry, and go on when their node is killed", function()
-    -- without the actions of api.lua
+  cluster.it("each charge, refund and retry, and continue when their node is killed", function()
+    -- The app is started without api.lua, so that only the external workers run actions.
     local c <close> = cluster.new { app = "examples/orders/fsm.lua" }
     local s <close> = shop.open(c)
     local placed = 0

@@ -1,4 +1,5 @@
--- The policy example, in the VM that a leader runs it in; and its few commands.
+-- The example of a membership policy, in the VM in which a leader runs it. The last spec covers the
+-- example's few commands.
 local base = require "native.base"
 local fsm = require "moonclave.fsm"
 local merged = require "support.merged"
@@ -7,39 +8,33 @@ local policyvm = require "native.policyvm"
 local NOON, NIGHT = 12 * 3600.0, 3 * 3600.0
 
 local function server(id, zone, more)
-  local one = merged(
-    {
-      id = id,
-      role = "voter",
-      address = "127.0.0.1:5001",
-      healthy = true,
-      lag = 0,
-      leader = false,
-      priority = 0,
-      promotable = false,
-      silent_for = 0.0,
-      stable_for = 100.0,
-      labels = { zone = zone },
-    },
-    more
-  )
+  local one = merged({
+    id = id,
+    role = "voter",
+    address = "127.0.0.1:5001",
+    healthy = true,
+    lag = 0,
+    leader = false,
+    priority = 0,
+    promotable = false,
+    silent_for = 0.0,
+    stable_for = 100.0,
+    labels = { zone = zone },
+  }, more)
   one.labels = base.object(one.labels)
   return one
 end
 
 local function decided(servers, more)
-  local view = merged(
-    {
-      leader = servers[1].id,
-      quorum = 2,
-      servers = servers,
-      term = 1,
-      time = NOON,
-      tolerance = 1,
-      settings = { dead_after = 1000.0, stable_for = 10.0, lag_max = 1000, voters_min = 3 },
-    },
-    more
-  )
+  local view = merged({
+    leader = servers[1].id,
+    quorum = 2,
+    servers = servers,
+    term = 1,
+    time = NOON,
+    tolerance = 1,
+    settings = { dead_after = 1000.0, stable_for = 10.0, lag_max = 1000, voters_min = 3 },
+  }, more)
   local vm = policyvm.new()
   assert(vm:load(assert(fsm.bundle "examples/zones")))
   local words = {}
@@ -60,11 +55,11 @@ end
 
 describe("the zones example", function()
   it(
-    "is a sound policy",
+    "is a valid policy",
     function() assert(policyvm.check(assert(fsm.bundle "examples/zones"))) end
   )
 
-  it("lets in whom it knows the zone of, up to nine", function()
+  it("admits only servers with a zone label, up to nine", function()
     assert.are.equal(
       "refuse it has no zone: start it with --label zone=NAME",
       decided(three(1), { server = server("n4", nil) })
@@ -80,10 +75,10 @@ describe("the zones example", function()
     )
   end)
 
-  it("promotes by the default's rules, and replicas never", function()
+  it("promotes learners by the default rules, but never replicas", function()
     local learner = { role = "learner", promotable = true }
     assert.are.equal("promote n4", decided(three(1, { server("n4", "d", learner) })))
-    -- zone a would hold the quorum
+    -- Zone a would hold a quorum by itself.
     assert.are.equal("", decided(three(1, { server("n4", "a", learner) })))
     learner.labels = { zone = "d", role = "replica" }
     local replica = server("n4", "d", learner)
@@ -92,13 +87,13 @@ describe("the zones example", function()
     assert.are.equal("promote n5", decided(three(1, { replica, other })))
   end)
 
-  it("removes the dead by day", function()
+  it("evicts dead servers only during the day", function()
     local dead = server("n4", "d", { healthy = false, silent_for = 2000.0, stable_for = 0.0 })
     assert.are.equal("evict n4", decided(three(1, { dead })))
     assert.are.equal("", decided(three(1, { dead }), { time = NIGHT }))
   end)
 
-  it("wants the leader in zone a", function()
+  it("prefers a leader in zone a", function()
     assert.are.equal("", decided(three(1)))
     assert.are.equal("leader n1", decided(three(2)))
     local servers = three(2)
@@ -106,7 +101,7 @@ describe("the zones example", function()
     assert.are.equal("", decided(servers))
   end)
 
-  it("keeps settings", function()
+  it("stores settings with its commands", function()
     local machine = fsm.new()
     assert.equal(
       "ok",

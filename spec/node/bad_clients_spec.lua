@@ -1,12 +1,11 @@
--- Bad clients: bytes that are not a request, requests that are too much, clients that do nothing.
--- Each
--- gets one clear answer or a closed connection, and the node keeps running.
+-- Misbehaving clients: bytes that are not a request, requests that are too large, and idle clients.
+-- Each gets one clear response or a closed connection, and the node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
 
--- Sends bytes to a port and reads until the other side closes, or for `limit_ms`. Returns what
--- came, and whether it was closed.
+-- Sends bytes to a port, and reads until the other side closes or `limit_ms` has passed. Returns
+-- the bytes received, and whether the connection was closed.
 local function talk(port, bytes, limit_ms)
   local answer, closed = {}, false
   cluster.await(function(resume)
@@ -47,8 +46,8 @@ local function alone(flags, body)
   end)
 end
 
-describe("the node's address", function()
-  it("closes a client that speaks an unknown protocol, and says so in the log", function()
+describe("a node's RPC port", function()
+  it("disconnects a client that speaks an unknown protocol, and logs that", function()
     alone({}, function(c, node)
       for _, bytes in ipairs {
         "GET / HTTP/1.1\r\n\r\n",
@@ -67,33 +66,30 @@ describe("the node's address", function()
     end)
   end)
 
-  it(
-    "closes msgpack-RPC that announces gigabytes in five bytes, before it reserves them",
-    function()
-      alone({}, function(c, node)
-        local before = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
-        for _, bomb in ipairs {
-          "\x94\x00\x01\xdb\xff\xff\xff\xff",
-          "\x94\x00\x01\xa3put\xdd\xff\xff\xff\xff",
-          "\x94\x00\x01\xa3put\xdf\xff\xff\xff\xff",
-          "\x94\x00\x01\xa3put\x91\xc6\xff\xff\xff\xff",
-          "\x94\x00\x01\xa3put" .. ("\x91"):rep(100),
-          "\x94\xc1",
-          "\x93\x05\x01\x01",
-        } do
-          local _, closed = talk(node.port, bomb)
-          assert.is_true(closed, ("%q"):format(bomb))
-        end
-        local after = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
-        assert.is_true(
-          after - before < 16 * 1024 * 1024,
-          ("grew from %d to %d"):format(before, after)
-        )
-      end)
-    end
-  )
+  it("disconnects a client that announces gigabytes, without allocating them", function()
+    alone({}, function(c, node)
+      local before = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
+      for _, bomb in ipairs {
+        "\x94\x00\x01\xdb\xff\xff\xff\xff",
+        "\x94\x00\x01\xa3put\xdd\xff\xff\xff\xff",
+        "\x94\x00\x01\xa3put\xdf\xff\xff\xff\xff",
+        "\x94\x00\x01\xa3put\x91\xc6\xff\xff\xff\xff",
+        "\x94\x00\x01\xa3put" .. ("\x91"):rep(100),
+        "\x94\xc1",
+        "\x93\x05\x01\x01",
+      } do
+        local _, closed = talk(node.port, bomb)
+        assert.is_true(closed, ("%q"):format(bomb))
+      end
+      local after = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
+      assert.is_true(
+        after - before < 16 * 1024 * 1024,
+        ("grew from %d to %d"):format(before, after)
+      )
+    end)
+  end)
 
-  it("closes a node that garbles its frames, or speaks before it has said who it is", function()
+  it("disconnects a peer that sends malformed frames, or frames before its hello", function()
     alone({}, function(c, node)
       local vote = ("<I4BBI2I8"):pack(1, 1, 0, 0, 12345) .. "\x90"
       for _, bytes in ipairs {
@@ -136,7 +132,7 @@ describe("the node's address", function()
     end)
   end)
 
-  it("answers pipelined requests, each once, by its id", function()
+  it("answers each pipelined request under its id", function()
     alone({}, function(_, node)
       local requests = {}
       for id = 1, 100 do
@@ -162,7 +158,7 @@ describe("the node's address", function()
 end)
 
 describe("the HTTP port", function()
-  it("answers 400 to what is not HTTP, and closes", function()
+  it("answers 400 to input that is not HTTP, and closes the connection", function()
     alone({}, function(_, node)
       local length = "PUT / HTTP/1.1\r\ncontent-length: x\r\n\r\n"
       for _, bytes in ipairs { "hello\r\n\r\n", "\x94\x00\x01\xa3put\x90", length } do
@@ -172,52 +168,45 @@ describe("the HTTP port", function()
     end)
   end)
 
-  it(
-    "answers 413 and 431 to what is larger than the limits, also while it is still being sent",
-    function()
-      alone({ "--http-body-bytes-max=10000", "--http-head-bytes-max=2000" }, function(_, node)
-        local head = "PUT /kv/a HTTP/1.1\r\ncontent-length: 5000000\r\n\r\n"
-        local answer, closed = talk(node.http_port, { head, ("x"):rep(5000000) })
-        assert.are.same({ "HTTP/1.1 413", true }, { answer:sub(1, 12), closed })
-        local chunks = ("1000\r\n" .. ("y"):rep(4096) .. "\r\n"):rep(4)
-        local chunked = "PUT /kv/a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n" .. chunks
-        assert.are.equal("HTTP/1.1 413", talk(node.http_port, chunked):sub(1, 12))
-        answer =
-          talk(node.http_port, "GET / HTTP/1.1\r\nlong: " .. ("z"):rep(3000) .. "\r\n\r\n")
-        assert.are.equal("HTTP/1.1 431", answer:sub(1, 12))
-      end)
-    end
-  )
+  it("answers 413 or 431 to an oversized request, even while it is still being sent", function()
+    alone({ "--http-body-bytes-max=10000", "--http-head-bytes-max=2000" }, function(_, node)
+      local head = "PUT /kv/a HTTP/1.1\r\ncontent-length: 5000000\r\n\r\n"
+      local answer, closed = talk(node.http_port, { head, ("x"):rep(5000000) })
+      assert.are.same({ "HTTP/1.1 413", true }, { answer:sub(1, 12), closed })
+      local chunks = ("1000\r\n" .. ("y"):rep(4096) .. "\r\n"):rep(4)
+      local chunked = "PUT /kv/a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n" .. chunks
+      assert.are.equal("HTTP/1.1 413", talk(node.http_port, chunked):sub(1, 12))
+      answer = talk(node.http_port, "GET / HTTP/1.1\r\nlong: " .. ("z"):rep(3000) .. "\r\n\r\n")
+      assert.are.equal("HTTP/1.1 431", answer:sub(1, 12))
+    end)
+  end)
 
-  it(
-    "answers in JSON what is wrong with a request: the body, the path, the method, the options",
-    function()
-      alone({}, function(c)
-        local cases = {
-          { "POST", "/v1/command/put", "{", 400, "line 1" },
-          { "POST", "/v1/command/put", "[1,2", 400, "bad_request" },
-          { "POST", "/v1/command/put", '{"key":' .. ("["):rep(200), 400, "bad_request" },
-          { "POST", "/v1/command/absent", "{}", 404, "no_such_command" },
-          { "POST", "/v1/command/%zz", "{}", 400, "bad_request" },
-          { "GET", "/v1/command/put", nil, 405, "POST" },
-          { "DELETE", "/v1/status", nil, 405, "GET" },
-          { "GET", "/v1/query/get?key=a&consistency=sometimes", nil, 400, "linearizable" },
-          { "GET", "/v1/query/get?key=a&timeout=-1", nil, 400, "timeout" },
-          { "GET", "/v1/query/absent", nil, 404, "no_such_command" },
-          { "GET", "/v1/nothing", nil, 404, "not_found" },
-        }
-        for _, case in ipairs(cases) do
-          local answer = assert(c:http("n1", case[1], case[2], case[3]))
-          local shown = { answer.status, answer.headers["content-type"] }
-          assert.are.same({ case[4], "application/json" }, shown, answer.body)
-          assert.is_truthy(answer.body:find(case[5], 1, true), answer.body)
-        end
-        assert.are.equal("POST", assert(c:http("n1", "GET", "/v1/command/put")).headers.allow)
-      end)
-    end
-  )
+  it("explains an invalid body, path, method or option in JSON", function()
+    alone({}, function(c)
+      local cases = {
+        { "POST", "/v1/command/put", "{", 400, "line 1" },
+        { "POST", "/v1/command/put", "[1,2", 400, "bad_request" },
+        { "POST", "/v1/command/put", '{"key":' .. ("["):rep(200), 400, "bad_request" },
+        { "POST", "/v1/command/absent", "{}", 404, "no_such_command" },
+        { "POST", "/v1/command/%zz", "{}", 400, "bad_request" },
+        { "GET", "/v1/command/put", nil, 405, "POST" },
+        { "DELETE", "/v1/status", nil, 405, "GET" },
+        { "GET", "/v1/query/get?key=a&consistency=sometimes", nil, 400, "linearizable" },
+        { "GET", "/v1/query/get?key=a&timeout=-1", nil, 400, "timeout" },
+        { "GET", "/v1/query/absent", nil, 404, "no_such_command" },
+        { "GET", "/v1/nothing", nil, 404, "not_found" },
+      }
+      for _, case in ipairs(cases) do
+        local answer = assert(c:http("n1", case[1], case[2], case[3]))
+        local shown = { answer.status, answer.headers["content-type"] }
+        assert.are.same({ case[4], "application/json" }, shown, answer.body)
+        assert.is_truthy(answer.body:find(case[5], 1, true), answer.body)
+      end
+      assert.are.equal("POST", assert(c:http("n1", "GET", "/v1/command/put")).headers.allow)
+    end)
+  end)
 
-  it("keeps the order of pipelined requests, and a connection for many", function()
+  it("answers pipelined requests in order on one connection", function()
     alone({}, function(_, node)
       local requests = {}
       for i = 1, 50 do
@@ -241,7 +230,7 @@ describe("the HTTP port", function()
     end)
   end)
 
-  it("answers a client that has finished sending before it reads", function()
+  it("answers a client that shuts down its sending side before it reads", function()
     alone({}, function(_, node)
       local text, closed = "", false
       cluster.await(function(resume)
@@ -265,7 +254,7 @@ describe("the HTTP port", function()
   end)
 
   it(
-    "closes those who bring no request in time, byte by byte as well, and answers the others",
+    "closes idle and trickling connections after http_idle_ms, and serves other clients",
     function()
       alone({ "--http-idle-ms=400" }, function(c, node)
         local sockets, closed = {}, 0
@@ -298,7 +287,7 @@ describe("the HTTP port", function()
     end
   )
 
-  it("does not gather answers for clients that take none", function()
+  it("does not accumulate responses for clients that do not read", function()
     alone({ "--http-idle-ms=60000" }, function(c, node)
       local body = ('{"key":"big","value":"%s"}'):format(("v"):rep(500000))
       assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", body)).status)
@@ -308,7 +297,7 @@ describe("the HTTP port", function()
         local socket = uv.new_tcp()
         sockets[i] = socket
         socket:connect("127.0.0.1", node.http_port, function()
-          -- 2 GB of answers in all, and nobody reads
+          -- The responses would take 2 GB in total, and nobody reads them.
           socket:write(("GET /v1/query/get?key=big HTTP/1.1\r\n\r\n"):rep(200))
         end)
       end
@@ -354,7 +343,8 @@ describe("the HTTP port", function()
 end)
 
 describe("a node that has reached clients_max", function()
-  -- Idle ones, as many as it may have; some that send nothing; and some that begin like a node.
+  -- Fills the node with as many idle clients as it allows, and adds connections that send nothing
+  -- or that begin like a peer.
   local function crowded(body)
     alone({ "--clients-max=4" }, function(c, node)
       local holders, strangers = {}, {}
@@ -382,7 +372,7 @@ describe("a node that has reached clients_max", function()
     end)
   end
 
-  it("answers operators, and tells others why not them", function()
+  it("still answers operators, and tells other clients why they are rejected", function()
     crowded(function(c, node)
       for _, path in ipairs { "/readyz", "/v1/health", "/v1/status", "/metrics" } do
         assert.are.equal(200, assert(c:http("n1", "GET", path)).status, path)
@@ -400,7 +390,7 @@ describe("a node that has reached clients_max", function()
     end)
   end)
 
-  it("lets other nodes in", function()
+  it("still accepts connections from other nodes", function()
     crowded(function(c)
       c:join("n2", "n1")
       cluster.eventually("n2 has joined", function() return c:ready "n2", c:log "n2" end)
@@ -408,8 +398,8 @@ describe("a node that has reached clients_max", function()
   end)
 end)
 
-describe("a node that runs out of descriptors", function()
-  cluster.it("goes on, and accepts again when there are some", function()
+describe("a node that runs out of file descriptors", function()
+  cluster.it("keeps running, and accepts connections again when some are free", function()
     local c <close> = cluster.new {
       nodes = 1,
       wrap = function(_, _, program, arguments)

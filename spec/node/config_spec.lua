@@ -1,8 +1,9 @@
--- A node told everything by its Lua config file, and by the command line where both speak.
+-- A node that is configured entirely by its Lua config file. The command line takes precedence over
+-- the file.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
--- Writes the file and makes it all that `start` is given, except for `extra`.
+-- Writes the config file, and makes it the only argument of `start` apart from `extra`.
 local function configured(c, text, extra)
   local path = c.folder .. "/node.lua"
   cluster.write_file(path, text)
@@ -28,7 +29,7 @@ local function file_of(c, http_port)
 end
 
 describe("a config file", function()
-  cluster.it("tells a node everything, the app's config too", function()
+  cluster.it("can hold all of a node's options, including the app's config", function()
     local c <close> = cluster.new { nodes = 1 }
     configured(c, file_of(c))
     c:start()
@@ -36,14 +37,14 @@ describe("a config file", function()
     assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", "more than ten")).status)
   end)
 
-  cluster.it("gives way to the command line", function()
+  cluster.it("is overridden by the command line", function()
     local c <close> = cluster.new { nodes = 1 }
     configured(c, file_of(c, cluster.free_port()), { "--http-port=" .. c.nodes.n1.http_port })
     c:start()
   end)
 
   cluster.it(
-    "is refused with the name that means nothing, or the value that cannot be",
+    "with an unknown name or an invalid value is rejected with an error that locates it",
     function()
       local c <close> = cluster.new { nodes = 1 }
       for text, part in pairs {

@@ -1,4 +1,4 @@
--- What a node tells of itself while it runs: events by msgpack-RPC and as a stream over HTTP, log
+-- How a running node reports on itself: events over msgpack-RPC and as an HTTP stream, and log
 -- lines as JSON.
 local base = require "native.base"
 local cluster = require "support.cluster"
@@ -11,7 +11,7 @@ local function connect(port)
   return socket
 end
 
--- A stock client: call(method, params) answers error, result.
+-- A generic msgpack-RPC client. call(method, params) returns the error and the result.
 local function rpc(c, name)
   local client = { id = 0, rest = "", socket = connect(c.nodes[name].port), waiting = {} }
   client.socket:read_start(function(_, chunk)
@@ -47,7 +47,8 @@ local function types(events)
   return table.concat(list, " ")
 end
 
--- A stream of events: s.events holds what came, as { id =, event =, data = }; s.text the bytes.
+-- Opens an event stream. s.events holds the events received, as { id =, event =, data = }, and
+-- s.text holds the raw bytes.
 local function stream(c, name, path, headers)
   local s = { text = "", events = {}, socket = connect(c.nodes[name].http_port) }
   s.socket:read_start(function(_, chunk)
@@ -89,7 +90,7 @@ end
 -- slow_apply to them.
 local function never_slow(...) return { "--slow-disk-ms=600000", "--slow-apply-ms=600000", ... } end
 
--- One more event of n1, and no other.
+-- Causes exactly one more event on n1.
 local function snapshot(c, i)
   assert.equal(200, c:http("n1", "PUT", "/kv/s", tostring(i)).status)
   assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
@@ -97,7 +98,7 @@ end
 
 describe("a node's events", function()
   cluster.it(
-    "are given by number to RPC clients, who wait for the next, and are told what they have missed",
+    "are numbered for RPC clients, which can wait for the next and learn how many they missed",
     function()
       local c <close> = cluster.started { nodes = 1, flags = never_slow "--events-max=16" }
       local client = rpc(c, "n1")
@@ -119,11 +120,12 @@ describe("a node's events", function()
         types(client:events { after = 0, types = { "ready", "leader" } }.events)
       )
       assert.equal("started", types(client:events { after = 0, max = 1 }.events))
-      -- From now on, without waiting: nothing, and where now is.
+      -- Without `after` and without waiting, the result has no events but gives the current
+      -- position.
       local now = client:events()
       assert.same({}, now.events)
       assert.equal(all.next, now.next)
-      -- One waits; it is answered by what happens, not by its time.
+      -- A waiting request is answered when an event happens, before its timeout.
       local got
       client:begin(
         "events",
@@ -134,11 +136,11 @@ describe("a node's events", function()
       cluster.eventually("it is told", function() return got end)
       assert.equal("snapshot_taken", types(got.events))
       assert.is_true(got.events[1].data.index > 0 and got.events[1].data.size > 0)
-      -- And one whose time is over.
+      -- A request whose timeout passes gets no events.
       local began = uv.hrtime()
       assert.same({}, client:events { after = got.next, wait_ms = 200 }.events)
       assert.is_true(uv.hrtime() - began >= 150000000)
-      -- The ring keeps sixteen.
+      -- The ring buffer keeps sixteen events.
       for i = 1, 20 do
         snapshot(c, i)
       end
@@ -168,7 +170,7 @@ describe("a node's events", function()
     client.socket:close()
   end)
 
-  cluster.it("stream over HTTP, go on where a client was, and say what it has lost", function()
+  cluster.it("stream over HTTP, resume from Last-Event-ID, and report lost events", function()
     local c <close> = cluster.started { nodes = 1, flags = never_slow "--events-max=16" }
     local new, old =
       stream(c, "n1", "/v1/events?types=snapshot_taken"), stream(c, "n1", "/v1/events?after=0")
@@ -215,7 +217,7 @@ describe("a node's events", function()
     for i, event in ipairs(old.events) do
       assert.equal(i, event.data.id)
     end
-    -- A graceful stop is told, then the stream ends.
+    -- A graceful stop is sent as an event, and then the stream ends.
     c:signal("n1", "sigterm")
     cluster.eventually("the end", function() return old.ended end)
     local told = {}
@@ -226,59 +228,56 @@ describe("a node's events", function()
     old:close()
   end)
 
-  cluster.it(
-    "refuse what they do not understand, and many clients that leave cost nothing",
-    function()
-      local c <close> = cluster.started { nodes = 1 }
-      for _, row in ipairs {
-        { "?types=leader,nothing", 'there is no type of event \\"nothing\\"' },
-        { "?after=x", "takes ?types=A,B" },
-        { "?what=1", "takes ?types=A,B" },
-      } do
-        local answer = c:http("n1", "GET", "/v1/events" .. row[1])
-        assert.equal(400, answer.status)
-        assert.matches(row[2], answer.body, 1, true)
-      end
-      assert.equal(
-        400,
-        c:http("n1", "GET", "/v1/events", nil, { headers = { ["last-event-id"] = "7" } }).status
-      )
-      assert.equal(405, c:http("n1", "POST", "/v1/events", "").status)
-      local client = rpc(c, "n1")
-      for _, ask in ipairs {
-        { types = 7 },
-        { types = { "leader", "nothing" } },
-        { after = "x" },
-        { wait_ms = -1 },
-      } do
-        local problem = client:call("events", { base.object(ask) })
-        assert.equal("bad_request", problem.code)
-      end
-      client.socket:close()
-      local before = tonumber(c:status "n1":match '"pending_requests":(%d+)')
-      for _ = 1, 5 do
-        local leaver = rpc(c, "n1")
-        for _ = 1, 100 do
-          leaver:begin("events", { base.object { wait_ms = 60000 } }, function() end)
-        end
-        leaver:call("status", {})
-        assert.is_true(tonumber(c:status "n1":match '"pending_requests":(%d+)') >= before + 100)
-        leaver.socket:close()
-        local s = stream(c, "n1", "/v1/events")
-        cluster.eventually("its head", function() return s.head end)
-        s:close()
-      end
-      cluster.eventually("all are forgotten", function()
-        local status = c:status "n1"
-        return tonumber(status:match '"pending_requests":(%d+)') == before, status
-      end)
+  cluster.it("reject invalid requests, and keep nothing for clients that have left", function()
+    local c <close> = cluster.started { nodes = 1 }
+    for _, row in ipairs {
+      { "?types=leader,nothing", 'there is no type of event \\"nothing\\"' },
+      { "?after=x", "takes ?types=A,B" },
+      { "?what=1", "takes ?types=A,B" },
+    } do
+      local answer = c:http("n1", "GET", "/v1/events" .. row[1])
+      assert.equal(400, answer.status)
+      assert.matches(row[2], answer.body, 1, true)
     end
-  )
+    assert.equal(
+      400,
+      c:http("n1", "GET", "/v1/events", nil, { headers = { ["last-event-id"] = "7" } }).status
+    )
+    assert.equal(405, c:http("n1", "POST", "/v1/events", "").status)
+    local client = rpc(c, "n1")
+    for _, ask in ipairs {
+      { types = 7 },
+      { types = { "leader", "nothing" } },
+      { after = "x" },
+      { wait_ms = -1 },
+    } do
+      local problem = client:call("events", { base.object(ask) })
+      assert.equal("bad_request", problem.code)
+    end
+    client.socket:close()
+    local before = tonumber(c:status "n1":match '"pending_requests":(%d+)')
+    for _ = 1, 5 do
+      local leaver = rpc(c, "n1")
+      for _ = 1, 100 do
+        leaver:begin("events", { base.object { wait_ms = 60000 } }, function() end)
+      end
+      leaver:call("status", {})
+      assert.is_true(tonumber(c:status "n1":match '"pending_requests":(%d+)') >= before + 100)
+      leaver.socket:close()
+      local s = stream(c, "n1", "/v1/events")
+      cluster.eventually("its head", function() return s.head end)
+      s:close()
+    end
+    cluster.eventually("all are forgotten", function()
+      local status = c:status "n1"
+      return tonumber(status:match '"pending_requests":(%d+)') == before, status
+    end)
+  end)
 end)
 
 describe("an app's api.on_event", function()
   cluster.it(
-    "hears what happens once it is loaded; what it raises is logged, and nothing else comes of it",
+    "receives events once it is loaded, and an error that it raises is only logged",
     function()
       local c <close> = cluster.new { nodes = 1, app = false, flags = never_slow() }
       c.app = c.folder .. "/app"
@@ -323,7 +322,7 @@ end)
 
 describe("--log-json", function()
   cluster.it(
-    "makes each line of the log an object, with role and term, and events with their data",
+    "writes each log line as a JSON object, with the role, the term and event data",
     function()
       local c <close> =
         cluster.started { nodes = 1, flags = { "--log-json", "--log-level=debug" } }
@@ -348,7 +347,7 @@ describe("--log-json", function()
     end
   )
 
-  cluster.it("leaves quotes and bytes that are not text in a sound object", function()
+  cluster.it("produces valid JSON for quotes and for bytes that are not text", function()
     local c <close> = cluster.new { nodes = 1, app = false, flags = { "--log-json" } }
     cluster.write_file(
       c.folder .. "/app.lua",

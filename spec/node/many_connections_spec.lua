@@ -1,10 +1,10 @@
--- A node serves many connections that are ready in the same turn.
+-- A node serves many connections that are ready in the same event loop iteration.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
 local CLIENTS = 200
 
--- Short values, values of a page, and some that are larger than one read.
+-- Returns a short value, a value of about a page, or occasionally one that is larger than one read.
 local function value_of(i)
   return (("%d,"):format(i))
     :rep(150000)
@@ -41,7 +41,7 @@ local function crowd(c)
 end
 
 describe("a node with many clients at once", function()
-  cluster.it("answers each of them, and forgets those that hang up", function()
+  cluster.it("answers each of them, and frees the connections of those that hang up", function()
     local c <close> = cluster.started { nodes = 1 }
     crowd(c)
     c:stop "n1"

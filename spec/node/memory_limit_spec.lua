@@ -1,10 +1,10 @@
--- How much memory a node may use: the machine's, or what control groups allow.
+-- How much memory a node may use: the machine's memory, or less if control groups limit it.
 local cluster = require "support.cluster"
 local threads = require "native.threads"
 
 local MIB = 1 << 20
 
--- With these files below a folder of their own.
+-- Returns the allowed memory on a fake root file system that has these files.
 local function allowed(files)
   local folder = cluster.folder()
   for path, text in pairs(files) do
@@ -17,7 +17,7 @@ local function allowed(files)
 end
 
 describe("the memory that a node may use", function()
-  it("is the machine's where nothing else is said", function()
+  it("is the machine's memory if no control group limits it", function()
     local machine = allowed {}
     assert.is_true(machine > 64 * MIB)
     assert.equal(
@@ -39,7 +39,7 @@ describe("the memory that a node may use", function()
   end)
 
   it(
-    "is the least that its own group or one above it allows, version 2",
+    "is the lowest limit of its cgroup v2 group and the groups above it",
     function()
       assert.equal(
         20 * MIB,
@@ -53,7 +53,7 @@ describe("the memory that a node may use", function()
     end
   )
 
-  it("also within a container, whose group has another path outside", function()
+  it("is found inside a container, whose group has a different path outside", function()
     assert.equal(
       30 * MIB,
       allowed {

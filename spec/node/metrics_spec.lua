@@ -1,6 +1,7 @@
--- GET /metrics, read as strictly as Prometheus' text format (0.0.4) is written: HELP and TYPE
--- before the samples of a family, names and labels of their alphabets, no series twice, counters
--- that end in _total, histograms whose buckets never fall and end in +Inf.
+-- GET /metrics, parsed strictly according to the Prometheus text format (0.0.4). HELP and TYPE must
+-- precede the samples of a family, names and labels must use only valid characters, no series may
+-- appear twice, counters must end in _total, and histogram buckets must never decrease and must end
+-- with +Inf.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local health = require "moonclave.monitor.health"
@@ -24,7 +25,8 @@ local function labels_of(text, line)
   return labels
 end
 
--- The family that a sample belongs to: its name, without what a histogram's samples have after it.
+-- Returns the family that a sample belongs to. Its name is the sample's name without any histogram
+-- suffix.
 local function family_of(families, name)
   local base = name:match "^(.*)_bucket$"
     or name:match "^(.*)_sum$"
@@ -84,7 +86,7 @@ local function check_names(order)
   end
 end
 
--- By the labels beside `le`, in the order told.
+-- Checks the buckets of each route, in the order in which they appear.
 local function check_histogram(family)
   local groups = {}
   for _, sample in ipairs(family.samples) do
@@ -133,8 +135,8 @@ local function metrics(c, name)
   return parse(answer.body)
 end
 
-describe("the parser", function()
-  it("objects to what is not of the format", function()
+describe("the spec's parser of metrics", function()
+  it("rejects text that violates the format", function()
     for _, row in ipairs {
       { "moonclave_a 1\n", "outside" },
       { "# HELP a x\n# TYPE a gauge\na 1\na 2\n", "twice" },
@@ -161,7 +163,7 @@ describe("the parser", function()
 end)
 
 describe("the metrics", function()
-  cluster.it("are all in the guide's table, and all that are there exist", function()
+  cluster.it("match the table in the guide exactly", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
     local section =
@@ -184,7 +186,7 @@ describe("the metrics", function()
   end)
 
   cluster.it(
-    "of leaders and followers are sound, count what was done, and grow only",
+    "of leaders and followers are valid, count the requests, and have no counter that falls",
     function()
       local c <close> = cluster.started()
       local leader = c:leader()
@@ -237,7 +239,7 @@ describe("the metrics", function()
         20,
         grew("moonclave_http_request_duration_seconds", { route = "query", le = "+Inf" })
       )
-      -- the 404 too
+      -- This includes the request that got 404.
       assert.equal(
         21,
         grew("moonclave_http_request_duration_seconds", { route = "app", le = "+Inf" })
@@ -262,7 +264,7 @@ describe("the metrics", function()
     end
   )
 
-  cluster.it("are there for an uninitialized node that waits for the others, too", function()
+  cluster.it("are also served by an uninitialized node that waits for its peers", function()
     local c <close> = cluster.new()
     c:launch "n1"
     local families, order
@@ -310,7 +312,7 @@ describe("the health rules", function()
   end)
 end)
 
-describe("the figures of the app", function()
+describe("the metrics of the app", function()
   local FSM = [[
 local fsm = { commands = {}, queries = {}, arguments = { add = { name = "string" } } }
 function fsm.init() return { items = { a = { 1 }, b = { 2 } }, count = 1 } end
@@ -358,33 +360,38 @@ return { routes = {
     return found
   end
 
-  cluster.it("count the calls, errors and refusals of each command, query and route", function()
-    assert.same({ 200, 400, 500, 409 }, {
-      command("add", '{"name":"item"}'),
-      command("add", '{"name":[]}'),
-      command "fail",
-      get("/relay").status,
-    })
-    for _, path in ipairs {
-      "/v1/query/peek",
-      "/status/200",
-      "/status/404",
-      "/status/503",
-      "/raise",
-    } do
-      get(path)
+  cluster.it(
+    "count the calls, errors and rejections of each command, query and route",
+    function()
+      assert.same({ 200, 400, 500, 409 }, {
+        command("add", '{"name":"item"}'),
+        command("add", '{"name":[]}'),
+        command "fail",
+        get("/relay").status,
+      })
+      for _, path in ipairs {
+        "/v1/query/peek",
+        "/status/200",
+        "/status/404",
+        "/status/503",
+        "/raise",
+      } do
+        get(path)
+      end
+      local families = metrics(c, "n1")
+      assert.same({ 2, 0, 1 }, counts(families, "command", "add"))
+      assert.same({ 1, 1, 0 }, counts(families, "command", "fail"))
+      assert.same({ 1, 0, 1 }, counts(families, "command", "refuse"))
+      assert.same({ 0, 0, 0 }, counts(families, "command", "odd%22%5C%0A%25%FF"))
+      assert.same({ 1, 0, 0 }, counts(families, "query", "peek"))
+      assert.same({ 3, 1, 1 }, counts(families, "route", "GET /status/:code"))
+      assert.same({ 1, 1, 0 }, counts(families, "route", "GET /raise"))
+      assert.same({ 1, 0, 1 }, counts(families, "route", "GET /relay"))
+      assert.is_true(
+        value(families, "moonclave_app_seconds_total", { name = "GET /relay" }) > 0
+      )
     end
-    local families = metrics(c, "n1")
-    assert.same({ 2, 0, 1 }, counts(families, "command", "add"))
-    assert.same({ 1, 1, 0 }, counts(families, "command", "fail"))
-    assert.same({ 1, 0, 1 }, counts(families, "command", "refuse"))
-    assert.same({ 0, 0, 0 }, counts(families, "command", "odd%22%5C%0A%25%FF"))
-    assert.same({ 1, 0, 0 }, counts(families, "query", "peek"))
-    assert.same({ 3, 1, 1 }, counts(families, "route", "GET /status/:code"))
-    assert.same({ 1, 1, 0 }, counts(families, "route", "GET /raise"))
-    assert.same({ 1, 0, 1 }, counts(families, "route", "GET /relay"))
-    assert.is_true(value(families, "moonclave_app_seconds_total", { name = "GET /relay" }) > 0)
-  end)
+  )
 
   cluster.it("have no series for names that clients make up", function()
     assert.same({ 404, 404, 404, 200 }, {
@@ -402,7 +409,7 @@ return { routes = {
   end)
 
   cluster.it(
-    "show a slow command, which counts once although it is repeated in the background",
+    "show a slow command, which counts once although it is rerun in the background",
     function()
       assert.equal(200, command "later")
       local families = cluster.eventually("the timer has run", function()
@@ -417,7 +424,7 @@ return { routes = {
           and longest < value(families, "moonclave_app_seconds_total", { name = "crawl" })
       )
       cluster.eventually("health names the command", function()
-        -- on a busy machine, another entry may have been slower
+        -- On a busy machine, another entry may have been slower.
         if get("/v1/health").body:find "applies slowly: the command crawl took %d+ ms" then
           return true
         end

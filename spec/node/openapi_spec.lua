@@ -1,5 +1,5 @@
--- What a node derives from the app's declarations. spec/examples/clients_spec.lua generates a
--- client from it.
+-- The OpenAPI description and argument checks that a node derives from the app's declarations.
+-- spec/examples/clients_spec.lua generates a client from the description.
 local cluster = require "support.cluster"
 local json = require "dkjson" -- comes with busted
 local uv = require "luv"
@@ -78,19 +78,16 @@ describe("a node", function()
         required = { "id" },
         properties = { id = id },
       }
-      assert.same(
-        {
-          type = "object",
-          additionalProperties = false,
-          required = { "rows" },
-          properties = {
-            rows = { type = "array", items = row, maxItems = 3 },
-            name = { type = "string", minLength = 1 },
-            class = { type = "string", enum = { "first", "second" }, default = "second" },
-          },
+      assert.same({
+        type = "object",
+        additionalProperties = false,
+        required = { "rows" },
+        properties = {
+          rows = { type = "array", items = row, maxItems = 3 },
+          name = { type = "string", minLength = 1 },
+          class = { type = "string", enum = { "first", "second" }, default = "second" },
         },
-        arguments(first.paths["/v1/command/book"].post)
-      )
+      }, arguments(first.paths["/v1/command/book"].post))
       local refused = c:http("n1", "POST", "/v1/command/book", '{"rows":[{}]}')
       assert.equal(400, refused.status)
       assert.matches("'rows[1].id' is missing", refused.body, 1, true)
@@ -119,7 +116,7 @@ describe("a node", function()
   )
 
   cluster.it(
-    "refuses a malformed ?wait, unless the query declares an argument of that name",
+    "rejects a malformed ?wait, unless the query declares an argument of that name",
     function()
       local c <close> = cluster.new { nodes = 1 }
       start(c)

@@ -1,10 +1,10 @@
--- What cannot be started is refused with one line that says what, where and what to do, and an exit
--- code that is not 0.
+-- A node that cannot start exits with a nonzero code, and prints one line that says what is wrong,
+-- where, and what to do.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
 
--- Starts with the arguments after "start"; the exit code and everything it printed.
+-- Runs `start` with these arguments. Returns the exit code and all output.
 local function start(folder, ...)
   return cluster.execute(
     cluster.program,
@@ -19,11 +19,11 @@ end
 
 local function lines(text) return select(2, text:gsub("\n", "\n")) end
 
-describe("start refuses", function()
+describe("moonclave start rejects", function()
   local app = uv.cwd() .. "/examples/counter.lua"
   local rows = {
     {
-      "an unknown flag, and names the nearest",
+      "an unknown flag, and suggests the closest one",
       2,
       { "--election-timout-ms=5" },
       { "timout", "--election-timeout-ms" },
@@ -48,19 +48,19 @@ describe("start refuses", function()
       { "heartbeat_ms", "third" },
     },
     {
-      "a setting out of its limits",
+      "a setting that is out of range",
       2,
       { app, "--id=n1", "--addr=127.0.0.1:1", "--append-window=0" },
       { "append", "4096" },
     },
     {
-      "an app that is not there",
+      "an app that does not exist",
       1,
       { "/nowhere/app", "--id=n1", "--addr=127.0.0.1:1" },
       { "/nowhere/app" },
     },
     {
-      "a config file that is not there",
+      "a config file that does not exist",
       1,
       { "--config=/nowhere/node.lua" },
       { "/nowhere/node.lua" },
@@ -80,7 +80,7 @@ describe("start refuses", function()
     end)
   end
 
-  it("a script with a syntax error, with file and line", function()
+  it("a script with a syntax error, and names the file and line", function()
     in_folder(function(folder)
       cluster.write_file(
         folder .. "/bad.lua",
@@ -138,22 +138,26 @@ describe("start refuses", function()
     end)
   end)
 
-  cluster.it("a data folder that another process uses, and one of another node", function()
-    local c <close> = cluster.started { nodes = 1, app = app }
-    local data = c.nodes.n1.data
-    local address = "127.0.0.1:" .. cluster.free_port()
-    local code, text = start(c.folder, app, "--id=n1", "--addr=" .. address, "--data=" .. data)
-    assert.are_not.equal(0, code)
-    assert.is_truthy(text:find(data, 1, true) and text:find("use", 1, true), text)
-    c:kill("n1")
-    os.remove(c.folder .. "/out")
-    code, text = start(c.folder, app, "--id=n2", "--addr=" .. address, "--data=" .. data)
-    assert.are_not.equal(0, code)
-    assert.is_truthy(text:find("n1", 1, true) and text:find("n2", 1, true), text)
-    c:start()
-  end)
+  cluster.it(
+    "a data folder that another process uses, or that belongs to another node",
+    function()
+      local c <close> = cluster.started { nodes = 1, app = app }
+      local data = c.nodes.n1.data
+      local address = "127.0.0.1:" .. cluster.free_port()
+      local code, text =
+        start(c.folder, app, "--id=n1", "--addr=" .. address, "--data=" .. data)
+      assert.are_not.equal(0, code)
+      assert.is_truthy(text:find(data, 1, true) and text:find("use", 1, true), text)
+      c:kill("n1")
+      os.remove(c.folder .. "/out")
+      code, text = start(c.folder, app, "--id=n2", "--addr=" .. address, "--data=" .. data)
+      assert.are_not.equal(0, code)
+      assert.is_truthy(text:find("n1", 1, true) and text:find("n2", 1, true), text)
+      c:start()
+    end
+  )
 
-  cluster.it("a damaged log: it says which file, and does not serve", function()
+  cluster.it("a damaged log, and names the file", function()
     local c <close> = cluster.started { nodes = 1, app = app }
     for _ = 1, 20 do
       assert.are.equal(

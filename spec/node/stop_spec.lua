@@ -1,11 +1,11 @@
--- How a node ends: gracefully when told once, at once when told twice, with its starter when it was
--- asked to.
+-- How a node stops: gracefully on a signal, or when its standard input closes if --stop-with-stdin
+-- is given.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
 
-describe("a node told to stop", function()
-  cluster.it("ends with 0, and its address is free for the next", function()
+describe("a node that is told to stop", function()
+  cluster.it("exits with code 0, and frees its address for the next start", function()
     local c <close> = cluster.new { nodes = 1 }
     for _ = 1, 3 do
       c:start()
@@ -18,7 +18,7 @@ describe("a node told to stop", function()
     end
   end)
 
-  cluster.it("ends while it still waits for the others of an uninitialized cluster", function()
+  cluster.it("exits while it still waits for the peers of an uninitialized cluster", function()
     local c <close> = cluster.new()
     c:launch "n1"
     cluster.eventually("it is up", function() return c:http("n1", "GET", "/healthz") end)
@@ -26,7 +26,7 @@ describe("a node told to stop", function()
     assert.are.same({ 0, 0 }, { cluster.wait(c.nodes.n1.process) })
   end)
 
-  cluster.it("answers every request it took, definitely or not, and takes no more", function()
+  cluster.it("answers requests in progress with 200 or 503, and accepts no more", function()
     local c <close> = cluster.started { nodes = 1 }
     local answered, bodies = 0, {}
     for i = 1, 20 do
@@ -53,7 +53,7 @@ describe("a node told to stop", function()
     assert.are.same({ 0, 0 }, { cluster.wait(c.nodes.n1.process) })
   end)
 
-  cluster.it("ends with its standard input where --stop-with-stdin says so", function()
+  cluster.it("by the end of its standard input exits, if --stop-with-stdin is given", function()
     local c <close> = cluster.new { nodes = 1 }
     local input = uv.new_pipe()
     local code
@@ -75,8 +75,8 @@ describe("a node told to stop", function()
   end)
 end)
 
-describe("a node whose port or folder is taken", function()
-  cluster.it("says so in one line and ends with 1", function()
+describe("a node whose port or data folder is in use", function()
+  cluster.it("reports that in one line, and exits with code 1", function()
     local c <close> = cluster.started { nodes = 1 }
     local other = "127.0.0.1:" .. cluster.free_port()
     local taken = "127.0.0.1:" .. c.nodes.n1.port

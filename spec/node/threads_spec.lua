@@ -1,4 +1,5 @@
--- The node's two threads around one store: snapshots' files beside the log, and where the two meet.
+-- The log thread and the snapshot thread of a node, which share one store: snapshot files beside
+-- the log, and the points at which the two threads must coordinate.
 local cluster = require "support.cluster"
 local threads = require "native.threads"
 
@@ -44,7 +45,7 @@ local function meta_of(index, chain, size)
   }
 end
 
--- Collects until `enough` reports are there.
+-- Collects reports until there are `enough` of them.
 local function collect(t, enough, list)
   list = list or {}
   local before = os.time()
@@ -65,7 +66,7 @@ local function give(t, job)
   return token
 end
 
--- One job, and what is reported of it.
+-- Submits one job, and returns its report.
 local function ask(t, job)
   local number = give(t, job)
   local report = collect(t, 1)[1]
@@ -87,7 +88,8 @@ local function append(t, count, size)
   return last, chain
 end
 
--- Takes one step by step; the report of the last step, or of the first that is not ok.
+-- Takes a snapshot step by step. Returns the report of the last step, or of the first step that
+-- fails.
 local function take(t, index, chain, size, piece)
   local meta, bytes = meta_of(index, chain), bytes_of(index, size)
   local report = ask(t, { kind = "begin", meta = meta })
@@ -119,47 +121,51 @@ local function wait_for(t, what, condition)
   end
 end
 
-describe("a node's threads", function()
-  it("take a snapshot, read it in pieces, let the log go, and find all of it again", function()
-    in_folder(function(folder)
-      local t <close> = open(folder)
-      local last, chain = append(t, 3000, 100)
-      local report = ok(take(t, last, chain, 200001))
-      assert.are.equal(200001, report.offset)
-      assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 70000)))
-      t:snapshot { kind = "compact", meta = meta_of(last), up_to = 2900 } -- no report
-      wait_for(
-        t,
-        "the rows are removed while nothing is asked",
-        function(c) return c.trimmed == 2900 end
-      )
-      wait_for(t, "all is done", function(c) return c.waiting == 0 end)
-      assert.are.same({}, t:collect(0))
-      assert(t:restart())
-      local found = t:durable()
-      assert.are.same({ last, 2900, last, 200001, chain }, {
-        found.snapshot.index,
-        found.base,
-        found.last_index,
-        found.snapshot.size,
-        found.snapshot.chain,
-      })
-      assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 1 << 20)))
-      local second, second_chain = append(t, 10, 10)
-      ok(take(t, second, second_chain, 10))
-      t:snapshot { kind = "compact", meta = meta_of(second), up_to = second }
-      wait_for(t, "the older one is forgotten", function(c) return c.waiting == 0 end)
-      local none, why = read_all(t, last, 100)
-      assert.is_nil(none)
-      assert.are.equal("unavailable", why.code)
-    end)
-  end)
+describe("a node's disk threads", function()
+  it(
+    "take a snapshot, read it in pieces, compact the log, and find it all after a restart",
+    function()
+      in_folder(function(folder)
+        local t <close> = open(folder)
+        local last, chain = append(t, 3000, 100)
+        local report = ok(take(t, last, chain, 200001))
+        assert.are.equal(200001, report.offset)
+        assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 70000)))
+        t:snapshot { kind = "compact", meta = meta_of(last), up_to = 2900 } -- no report
+        wait_for(
+          t,
+          "the rows are removed while nothing is asked",
+          function(c) return c.trimmed == 2900 end
+        )
+        wait_for(t, "all is done", function(c) return c.waiting == 0 end)
+        assert.are.same({}, t:collect(0))
+        assert(t:restart())
+        local found = t:durable()
+        assert.are.same({ last, 2900, last, 200001, chain }, {
+          found.snapshot.index,
+          found.base,
+          found.last_index,
+          found.snapshot.size,
+          found.snapshot.chain,
+        })
+        assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 1 << 20)))
+        local second, second_chain = append(t, 10, 10)
+        ok(take(t, second, second_chain, 10))
+        t:snapshot { kind = "compact", meta = meta_of(second), up_to = second }
+        wait_for(t, "the older one is forgotten", function(c) return c.waiting == 0 end)
+        local none, why = read_all(t, last, 100)
+        assert.is_nil(none)
+        assert.are.equal("unavailable", why.code)
+      end)
+    end
+  )
 
-  it("do in the log's order what belongs there: after every write given before", function()
+  it("finish a snapshot only after every log write that was submitted before it", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       for _ = 1, 20 do
-        -- not waited for: adopting asserts that the entry is there
+        -- The spec does not wait for this append. Adopting the snapshot asserts that the entry is
+        -- in the log.
         local sequence, last, chain = t:append(200, 2000)
         local meta = meta_of(last, chain)
         give(t, { kind = "begin", meta = meta })
@@ -181,7 +187,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("receive one in pieces, go on with it after a restart, and install it", function()
+  it("receive a snapshot in pieces, resume it after a restart, and install it", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       append(t, 100, 100)
@@ -218,7 +224,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("begin again when another snapshot comes in", function()
+  it("start over when a different snapshot arrives", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local one, other = meta_of(10, 1, 1000), meta_of(12, 2, 500)
@@ -241,7 +247,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("say of each piece of one that was given up why, and go on", function()
+  it("reject further pieces of an aborted snapshot, and take the next snapshot", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local last, chain = append(t, 10, 10)
@@ -265,7 +271,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("finish what they were given when they are stopped", function()
+  it("finish their submitted jobs when they are stopped", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       for round = 1, 10 do
@@ -284,7 +290,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("keep no payload once all is reported", function()
+  it("hold no payload once every job is reported", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local last, chain = append(t, 10, 10)
@@ -301,9 +307,9 @@ describe("a node's threads", function()
   end)
 end)
 
--- One job at a time: the lossy disk is for one thread.
-describe("a node's threads on a disk that is full", function()
-  it("do nothing of a snapshot, wherever that happens, and take the next one", function()
+-- These specs submit one job at a time, because the lossy disk is not thread-safe.
+describe("a node's disk threads on a full disk", function()
+  it("abandon a snapshot at whichever call fails, and take the next one", function()
     local refusals, call, through = {}, 0, false
     repeat
       call = call + 1
@@ -335,12 +341,12 @@ describe("a node's threads on a disk that is full", function()
     )
   end)
 
-  it("keep what came in of one, and go on from there", function()
+  it("keep the received part of a snapshot, and resume from there", function()
     local call, refused, through = 0, 0
     repeat
       call = call + 1
       local t <close> = open("/data", call)
-      -- nothing in the log: else the log thread would remove it at the same time
+      -- The log is empty, because otherwise the log thread would remove it at the same time.
       local size = 200000
       local meta, bytes = meta_of(500, 3, size), bytes_of(500, size)
       local function ask_or_again(job)
@@ -377,7 +383,7 @@ describe("a node's threads on a disk that is full", function()
     assert.is_true(refused > 6, refused)
   end)
 
-  it("do what is asked of snapshots although a write of the log was refused", function()
+  it("finish a snapshot although a log write was rejected", function()
     local t <close> = open("/data", 5)
     local last, chain = append(t, 10, 100)
     ok(ask(t, { kind = "begin", meta = meta_of(last, chain) }))
@@ -394,8 +400,8 @@ describe("a node's threads on a disk that is full", function()
   end)
 end)
 
-describe("a node's threads on a disk that fails", function()
-  it("say so, at whichever call, and nothing after it is said to be done", function()
+describe("a node's disk threads on a failing disk", function()
+  it("report the I/O error, at whichever call it happens", function()
     local call, failures, through = 0, 0
     repeat
       call = call + 1
@@ -407,7 +413,7 @@ describe("a node's threads on a disk that fails", function()
       through = t:calls() - before < call
       if not through then
         failures = failures + 1
-        -- what failed after the commit is told next
+        -- A failure after the commit arrives as the next report.
         if report.code == "ok" then report = collect(t, 1)[1] end
         assert.are.same({ "failed", "io_error" }, { report.what, report.code }, report.text)
       end
@@ -416,8 +422,8 @@ describe("a node's threads on a disk that fails", function()
   end)
 end)
 
-describe("a node's threads under load", function()
-  it("never mix up snapshots and log", function()
+describe("a node's disk threads under load", function()
+  it("keep snapshots and the log consistent when their jobs are interleaved", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local random, adopted = 12345, 0
@@ -491,7 +497,7 @@ describe("appends to the journal", function()
   end
 
   it(
-    "keep their order with a vote and a read",
+    "keep their order relative to a vote and a read",
     with_threads(function(t)
       cluster.run(function()
         cluster.eventually("the journal is used", function()
@@ -538,7 +544,7 @@ describe("appends to the journal", function()
   )
 
   it(
-    "go on through many segments while the thread prepares, moves and reads",
+    "continue through many segments while the thread prepares, moves and reads them",
     with_threads(function(t)
       local last, chain
       for i = 1, 400 do
@@ -557,7 +563,7 @@ describe("appends to the journal", function()
 end)
 
 describe("a measurement of the disk", function()
-  it("deletes a partly received snapshot only when the node has one that is as new", function()
+  it("deletes a partly received snapshot only once the node has one that is as new", function()
     in_folder(function(folder)
       local t <close> = assert(
         threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true }

@@ -1,4 +1,5 @@
--- api.lua runs in processes of its own: what a bad handler costs, and what it cannot reach.
+-- api.lua runs in worker processes. These specs check how much damage a faulty handler can do, and
+-- what a worker cannot access.
 local base = require "native.base"
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
@@ -84,9 +85,9 @@ local function secure(c)
   return file, token
 end
 
-describe("a handler of a loaded leader", function()
+describe("a handler on a leader under load", function()
   local function suffer(fault)
-    -- on a busy machine, a leak takes longer than 3 s
+    -- On a busy machine, a leak takes longer than 3 s.
     local stall = fault.says == "stalled" and "3s" or "10min"
     local c <close> = faults.cluster({ flags = { "--api-stall-ms=" .. stall } }, RUN)
     local leader = c:start():leader()
@@ -135,7 +136,7 @@ describe("a handler of a loaded leader", function()
   end
 
   cluster.it(
-    "may stall, crash or leak: only the begun requests fail, and the log says where",
+    "that stalls, crashes or leaks fails only the requests in progress, and is logged",
     function()
       local bodies = {}
       for i, fault in ipairs(faults) do
@@ -148,7 +149,7 @@ end)
 
 describe("a worker", function()
   cluster.it(
-    "that is killed fails what it has begun, and leaves the rest to its successor",
+    "that is killed fails its requests in progress, and leaves the rest to its successor",
     function()
       local c <close> = node { "--api-stall-ms=10min", "--client-memory-max=8MiB" }
       local first = pid(c:start())
@@ -175,42 +176,39 @@ describe("a worker", function()
     ["a stall in Lua"] = "while true do end",
     ["a lack of memory"] = "local _ = ('x'):rep(1 << 30)",
   } do
-    cluster.it(
-      "lets no waiting handler commit data that is half changed, after " .. name,
-      function()
-        local c <close> =
-          node({ "--api-stall-ms=2s" }, "package.loaded.pair = { a = 50, b = 50 }")
-        local waiter
-        c:start()
-        cluster.all {
-          function()
-            waiter = run(
-              c,
-              [[gate() local pair = require "pair"
+    cluster.it("lets no waiting handler commit half-modified data after " .. name, function()
+      local c <close> =
+        node({ "--api-stall-ms=2s" }, "package.loaded.pair = { a = 50, b = 50 }")
+      local waiter
+      c:start()
+      cluster.all {
+        function()
+          waiter = run(
+            c,
+            [[gate() local pair = require "pair"
           return 200, cluster.propose("add", { key = "sum" .. pair.a + pair.b })]]
-            )
-          end,
-          function()
-            await_text(c, "/v1/query/get?key=waiting", "^1$")
-            local faulty = run(
-              c,
-              "local pair = require 'pair' pair.a = pair.a - 10; "
-                .. code
-                .. "; pair.b = pair.b + 10"
-            )
-            add(c, "open")
-            assert.equal(500, faulty.status)
-          end,
-        }
-        assert.same({ "0", 500 }, { get(c, "/v1/query/get?key=sum90"), waiter.status })
-        assert.matches('"code":"internal","id":"%x+".*may have been done', waiter.body)
-        assert.equal("50", run(c, "return 200, require 'pair'.a").body)
-      end
-    )
+          )
+        end,
+        function()
+          await_text(c, "/v1/query/get?key=waiting", "^1$")
+          local faulty = run(
+            c,
+            "local pair = require 'pair' pair.a = pair.a - 10; "
+              .. code
+              .. "; pair.b = pair.b + 10"
+          )
+          add(c, "open")
+          assert.equal(500, faulty.status)
+        end,
+      }
+      assert.same({ "0", 500 }, { get(c, "/v1/query/get?key=sum90"), waiter.status })
+      assert.matches('"code":"internal","id":"%x+".*may have been done', waiter.body)
+      assert.equal("50", run(c, "return 200, require 'pair'.a").body)
+    end)
   end
 
   cluster.it(
-    "gets quick answers in order, whether or not they fit its box, and sleeps afterwards",
+    "gets fast replies in order, whether or not they fit its reply box, and then sleeps",
     function()
       local c <close> = node {}
       assert.equal(
@@ -234,7 +232,7 @@ describe("a worker", function()
     end
   )
 
-  cluster.it("has key and unkey", function()
+  cluster.it("provides moonclave.key and moonclave.unkey", function()
     local c <close> = node {}
     assert.equal(
       '["a",-7]',
@@ -242,58 +240,64 @@ describe("a worker", function()
     )
   end)
 
-  cluster.it("is replaced with growing pauses, also when the program's file is gone", function()
-    local c <close> = node { "--log-json" }
-    function c.options.wrap(_, _, program, arguments)
-      assert(uv.fs_copyfile(program, c.folder .. "/program"))
-      return c.folder .. "/program", arguments
-    end
-    assert(os.remove(c:start().folder .. "/program"))
-    for _ = 1, 4 do
-      assert.equal(500, run(c, DIE).status)
-    end
-    assert.matches(
-      '"pause_ms":0,.*"pause_ms":50,.*"pause_ms":100,.*"pause_ms":200,',
-      c:log "n1"
-    )
-    assert.is_number(pid(c))
-  end)
-
-  cluster.it("is not trusted", function()
-    local function message(kind, body, number)
-      return ("=I8I8I8I8"):pack(kind, #body, 0, number or 0) .. body
-    end
-    local kinds, count = {}, 0
-    for name in
-      cluster
-        .read_file "src/worker/protocol.h"
-        :match "enum link_type (%b{})"
-        :gmatch "\n    LINK_(%u+),"
-    do
-      kinds[name], count = count, count + 1
-    end
-    local c <close> = node {}
-    c:start()
-    for _, bytes in ipairs {
-      ("\xff"):rep(32),
-      message(kinds.RESPOND, ("\xff"):rep(99)),
-      message(kinds.LOG, "x", 9),
-      message(kinds.SUBMIT, ("\0"):rep(200)),
-      message(kinds.GET, "backup/open"),
-      message(kinds.LOADED, "\x80\xc2"),
-    } do
-      local answer = run(c, ("uv.fs_write(3, %q) return 200"):format(bytes))
-      await_log(
-        c,
-        assert(answer.body:match '"id":"(%x+)"')
-          .. ": a worker sent a message that is not valid"
+  cluster.it(
+    "is restarted with backoff, even if the program's file has been deleted",
+    function()
+      local c <close> = node { "--log-json" }
+      function c.options.wrap(_, _, program, arguments)
+        assert(uv.fs_copyfile(program, c.folder .. "/program"))
+        return c.folder .. "/program", arguments
+      end
+      assert(os.remove(c:start().folder .. "/program"))
+      for _ = 1, 4 do
+        assert.equal(500, run(c, DIE).status)
+      end
+      assert.matches(
+        '"pause_ms":0,.*"pause_ms":50,.*"pause_ms":100,.*"pause_ms":200,',
+        c:log "n1"
       )
+      assert.is_number(pid(c))
     end
-    c:stop "n1"
-  end)
+  )
+
+  cluster.it(
+    "that sends an invalid message fails its request, and the node logs that",
+    function()
+      local function message(kind, body, number)
+        return ("=I8I8I8I8"):pack(kind, #body, 0, number or 0) .. body
+      end
+      local kinds, count = {}, 0
+      for name in
+        cluster
+          .read_file "src/worker/protocol.h"
+          :match "enum link_type (%b{})"
+          :gmatch "\n    LINK_(%u+),"
+      do
+        kinds[name], count = count, count + 1
+      end
+      local c <close> = node {}
+      c:start()
+      for _, bytes in ipairs {
+        ("\xff"):rep(32),
+        message(kinds.RESPOND, ("\xff"):rep(99)),
+        message(kinds.LOG, "x", 9),
+        message(kinds.SUBMIT, ("\0"):rep(200)),
+        message(kinds.GET, "backup/open"),
+        message(kinds.LOADED, "\x80\xc2"),
+      } do
+        local answer = run(c, ("uv.fs_write(3, %q) return 200"):format(bytes))
+        await_log(
+          c,
+          assert(answer.body:match '"id":"(%x+)"')
+            .. ": a worker sent a message that is not valid"
+        )
+      end
+      c:stop "n1"
+    end
+  )
 
   for _, how in ipairs { "stop", "kill" } do
-    cluster.it("ends with its node, and so do its children: " .. how, function()
+    cluster.it("exits with its node, as do its children, after a " .. how, function()
       local c <close> = node({}, "function api.stop() print('good', 'bye') end")
       local worker = pid(c:start())
       local child = run(c, "return 200, io.popen 'sleep 60 >/dev/null & echo $!':read()").body
@@ -310,7 +314,7 @@ describe("a worker", function()
     end)
   end
 
-  cluster.it("learns from a node that has stopped that a request was not done", function()
+  cluster.it("is told by a stopping node that its command was not applied", function()
     local c <close> = node {}
     c:start()
     cluster.all {
@@ -333,7 +337,7 @@ describe("a worker", function()
     }
   end)
 
-  cluster.it("has limits, and none of the node's files or credentials", function()
+  cluster.it("has resource limits, and none of the node's files or credentials", function()
     local root = uv.getuid() == 0
     local c <close> = node {
       "--api-files-max=77",
@@ -376,7 +380,7 @@ describe("a worker", function()
     assert.equal(tostring(not root), reads.body)
   end)
 
-  cluster.it("runs luv's loop, whose callbacks resume a handler", function()
+  cluster.it("runs luv's event loop, whose callbacks can resume a handler", function()
     local c <close> = node {}
     assert.equal(
       "[7,1,true]",
@@ -398,7 +402,7 @@ describe("a worker", function()
   end)
 
   cluster.it(
-    "leaves the answer to the node after `return cluster.relay(...)`, and only then",
+    "lets the node send the response only after `return cluster.relay(...)`",
     function()
       local c <close> =
         faults.cluster({ nodes = 2, flags = { "--request-timeout-ms=1min" } }, RUN)
@@ -426,7 +430,7 @@ end)
 
 describe("workers", function()
   cluster.it(
-    "of an old version finish their requests; a version that does not load changes nothing",
+    "of an old version finish their requests, and stay if the new version does not load",
     function()
       local c <close> = node { "--api-workers=2" }
       await_metric(c:start(), "api_workers 2")
@@ -450,53 +454,60 @@ describe("workers", function()
     end
   )
 
-  cluster.it("that load make RPC requests and long polls wait for the new roles", function()
-    local c <close> = node { "--api-stall-ms=10min" }
-    local file, token = secure(c)
-    local open, answers = assert(channel.open(c:start():address "n1", token)), {}
-    local function send(method, ...) return (open:send(method, base.pack { ... })) end
-    local function answer(id)
-      cluster.eventually("an answer", function()
-        open:work()
-        for its, err, result in function() return open:next() end do
-          answers[its] = err and err.code or result
-        end
+  cluster.it(
+    "that are still loading make RPC requests and long polls wait for the new roles",
+    function()
+      local c <close> = node { "--api-stall-ms=10min" }
+      local file, token = secure(c)
+      local open, answers = assert(channel.open(c:start():address "n1", token)), {}
+      local function send(method, ...) return (open:send(method, base.pack { ... })) end
+      local function answer(id)
+        cluster.eventually("an answer", function()
+          open:work()
+          for its, err, result in function() return open:next() end do
+            answers[its] = err and err.code or result
+          end
+          return answers[id]
+        end)
         return answers[id]
-      end)
-      return answers[id]
+      end
+      local poll = send(
+        "live/get",
+        { key = "a" },
+        { after = answer(send("live/get", { key = "a" })).tag, wait = 600 }
+      )
+      answer(send "status")
+      local fifo = c.folder .. "/fifo"
+      shell.output("mkfifo " .. fifo)
+      deploy(
+        c,
+        (
+          "api.access = { add = 'admin' } if io.open '/proc/self/comm':read() == "
+          .. "'moonclave-api' then "
+          .. "io.open %q end"
+        ):format(fifo),
+        "--secret-file",
+        file
+      )
+      local admin =
+        { authorization = "Bearer " .. secret.token(file, "admin", "a", 4102444800) }
+      assert.equal(
+        "1",
+        c:http("n1", "POST", "/v1/command/add", '{"key":"a"}', { headers = admin }).body
+      )
+      local status, query, command =
+        send "status", send("get", { key = "a" }), send("add", { key = "a" })
+      answer(status)
+      cluster.write_file(fifo, "")
+      assert.same(
+        { 1, "forbidden", 1 },
+        { answer(query), answer(command), answer(poll).result }
+      )
+      open:close()
     end
-    local poll = send(
-      "live/get",
-      { key = "a" },
-      { after = answer(send("live/get", { key = "a" })).tag, wait = 600 }
-    )
-    answer(send "status")
-    local fifo = c.folder .. "/fifo"
-    shell.output("mkfifo " .. fifo)
-    deploy(
-      c,
-      (
-        "api.access = { add = 'admin' } if io.open '/proc/self/comm':read() == "
-        .. "'moonclave-api' then "
-        .. "io.open %q end"
-      ):format(fifo),
-      "--secret-file",
-      file
-    )
-    local admin = { authorization = "Bearer " .. secret.token(file, "admin", "a", 4102444800) }
-    assert.equal(
-      "1",
-      c:http("n1", "POST", "/v1/command/add", '{"key":"a"}', { headers = admin }).body
-    )
-    local status, query, command =
-      send "status", send("get", { key = "a" }), send("add", { key = "a" })
-    answer(status)
-    cluster.write_file(fifo, "")
-    assert.same({ 1, "forbidden", 1 }, { answer(query), answer(command), answer(poll).result })
-    open:close()
-  end)
+  )
 
-  cluster.it("that do not run leave api.access in force", function()
+  cluster.it("that cannot start leave api.access in force", function()
     local c <close> = node {}
     local broken = c.folder .. "/broken"
     faults.write(

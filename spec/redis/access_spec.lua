@@ -15,7 +15,7 @@ local function write_api(c, fields)
   cluster.write_file(c.app .. "/api.lua", "return { " .. fields .. " }")
 end
 
--- One node with a secret, whose api.lua has these fields.
+-- Starts one node with a secret, whose api.lua has these fields.
 local function start(fields)
   local c = cluster.new { nodes = 1, redis = true }
   local self = setmetatable({ c = c, file = c.folder .. "/secret", clients = {} }, Node)
@@ -74,7 +74,7 @@ local function refused(pattern, reply)
 end
 
 describe("a command that api.access protects", function()
-  cluster.it("is not reached through EXEC or a script over HTTP", function()
+  cluster.it("cannot be run through EXEC or a script over HTTP", function()
     local node <close> = start 'access = { FLUSHALL = "admin" }'
     local client = node:connect "write"
     client:call("SET", "a", "kept")
@@ -104,7 +104,7 @@ describe("a command that api.access protects", function()
   end)
 
   cluster.it(
-    "is not reached by a script, a function or a transaction, which may run all other commands",
+    "cannot be run by a script, function or transaction, although other commands can",
     function()
       local node <close> = start 'access = { FLUSHALL = "admin", STRLEN = "write" }'
       local client, reader = node:connect "write", node:connect "read"
@@ -143,7 +143,7 @@ describe("a command that api.access protects", function()
     end
   )
 
-  cluster.it("is not reached by a transaction that was queued before the deploy", function()
+  cluster.it("cannot be run by a transaction that was queued before the deploy", function()
     local node <close> = start ""
     local client = node:connect "write"
     client:call("SET", "a", "kept")
@@ -158,8 +158,8 @@ describe("a command that api.access protects", function()
   end)
 end)
 
-describe("channels", function()
-  cluster.it("need the role operate with generic = false", function()
+describe("pub/sub channels", function()
+  cluster.it("need the role operate if api.generic is false", function()
     local node <close> = start "generic = false"
     local reader = node:connect "read"
     for _, command in ipairs {
@@ -174,7 +174,7 @@ describe("channels", function()
     assert.same({ "subscribe", "news", 1 }, node:connect "operate":call("SUBSCRIBE", "news"))
   end)
 
-  cluster.it("are closed to a subscriber when a deploy raises their role", function()
+  cluster.it("disconnect a subscriber when a deploy raises their required role", function()
     local node <close> = start ""
     local reader, writer = node:connect "read", node:connect "write"
     reader:call("PSUBSCRIBE", "*")
@@ -209,7 +209,7 @@ describe("a revoked token", function()
     local node <close> = start ""
     local admin = node:connect "admin"
     for _, name in ipairs { "ann", "bob" } do
-      -- twice, so that the node's periodic check cannot hide a fault
+      -- Do this twice, so that the node's periodic check cannot hide a bug.
       local client, subscriber = node:connect("read", name), node:connect("read", name)
       local taker = node:connect("write", name)
       subscriber:call("SUBSCRIBE", "news")

@@ -15,7 +15,7 @@ for i, key in ipairs(keys) do
 end
 return keys]]
 
--- Their replies describe the server, or have no order.
+-- The replies to these commands describe the server, or have no defined order.
 local UNCOMPARED = { client = true, hello = true, info = true, scan = true }
 
 local function printable(text) return (text:gsub("[^ -~]+", " ")) end
@@ -44,7 +44,7 @@ end
 
 describe("BullMQ's scripts #extra", function()
   cluster.it(
-    "leave the same replies and keys as on Redis, but for the order in JSON objects",
+    "give the same replies and keys as on Redis, except for the order in JSON objects",
     function()
       local pair <close> = pair_support.start()
       local file = pair.folder .. "/commands"
@@ -54,7 +54,7 @@ describe("BullMQ's scripts #extra", function()
       )
       assert(cluster.wait(driver) == 0, cluster.read_file(driver.log))
       pair.redis:call "FLUSHALL"
-      -- else the order of fields is random
+      -- Otherwise Redis returns the fields of a hash in random order.
       pair.redis:call("CONFIG", "SET", "hash-max-listpack-value", 100000)
       local bytes, at, scripts, in_transaction = cluster.read_file(file), 1, {}, false
       while at <= #bytes do

@@ -1,6 +1,6 @@
--- Stock clients of Redis on three nodes of examples/redis, while the leader is killed again and
--- again. The programs are in clients/; `scripts/deps --test` installs their libraries. They connect
--- to n1, which only the last spec kills.
+-- Standard Redis clients against three nodes of examples/redis, while the leader is killed
+-- repeatedly. The programs are in clients/, and `scripts/deps --test` installs their libraries.
+-- They connect to n1, which only the last spec kills.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 
@@ -15,7 +15,7 @@ local function start()
   }
 end
 
--- Waits for a leader that `wanted` accepts, and hands leadership over to `heir` until there is one.
+-- Waits for a leader that `wanted` accepts, and transfers leadership to `heir` until there is one.
 local function leader(c, heir, wanted)
   return cluster.eventually(heir .. " leads", function()
     local name = c:leader()
@@ -35,7 +35,7 @@ end
 
 local function printed(process) return cluster.read_file(process.log) end
 
--- Stops the process at the end of a block that it is `<close>` in.
+-- Makes the process closable, so that a `<close>` variable kills it at the end of its block.
 local function owned(process)
   return setmetatable(process, {
     __close = function()
@@ -54,7 +54,7 @@ local function wait_for(process, text)
   end)
 end
 
--- A tool of Redis, whose lines appear at once.
+-- Starts one of Redis' command-line tools, with line-buffered output.
 local function tool(c, program, ...)
   return owned(cluster.process("stdbuf", { "-oL", program, "-p", tostring(c.redis_port), ... }))
 end
@@ -104,7 +104,7 @@ describe("while leaders are killed", function()
     wait_for(subscriber, "subscribe\nnews\n1\nmessage\nnews\nhello\n")
   end)
 
-  cluster.it("redis-benchmark gets no error, and each of its writes is done once", function()
+  cluster.it("redis-benchmark gets no error, and each of its writes is applied once", function()
     local c <close> = start()
     local requests, runs, elections = 500, 0, 0
     repeat
@@ -130,7 +130,7 @@ describe("while leaders are killed", function()
       runs = runs + 1
       assert(runs < 20, "the benchmark is over before an election is")
     until elections == KILLS
-    -- Of its two tests with LPUSH, RPOP undoes one.
+    -- Two of its tests use LPUSH, and RPOP removes the items of one of them.
     assert.equal(
       ("%d\n"):format(runs * requests):rep(2),
       ask(c, "GET", "counter:__rand_int__") .. ask(c, "LLEN", "mylist")
@@ -168,7 +168,7 @@ describe("while leaders are killed", function()
   end)
 
   cluster.it(
-    "Socket.IO's servers on three nodes find each other, and go on when a node dies #extra",
+    "Socket.IO servers on three nodes find each other, and continue when a node dies #extra",
     function()
       local c <close> = start()
       local process <close> = nodejs(c, "socket.io")
@@ -179,7 +179,7 @@ describe("while leaders are killed", function()
   )
 
   cluster.it(
-    "clients of the killed node go on at another, and find every acknowledged write #extra",
+    "clients of the killed node move to another, and find every acknowledged write #extra",
     function()
       local c <close> = start()
       local process <close> = nodejs(c, "moving")

@@ -80,8 +80,8 @@ local function sorted(flat, step)
   return items
 end
 
--- Leaves out what a copy does not keep. Times of delivery are kept to within the time between two
--- commands.
+-- Returns a stream's contents without the details that a copy does not keep. Delivery times are
+-- kept only to within the time between two commands.
 local function stream_of(client, name)
   local about = must(client, "XINFO", "STREAM", name, "FULL", "COUNT", 0)
   about[4], about[6] = "radix-tree-keys", "radix-tree-nodes"
@@ -165,7 +165,7 @@ describe("a copy between Redis and the Redis app", function()
     end)
   end)
 
-  cluster.it("carries every type in and out again", function()
+  cluster.it("imports and exports every data type unchanged", function()
     fill(redis)
     local original = contents(redis)
     as_in_the_guide "moonclave import"
@@ -187,7 +187,7 @@ describe("a copy between Redis and the Redis app", function()
     assert.same(original, contents(redis))
   end)
 
-  cluster.it("names each difference, and mends it with --mode replace", function()
+  cluster.it("names each difference, and fixes it with --mode replace", function()
     local before =
       [[SET same 1; SET text a; SET lasting 1; SET type 1; SET gone 1; RPUSH list a b; HSET hash a 1;
       HSET fields a 1; SADD set a; ZADD zset 1 a; XADD entries 1 a b; XADD counters 1 a b; XADD groups 1 a b;
@@ -224,7 +224,7 @@ describe("a copy between Redis and the Redis app", function()
   end)
 
   cluster.it(
-    "names a key that it cannot carry, leaves no part of it, and copies the others",
+    "names a key that it cannot copy, leaves no part of it, and copies the others",
     function()
       must(redis, "RPUSH", "large\n", ("a"):rep(200000), "b", ("c"):rep(3 << 20))
       words(redis, "SET small 1")
@@ -234,7 +234,7 @@ describe("a copy between Redis and the Redis app", function()
     end
   )
 
-  cluster.it("names a stream with entries that a waiting client has not collected", function()
+  cluster.it("names a stream with entries that a blocked client has not collected", function()
     words(ours, "XGROUP CREATE jobs workers 0 MKSTREAM")
     -- This is a call as the Redis port makes it, and nobody collects its reply.
     assert.equal(
@@ -259,7 +259,7 @@ describe("a copy between Redis and the Redis app", function()
     assert.equal(1, must(redis, "XPENDING", "jobs", "workers")[1])
   end)
 
-  cluster.it("takes a user and a password, and one database", function()
+  cluster.it("accepts a user, a password and a single database", function()
     words(redis, "ACL SETUSER ann on >p@ss ~* +@all; SET a 0; SELECT 5; SET b 5")
     local text = expect(1, "WRONGPASS", "import", (url:gsub("//", "//ann:mistaken@")))
     assert.not_matches("mistaken", text)
@@ -285,19 +285,22 @@ describe("a copy between Redis and the Redis app", function()
     assert.equal("5", redis:call("GET", "b"))
   end)
 
-  cluster.it("refuses an empty source, a full target, and what is not a Redis", function()
-    words(ours, "SET kept 1")
-    expect(1, "has no keys to copy", "import", url, "--mode=replace", "--yes")
-    expect(1, "refuses SELECT", "export", url .. "/99", "--db=0")
-    words(redis, "CONFIG SET maxmemory 1")
-    local _, text = run("export", url)
-    words(redis, "CONFIG SET maxmemory 0")
-    assert.matches("OOM .*The copy is not complete", text)
-    expect(1, "no Redis answers at", "import", "redis://127.0.0.1:" .. cluster.free_port())
-    expect(2, "TLS tunnel", "import", "rediss://127.0.0.1")
-  end)
+  cluster.it(
+    "rejects an empty source, a full target, and an address without a Redis",
+    function()
+      words(ours, "SET kept 1")
+      expect(1, "has no keys to copy", "import", url, "--mode=replace", "--yes")
+      expect(1, "refuses SELECT", "export", url .. "/99", "--db=0")
+      words(redis, "CONFIG SET maxmemory 1")
+      local _, text = run("export", url)
+      words(redis, "CONFIG SET maxmemory 0")
+      assert.matches("OOM .*The copy is not complete", text)
+      expect(1, "no Redis answers at", "import", "redis://127.0.0.1:" .. cluster.free_port())
+      expect(2, "TLS tunnel", "import", "rediss://127.0.0.1")
+    end
+  )
 
-  cluster.it("refuses to copy the cluster onto itself", function()
+  cluster.it("rejects the cluster itself as the source", function()
     words(ours, "SET kept 1")
     expect(
       2,
@@ -322,7 +325,7 @@ describe("a copy between Redis and the Redis app", function()
   end)
 
   cluster.it(
-    "#extra carries all shards of a Redis Cluster in and out, and stops while a slot moves",
+    "imports and exports all shards of a Redis Cluster, and stops while a slot migrates #extra",
     function()
       local shards = {}
       local _ <close> = setmetatable({}, {
@@ -401,7 +404,7 @@ describe("a copy between Redis and the Redis app", function()
     end
   )
 
-  cluster.it("#extra adds no item twice if the leader dies meanwhile", function()
+  cluster.it("adds no item twice if the leader dies during the copy #extra", function()
     repeated(redis, 40000, "'RPUSH', 'list' .. i % 2, string.rep('x', 200) .. i")
     local c <close> = cluster.started {
       redis = true,

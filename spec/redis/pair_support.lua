@@ -13,24 +13,20 @@ function M.start()
     {}
   )
   pair.cluster, pair.address = c, c:address "n1"
-  local server = cluster.process(
-    "env",
-    {
-      "LC_ALL=C",
-      "redis-server",
-      "--bind",
-      "127.0.0.1",
-      "--port",
-      tostring(pair.redis_port),
-      "--save",
-      "",
-      "--hz",
-      "500",
-      "--dir",
-      c.folder,
-    },
-    { log = c.folder .. "/redis.log" }
-  )
+  local server = cluster.process("env", {
+    "LC_ALL=C",
+    "redis-server",
+    "--bind",
+    "127.0.0.1",
+    "--port",
+    tostring(pair.redis_port),
+    "--save",
+    "",
+    "--hz",
+    "500",
+    "--dir",
+    c.folder,
+  }, { log = c.folder .. "/redis.log" })
   getmetatable(pair).__close = function()
     for _, client in ipairs { pair.redis, pair.ours } do
       client:close()
@@ -52,7 +48,7 @@ function M.start()
   error(problem, 0)
 end
 
--- The position after the JSON string that begins at `at`.
+-- Returns the position after the JSON string that begins at `at`.
 local function string_end(text, at)
   repeat
     at = text:find('["\\]', at + 1)
@@ -62,8 +58,8 @@ local function string_end(text, at)
   return at and at + 1
 end
 
--- The JSON object that begins at `at`, with its members sorted at every depth, and the position
--- after it. Returns nothing if the text ends first.
+-- Returns the JSON object that begins at `at`, with its members sorted at every depth, and the
+-- position after it. Returns nothing if the text ends first.
 local function sorted_object(text, at)
   local members, member, depth = {}, "", 0
   at = at + 1

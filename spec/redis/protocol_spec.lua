@@ -1,5 +1,5 @@
--- The Redis port with real nodes and a small app of its own: the protocol, bad input, and what
--- happens in elections.
+-- The Redis port on real nodes, with a small test app: the protocol, invalid input, and behaviour
+-- during elections.
 local cluster = require "support.cluster"
 local resp = require "support.resp"
 local uv = require "luv"
@@ -17,8 +17,8 @@ end
 
 local function start(nodes, flags) return new(nodes, flags):start() end
 
--- Starts the cluster with a secret. Returns a function that makes a token, named as its role; and
--- the secret's flag.
+-- Starts the cluster with a secret. Returns a function that makes a token with the name of its
+-- role, and the flag that names the secret file.
 local function start_with_secret(c)
   local secret = c.folder .. "/secret"
   cluster.write_file(secret, select(2, cluster.moonclave "secret"))
@@ -54,7 +54,7 @@ describe("the Redis port of one node", function()
     end)
   end)
 
-  cluster.it("answers a pipeline in order, with its own replies between the app's", function()
+  cluster.it("answers a pipeline in order, mixing built-in commands with the app's", function()
     local client <close> = connect(c)
     client:write("SET a 1\r\nPING\r\nget a\r\nSELECT 1\r\nGET a\r\n")
     client:write('SET a "x\\ty\\x21"\r\nHELLO 3\r\nGET b\r\nGET a\r\n')
@@ -78,7 +78,7 @@ describe("the Redis port of one node", function()
     end
   end)
 
-  cluster.it("shapes each value for RESP2 and for RESP3", function()
+  cluster.it("encodes each kind of value for RESP2 and for RESP3", function()
     local two <close>, three = connect(c), connect(c)
     three:call("HELLO", 3)
     for _, row in ipairs {
@@ -114,28 +114,34 @@ describe("the Redis port of one node", function()
     three:close()
   end)
 
-  cluster.it("rolls back a command that fails or loops, and no other of its batch", function()
-    local client <close> = connect(c)
-    local before = client:call "INCR"
-    client:write(
-      "INCR\r\nREFUSE\r\nINCR\r\nLOOP\r\nINCR\r\nVALUE nil+1\r\nNOPE a b\r\n"
-        .. "GET\r\nINCR\r\n"
-    )
-    assert.equal(before + 1, (client:receive()))
-    assert.same({ err = "SOLD_OUT none  left" }, (client:receive()))
-    assert.equal(before + 2, (client:receive()))
-    refused("^BUSY .*config set command_steps_max=", client:receive())
-    assert.equal(before + 3, (client:receive()))
-    refused("^ERR .*arithmetic", client:receive())
-    assert.same(
-      { err = "ERR unknown command 'NOPE', with args beginning with: 'a' 'b' " },
-      (client:receive())
-    )
-    assert.same({ err = "ERR wrong number of arguments for 'get' command" }, (client:receive()))
-    assert.equal(before + 4, (client:receive()))
-  end)
+  cluster.it(
+    "rolls back a command that fails or loops, but not the others in its batch",
+    function()
+      local client <close> = connect(c)
+      local before = client:call "INCR"
+      client:write(
+        "INCR\r\nREFUSE\r\nINCR\r\nLOOP\r\nINCR\r\nVALUE nil+1\r\nNOPE a b\r\n"
+          .. "GET\r\nINCR\r\n"
+      )
+      assert.equal(before + 1, (client:receive()))
+      assert.same({ err = "SOLD_OUT none  left" }, (client:receive()))
+      assert.equal(before + 2, (client:receive()))
+      refused("^BUSY .*config set command_steps_max=", client:receive())
+      assert.equal(before + 3, (client:receive()))
+      refused("^ERR .*arithmetic", client:receive())
+      assert.same(
+        { err = "ERR unknown command 'NOPE', with args beginning with: 'a' 'b' " },
+        (client:receive())
+      )
+      assert.same(
+        { err = "ERR wrong number of arguments for 'get' command" },
+        (client:receive())
+      )
+      assert.equal(before + 4, (client:receive()))
+    end
+  )
 
-  cluster.it("waits for the rest of half a frame, wherever it is cut", function()
+  cluster.it("waits for the rest of a partial frame, wherever it is split", function()
     local client <close>, other = connect(c), connect(c)
     local bytes = resp.encode { "SET", "half", "a\r\nb" } .. "GET half\r\n"
     for cut = 1, #bytes - 1 do
@@ -147,21 +153,24 @@ describe("the Redis port of one node", function()
     other:close()
   end)
 
-  cluster.it("refuses what is too large, skips it, and keeps the connection", function()
-    local client <close> = connect(c)
-    client:write("*2\r\n$3\r\nGET\r\n$" .. (1 << 40) .. "\r\n")
-    assert.same({ err = "ERR Protocol error: invalid bulk length" }, (client:receive()))
-    local before = client:call "INCR"
-    client:send { "SET", ("INCR\r\n"):rep(1 << 20), "INCR" }
-    refused("^ERR the command has more than .*config set entry_bytes_max=", client:receive())
-    assert.equal(before + 1, client:call "INCR")
-    local most = ("v"):rep(2097152 - 200)
-    assert.same(OK, client:call("SET", "most", most))
-    assert.is_true(most == client:call("GET", "most"))
-  end)
+  cluster.it(
+    "rejects and skips a command that is too large, and keeps the connection",
+    function()
+      local client <close> = connect(c)
+      client:write("*2\r\n$3\r\nGET\r\n$" .. (1 << 40) .. "\r\n")
+      assert.same({ err = "ERR Protocol error: invalid bulk length" }, (client:receive()))
+      local before = client:call "INCR"
+      client:send { "SET", ("INCR\r\n"):rep(1 << 20), "INCR" }
+      refused("^ERR the command has more than .*config set entry_bytes_max=", client:receive())
+      assert.equal(before + 1, client:call "INCR")
+      local most = ("v"):rep(2097152 - 200)
+      assert.same(OK, client:call("SET", "most", most))
+      assert.is_true(most == client:call("GET", "most"))
+    end
+  )
 
   cluster.it(
-    "closes a connection that does not speak the protocol, after the replies that are due",
+    "closes a connection after a protocol error, once earlier commands are answered",
     function()
       for bytes, what in pairs {
         ["*1\r\n:1\r\n"] = "expected '$', got ':'",
@@ -180,25 +189,28 @@ describe("the Redis port of one node", function()
     end
   )
 
-  cluster.it("holds back a pipeline that is not read, and goes on when it is", function()
-    local client <close>, other = connect(c), connect(c)
-    local value = ("v"):rep(20000)
-    other:call("SET", "big", value)
-    local before, last = resident_bytes(c), nil
-    client:write(("GET big\r\n"):rep(10000))
-    cluster.eventually("the node stops serving it", function()
-      local now = c:status "n1":match '"reads":(%d+)'
-      return now == last or (function() last = now end)()
-    end)
-    assert.equal(value, other:call("GET", "big"))
-    if not os.getenv "LD_PRELOAD" then
-      assert.is_true(resident_bytes(c) < before + (32 << 20))
+  cluster.it(
+    "pauses a pipeline whose replies are not read, and resumes when they are",
+    function()
+      local client <close>, other = connect(c), connect(c)
+      local value = ("v"):rep(20000)
+      other:call("SET", "big", value)
+      local before, last = resident_bytes(c), nil
+      client:write(("GET big\r\n"):rep(10000))
+      cluster.eventually("the node stops serving it", function()
+        local now = c:status "n1":match '"reads":(%d+)'
+        return now == last or (function() last = now end)()
+      end)
+      assert.equal(value, other:call("GET", "big"))
+      if not os.getenv "LD_PRELOAD" then
+        assert.is_true(resident_bytes(c) < before + (32 << 20))
+      end
+      for _ = 1, 10000 do
+        assert(client:receive() == value)
+      end
+      other:close()
     end
-    for _ = 1, 10000 do
-      assert(client:receive() == value)
-    end
-    other:close()
-  end)
+  )
 
   cluster.it("answers a client that has closed its sending side", function()
     local client <close> = connect(c)
@@ -245,7 +257,7 @@ describe("the Redis port of one node", function()
     )
   end)
 
-  cluster.it("blocks until there is something to take, or the time is over", function()
+  cluster.it("blocks a command until an item is available or its timeout passes", function()
     local taker <close>, pusher = connect(c), connect(c)
     local began = uv.hrtime()
     assert.equal(resp.null, taker:call("TAKE", 50))
@@ -269,7 +281,7 @@ describe("the Redis port of one node", function()
     end
   )
 
-  cluster.it("ends a wait whose time runs out within one turn of a busy node", function()
+  cluster.it("ends a wait whose timeout passes within one event loop iteration", function()
     local clients = {}
     for i = 1, 300 do
       clients[i] = connect(c)
@@ -307,7 +319,7 @@ describe("the Redis port of one node", function()
     end
   end)
 
-  cluster.it("serves others during a long pipeline of its own commands", function()
+  cluster.it("serves other clients during a long pipeline of built-in commands", function()
     local one <close>, two, pusher = connect(c), connect(c), connect(c)
     local count, first, last = 500, {}, {}
     for _, client in ipairs { one, two } do
@@ -331,7 +343,7 @@ describe("the Redis port of one node", function()
     pusher:close()
   end)
 
-  cluster.it("takes nothing for a blocked client that has left", function()
+  cluster.it("takes no item for a blocked client that has disconnected", function()
     local taker <close>, pusher = connect(c), connect(c)
     taker:call("CLIENT", "SETNAME", "taker")
     taker:send { "TAKE", 0 }
@@ -347,7 +359,7 @@ describe("the Redis port of one node", function()
   end)
 
   cluster.it(
-    "publishes only what commits, and drops a subscriber that does not read",
+    "publishes only committed messages, and drops a subscriber that does not read",
     function()
       local reader <close>, writer = connect(c), connect(c)
       assert.same({ "subscribe", "news", 1 }, reader:call("SUBSCRIBE", "news"))
@@ -371,8 +383,8 @@ end)
 
 describe("the Redis port", function()
   cluster.it(
-    "keeps connections, blocked commands and subscriptions through elections, "
-      .. "and does each write once",
+    "keeps connections, blocked commands and subscriptions across elections, "
+      .. "and applies each write once",
     function()
       local c <close> = start(3, { "--request-timeout-ms=60s", "--session-window=1" })
       local total = 0
@@ -422,7 +434,7 @@ describe("the Redis port", function()
   )
 
   cluster.it(
-    "says what became of a command without a majority, and serves READONLY meanwhile",
+    "returns TIMEOUT or CLUSTERDOWN without a majority, but serves READONLY clients",
     function()
       local c <close> = start(3, { "--request-timeout-ms=2s" })
       local leader = c:leader()
@@ -441,7 +453,7 @@ describe("the Redis port", function()
   )
 
   cluster.it(
-    "opens another session when its own has ended, and frees the replies that it has",
+    "opens a new session when its own has expired, and frees the stored replies",
     function()
       local c <close> = start(1, { "--session-bytes-max=2MiB", "--session-timeout-ms=5s" })
       local client <close> = connect(c)
@@ -512,7 +524,7 @@ describe("the Redis port", function()
     )
   end)
 
-  cluster.it("keeps to MULTI and SELECT that come while it cannot serve the client", function()
+  cluster.it("honours MULTI and SELECT that arrive while clients_max is reached", function()
     local c <close> = start(1, { "--clients-max=4" })
     local others = {}
     for i = 1, 4 do
@@ -536,37 +548,34 @@ describe("the Redis port", function()
     assert.matches(" db=1 ", client:call("CLIENT", "INFO"))
   end)
 
-  cluster.it(
-    "limits the node's own commands in a transaction, except the cheap ones",
-    function()
-      local c <close> = start(1)
-      local client <close> = connect(c)
-      local function fill()
-        assert.same(OK, client:call "MULTI")
-        for _ = 1, 32 do
-          for _, command in ipairs {
-            { "COMMAND" },
-            { "PING" },
-            { "ECHO", "a" },
-            { "SELECT", 0 },
-          } do
-            assert.same(QUEUED, client:call(table.unpack(command)))
-          end
+  cluster.it("limits the built-in commands in a transaction, except the cheap ones", function()
+    local c <close> = start(1)
+    local client <close> = connect(c)
+    local function fill()
+      assert.same(OK, client:call "MULTI")
+      for _ = 1, 32 do
+        for _, command in ipairs {
+          { "COMMAND" },
+          { "PING" },
+          { "ECHO", "a" },
+          { "SELECT", 0 },
+        } do
+          assert.same(QUEUED, client:call(table.unpack(command)))
         end
       end
-      fill()
-      refused("at most 32 commands.*Send INFO outside", client:call "INFO")
-      refused("^EXECABORT", client:call "EXEC")
-      fill()
-      -- The app's EXEC always gives two replies.
-      for _ = 1, 2 do
-        assert.same(QUEUED, client:call "INCR")
-      end
-      assert.equal(130, #client:call "EXEC")
     end
-  )
+    fill()
+    refused("at most 32 commands.*Send INFO outside", client:call "INFO")
+    refused("^EXECABORT", client:call "EXEC")
+    fill()
+    -- The app's EXEC always gives two replies.
+    for _ = 1, 2 do
+      assert.same(QUEUED, client:call "INCR")
+    end
+    assert.equal(130, #client:call "EXEC")
+  end)
 
-  cluster.it("keeps to a MULTI that comes before the first leader", function()
+  cluster.it("honours a MULTI that arrives before the first leader is elected", function()
     local c <close> = new(3, { "--request-timeout-ms=1s" })
     c:launch "n1"
     local client <close> = cluster.eventually(
@@ -579,7 +588,7 @@ describe("the Redis port", function()
   end)
 
   cluster.it(
-    "takes nothing for a blocked client whose token was revoked, and ends its transaction",
+    "takes no item for a blocked client whose token was revoked, and aborts its transaction",
     function()
       local c <close> = new(1)
       local token, secret = start_with_secret(c)
@@ -606,28 +615,31 @@ describe("the Redis port", function()
     end
   )
 
-  cluster.it("closes subscribers of a node that skips entries with a snapshot", function()
-    local c <close> =
-      start(3, { "--trailing-entries=0", "--append-window=1", "--snapshot-log-bytes=1" })
-    local leader = c:leader()
-    local slow = c:others(leader)[1]
-    local reader <close>, writer = connect(c, slow), connect(c, leader)
-    reader:call("SUBSCRIBE", "news")
-    c:signal(slow, "sigstop")
-    for i = 1, 200 do
-      writer:call("PUBLISH", "news", i)
+  cluster.it(
+    "disconnects the subscribers of a node that skips entries by installing a snapshot",
+    function()
+      local c <close> =
+        start(3, { "--trailing-entries=0", "--append-window=1", "--snapshot-log-bytes=1" })
+      local leader = c:leader()
+      local slow = c:others(leader)[1]
+      local reader <close>, writer = connect(c, slow), connect(c, leader)
+      reader:call("SUBSCRIBE", "news")
+      c:signal(slow, "sigstop")
+      for i = 1, 200 do
+        writer:call("PUBLISH", "news", i)
+      end
+      writer:close()
+      assert.equal(200, c:http(leader, "POST", "/v1/snapshot").status)
+      c:signal(slow, "sigcont")
+      for i = 1, 201 do
+        local message, why = reader:receive()
+        if not message then return assert.equal("closed", why) end
+        assert.equal(tostring(i), message[3])
+      end
     end
-    writer:close()
-    assert.equal(200, c:http(leader, "POST", "/v1/snapshot").status)
-    c:signal(slow, "sigcont")
-    for i = 1, 201 do
-      local message, why = reader:receive()
-      if not message then return assert.equal("closed", why) end
-      assert.equal(tostring(i), message[3])
-    end
-  end)
+  )
 
-  cluster.it("calls an app without fsm.redis with names and values", function()
+  cluster.it("passes arguments as name-value pairs to an app without fsm.redis", function()
     local c <close> = cluster.started { nodes = 1, redis = true }
     local client <close> = connect(c)
     assert.same({ "revision" }, { client:call("put", "key", "a", "value", "1")[1] })
@@ -637,30 +649,34 @@ describe("the Redis port", function()
     refused("^ERR unknown command 'MULTI'", client:call "MULTI")
   end)
 
-  cluster.it("has its calls tried by `deploy`, and their answers shown by `replay`", function()
-    local c <close> = start(1)
-    local client <close> = connect(c)
-    client:write "INCR\r\nREFUSE\r\nINCR\r\n"
-    for _ = 1, 3 do
-      client:receive()
+  cluster.it(
+    "has its calls included in the dry run of `deploy`, and shown by `replay`",
+    function()
+      local c <close> = start(1)
+      local client <close> = connect(c)
+      client:write "INCR\r\nREFUSE\r\nINCR\r\n"
+      for _ = 1, 3 do
+        client:receive()
+      end
+      cluster.write_file(
+        c.app,
+        (APP:gsub("state.n = %(state.n or 0%)", "state.n = state.missing"))
+      )
+      local code, printed =
+        cluster.moonclave("deploy", c.app, "--yes", "--addr", c:address "n1")
+      assert.matches("the log's last 3 commands: 2 fail, and 0 with", printed)
+      assert.matches("every INCR fails with the new version", printed)
+      assert.equal(1, code)
+      c:stop "n1"
+      assert.matches(
+        '"answer":%[{"answer":1,"code":"ok"},'
+          .. '{"answer":{"code":"sold_out".-"code":"rejected"},{"answer":2,',
+        (select(2, cluster.moonclave("inspect", "replay", c.nodes.n1.data, "--json")))
+      )
     end
-    cluster.write_file(
-      c.app,
-      (APP:gsub("state.n = %(state.n or 0%)", "state.n = state.missing"))
-    )
-    local code, printed = cluster.moonclave("deploy", c.app, "--yes", "--addr", c:address "n1")
-    assert.matches("the log's last 3 commands: 2 fail, and 0 with", printed)
-    assert.matches("every INCR fails with the new version", printed)
-    assert.equal(1, code)
-    c:stop "n1"
-    assert.matches(
-      '"answer":%[{"answer":1,"code":"ok"},'
-        .. '{"answer":{"code":"sold_out".-"code":"rejected"},{"answer":2,',
-      (select(2, cluster.moonclave("inspect", "replay", c.nodes.n1.data, "--json")))
-    )
-  end)
+  )
 
-  cluster.it("says that the app did not load", function()
+  cluster.it("reports that the app did not load", function()
     local c <close> = new(1)
     cluster.write_file(
       c.app,
@@ -675,7 +691,7 @@ describe("the Redis port", function()
     refused("^ERR the app did not load", client:call "INCR")
   end)
 
-  cluster.it("keeps little input of clients that have no token and do not read", function()
+  cluster.it("buffers little input from clients that have no token and do not read", function()
     local c <close> = new(1)
     local token = start_with_secret(c)
     local client <close> = connect(c)
@@ -699,7 +715,7 @@ describe("the Redis port", function()
     end
   end)
 
-  cluster.it("takes a token as the password, and keeps to its role", function()
+  cluster.it("accepts a token as the password, and enforces its role", function()
     local c <close> = cluster.new { nodes = 1, redis = true, app = uv.cwd() .. "/examples/kv" }
     local token = start_with_secret(c)
     local client <close> = connect(c)

@@ -1,5 +1,4 @@
--- PUBSUB and PUBLISH count the subscribers of all nodes, also while nodes die, stall and start
--- again.
+-- PUBSUB and PUBLISH count the subscribers of all nodes, even while nodes die, stall and restart.
 local cluster = require "support.cluster"
 local resp = require "support.resp"
 
@@ -19,7 +18,7 @@ local function counts(client, channel, wanted)
 end
 
 describe("subscribers of the Redis port", function()
-  cluster.it("are counted by every node as soon as they have their confirmation", function()
+  cluster.it("are counted by every node as soon as their subscription is confirmed", function()
     local c <close> = start()
     local one <close> = connect(c, "n1")
     local two <close> = connect(c, "n2")
@@ -92,46 +91,49 @@ describe("subscribers of the Redis port", function()
     assert.same({ {}, 0 }, { asker:call("PUBSUB", "CHANNELS"), asker:call("PUBSUB", "NUMPAT") })
   end)
 
-  cluster.it("are matched in many turns of the event loop, with the same results", function()
-    local c <close> = cluster.started { nodes = 1, app = "examples/redis", redis = true }
-    local listener <close> = connect(c, "n1")
-    local asker <close> = connect(c, "n1")
-    local function turns()
-      return tonumber(
-        c:http("n1", "GET", "/metrics").body:match "\nmoonclave_turns_total (%d+)"
-      )
-    end
-    local function in_turns(wanted, ...)
-      local before = turns()
-      assert.same(wanted, asker:call(...))
-      assert.is_true(turns() - before > 25, "it ran in one turn")
-    end
+  cluster.it(
+    "with slow patterns are matched correctly over many event loop iterations",
+    function()
+      local c <close> = cluster.started { nodes = 1, app = "examples/redis", redis = true }
+      local listener <close> = connect(c, "n1")
+      local asker <close> = connect(c, "n1")
+      local function turns()
+        return tonumber(
+          c:http("n1", "GET", "/metrics").body:match "\nmoonclave_turns_total (%d+)"
+        )
+      end
+      local function in_turns(wanted, ...)
+        local before = turns()
+        assert.same(wanted, asker:call(...))
+        assert.is_true(turns() - before > 25, "it ran in one turn")
+      end
 
-    -- Each of these matches takes a quarter of a million steps.
-    local names, slow = {}, "*" .. ("a"):rep(500)
-    for i = 1, 160 do
-      names[i] = ("a"):rep(1000) .. 100 + i
-    end
-    listener:send { "SUBSCRIBE", table.unpack(names) }
-    for _ in ipairs(names) do
-      listener:receive()
-    end
-    in_turns({ names[50], names[150] }, "PUBSUB", "CHANNELS", slow .. "?50")
+      -- Each of these matches takes a quarter of a million steps.
+      local names, slow = {}, "*" .. ("a"):rep(500)
+      for i = 1, 160 do
+        names[i] = ("a"):rep(1000) .. 100 + i
+      end
+      listener:send { "SUBSCRIBE", table.unpack(names) }
+      for _ in ipairs(names) do
+        listener:receive()
+      end
+      in_turns({ names[50], names[150] }, "PUBSUB", "CHANNELS", slow .. "?50")
 
-    for i = 1, 160 do
-      listener:call("PSUBSCRIBE", slow .. 100 + i)
+      for i = 1, 160 do
+        listener:call("PSUBSCRIBE", slow .. 100 + i)
+      end
+      in_turns(2, "PUBLISH", names[150], "first")
+      asker:call("PUBLISH", names[3], "second")
+      for _, sent in ipairs { { 150, "first" }, { 3, "second" } } do
+        local i, message = table.unpack(sent)
+        assert.same({ "message", names[i], message }, (listener:receive()))
+        assert.same({ "pmessage", slow .. 100 + i, names[i], message }, (listener:receive()))
+      end
     end
-    in_turns(2, "PUBLISH", names[150], "first")
-    asker:call("PUBLISH", names[3], "second")
-    for _, sent in ipairs { { 150, "first" }, { 3, "second" } } do
-      local i, message = table.unpack(sent)
-      assert.same({ "message", names[i], message }, (listener:receive()))
-      assert.same({ "pmessage", slow .. 100 + i, names[i], message }, (listener:receive()))
-    end
-  end)
+  )
 
   cluster.it(
-    "leave with a node that dies, and are known to one that starts, however many they are",
+    "of a dead node are dropped, and a restarted node learns of all the others",
     function()
       local c <close> = start { "--entry-bytes-max=64KiB" }
       local dying <close> = connect(c, "n3")
@@ -158,7 +160,7 @@ describe("subscribers of the Redis port", function()
   )
 
   cluster.it(
-    "do not wait for a stalled node for ever, and its own count again when it goes on",
+    "do not wait for ever for a stalled node, whose subscribers count again when it resumes",
     function()
       local c <close> = start()
       local leader = c:leader()

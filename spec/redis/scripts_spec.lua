@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local corpus = require "redis.scripts_support"
 local pair_support = require "redis.pair_support"
 
--- All results of an expression as texts that tell every two values apart.
+-- `show` turns the results of an expression into strings, which differ whenever the values do.
 local SHOW =
   [[local function show(...) local all = {} for i = 1, select("#", ...) do local v = select(i, ...)
   local text = type(v) == "number" and string.format("%.17g", v) or type(v) == "table" and cjson.encode(v)
@@ -60,8 +60,8 @@ describe("the comparison of replies", function()
   )
 end)
 
-describe("a script on Redis and here", function()
-  cluster.it("has the same numbers, wherever they go", function()
+describe("compared with a real Redis, a script", function()
+  cluster.it("treats numbers identically in replies, conversions and libraries", function()
     local commands = {}
     for number in corpus.numbers:gmatch "%S+" do
       for use in corpus.uses:gmatch "[^\n]+" do
@@ -71,7 +71,7 @@ describe("a script on Redis and here", function()
     compare(commands)
   end)
 
-  cluster.it("gets the same from the language and its libraries", function()
+  cluster.it("gets the same results from the language and its libraries", function()
     compare(
       each_line(
         corpus.expressions,
@@ -93,7 +93,7 @@ describe("a script on Redis and here", function()
     compare(commands)
   end)
 
-  cluster.it("is kept, found and refused alike", function()
+  cluster.it("is stored, found and rejected in the same way", function()
     compare(each_line(corpus.commands, function(line)
       local command = {}
       for word in

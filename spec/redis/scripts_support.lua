@@ -1,7 +1,7 @@
 -- The corpus of scripts_spec.lua.
 local corpus = {}
 
--- Each of these numbers is the x of each use.
+-- Each of these numbers is used as `x` in each line of `corpus.uses`.
 corpus.numbers = [[
 0 1 -1 10/2 10/3 0.1 -2.5 3.5 127 128 -32 -33 255 256 -129 65535 65536 -32769 2^31 -2^31-1 2^32 2^53 2^53+2
   10^14 10^14-1

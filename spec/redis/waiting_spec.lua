@@ -1,6 +1,6 @@
 -- Clients of examples/redis that wait in blocking commands, on three real nodes.
 -- scripts/verify/redis-diff compares the replies with those of Redis, and
--- spec/examples/redis_spec.lua has the details of giving items back.
+-- spec/examples/redis_spec.lua covers in detail how uncollected items are returned.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local resp = require "support.resp"
@@ -33,14 +33,15 @@ end
 
 local function entry(id) return { { "s", { { id, { "f", "v" } } } } } end
 
-describe("a client that waits", function()
+describe("a client in a blocking command", function()
   cluster.it(
     "is served before the next command of another node's pipeline, transaction or script",
     function()
       local c <close> = start()
       local waiter <close> = connect(c, "n2")
       local other <close> = connect(c, "n3")
-      -- what waits, what adds an item, what would take it, and the waiter's reply
+      -- Each row has the blocking command, a command that adds an item, one that would take it, and
+      -- the waiter's reply.
       for _, row in ipairs {
         { "BLPOP w 0", "RPUSH w 1", "LPOP w", { "w", "1" } },
         { "BRPOP v w 0", "RPUSH w 1", "LPOP w", { "w", "1" } },
@@ -73,7 +74,7 @@ describe("a client that waits", function()
   )
 
   cluster.it(
-    "is served in the order of arrival, whatever its node, and after SWAPDB",
+    "is served in order of arrival, whichever node it uses, and after SWAPDB",
     function()
       local c <close> = start()
       local other <close> = connect(c, "n1")
@@ -92,7 +93,7 @@ describe("a client that waits", function()
     end
   )
 
-  cluster.it("loses no item that comes just as its time is over, or as it leaves", function()
+  cluster.it("loses no item that arrives just as it times out or disconnects", function()
     local c <close> = start()
     local pusher <close> = connect(c, "n1")
     local items, taken = 150, {}
@@ -121,7 +122,7 @@ describe("a client that waits", function()
     )
   end)
 
-  cluster.it("takes nothing for good if its node has died", function()
+  cluster.it("keeps no item if its node has died", function()
     local c <close> = start()
     local leader = c:leader()
     local dead = c:others(leader)[1]
@@ -170,17 +171,20 @@ describe("a client that waits", function()
     assert.same({ "later", "3" }, (idle:receive()))
   end)
 
-  cluster.it("is served after a restore of a backup from before it came", function()
-    local c <close> = start()
-    local backup = c.folder .. "/backup"
-    local other <close> = connect(c, "n1")
-    local waiter <close> = connect(c, "n2")
-    assert.equal(0, last(other, "DEL w"))
-    expect.exit(0, cluster.moonclave("backup", backup, "--addr", c:address "n1"))
-    waiter:send { "BLPOP", "w", 0 }
-    blocked(c, "n2", 1)
-    expect.exit(0, cluster.moonclave("restore", backup, "--addr", c:address "n1", "--yes"))
-    assert.equal(1, last(other, "RPUSH w 1"))
-    assert.same({ "w", "1" }, (waiter:receive()))
-  end)
+  cluster.it(
+    "is served after the restore of a backup that is older than its command",
+    function()
+      local c <close> = start()
+      local backup = c.folder .. "/backup"
+      local other <close> = connect(c, "n1")
+      local waiter <close> = connect(c, "n2")
+      assert.equal(0, last(other, "DEL w"))
+      expect.exit(0, cluster.moonclave("backup", backup, "--addr", c:address "n1"))
+      waiter:send { "BLPOP", "w", 0 }
+      blocked(c, "n2", 1)
+      expect.exit(0, cluster.moonclave("restore", backup, "--addr", c:address "n1", "--yes"))
+      assert.equal(1, last(other, "RPUSH w 1"))
+      assert.same({ "w", "1" }, (waiter:receive()))
+    end
+  )
 end)

@@ -1,4 +1,4 @@
--- Outside calls, as workers see them.
+-- The calls that workflows make to external actions, as the action workers see them.
 local apps = require "workflows.support"
 
 local function caller(action_options)
@@ -16,27 +16,30 @@ local function ids(calls)
   return table.concat(list, " ")
 end
 
-describe("a call", function()
-  it("is repeated with the same key after a worker has died, and one answer counts", function()
-    local app = caller "{ lease_ms = 1000, retry_ms = 1 }"
-    app:start "w"
-    local first = app:take "x"[1]
-    app:pass(900)
-    assert.is_nil(app:answer(first, { renew = true }))
-    app:pass(900)
-    assert.same({}, app:take "x")
-    app:pass(100)
-    assert.equal("lease_ended", app:answer(first, { result = "late" }))
-    local second = app:take "x"[1]
-    assert.same({ first.key, 2 }, { second.key, second.attempt })
-    assert.equal("lease_ended", app:answer(first, { result = "late" }))
-    assert.is_nil(app:answer(second, { result = "right" }))
-    assert.equal("call_ended", app:answer(second, { result = "twice" }))
-    assert.equal("right", app:get "w".result)
-  end)
+describe("a workflow's call", function()
+  it(
+    "is retried with the same key after its worker dies, and only one answer counts",
+    function()
+      local app = caller "{ lease_ms = 1000, retry_ms = 1 }"
+      app:start "w"
+      local first = app:take "x"[1]
+      app:pass(900)
+      assert.is_nil(app:answer(first, { renew = true }))
+      app:pass(900)
+      assert.same({}, app:take "x")
+      app:pass(100)
+      assert.equal("lease_ended", app:answer(first, { result = "late" }))
+      local second = app:take "x"[1]
+      assert.same({ first.key, 2 }, { second.key, second.attempt })
+      assert.equal("lease_ended", app:answer(first, { result = "late" }))
+      assert.is_nil(app:answer(second, { result = "right" }))
+      assert.equal("call_ended", app:answer(second, { result = "twice" }))
+      assert.equal("right", app:get "w".result)
+    end
+  )
 
   it(
-    "has the same key when history is repeated from a backup, unless it is of another action",
+    "has the same key if history repeats after a restore, unless its action differs",
     function()
       local function key_of(action)
         local app =
@@ -50,7 +53,7 @@ describe("a call", function()
     end
   )
 
-  it("pauses twice as long after each failure, and fails after its tries", function()
+  it("doubles its pause after each failure, and fails after its max attempts", function()
     local app = caller()
     app:start("w", { tries = 4, retry_ms = 1000 })
     for _, pause_ms in ipairs { 1000, 2000 } do
@@ -68,7 +71,7 @@ describe("a call", function()
     )
   end)
 
-  it("goes on after an answer that is too large or malformed", function()
+  it("can be answered again after an answer that is too large or malformed", function()
     local app = caller "{ retry_ms = 1 }"
     app:start "w"
     local call = app:take "x"[1]
@@ -80,7 +83,7 @@ describe("a call", function()
     assert.is_false(app:get "w".result)
   end)
 
-  it("is taken by the command that answers the call before it", function()
+  it("is taken by the same command that answers the previous call", function()
     local app = apps.new 'function flows.define.main(flow) flow:call "x" flow:call "y" end'
     for i = 1, 3 do
       app:start("w" .. i)
@@ -99,20 +102,17 @@ describe("a call", function()
     )
   end)
 
-  it(
-    "changes the result of flows.ready, also if a worker has missed the moment without calls",
-    function()
-      local app, query = caller(), { actions = { "y", "x" } }
-      assert.is_false(app:query("flows.ready", query))
-      app:start "a"
-      local seen = assert(app:query("flows.ready", query))
-      app:take "x"
-      app:start "b"
-      assert.not_equal(seen, assert(app:query("flows.ready", query)))
-    end
-  )
+  it("changes the result of flows.ready, even if a worker never saw the queue empty", function()
+    local app, query = caller(), { actions = { "y", "x" } }
+    assert.is_false(app:query("flows.ready", query))
+    app:start "a"
+    local seen = assert(app:query("flows.ready", query))
+    app:take "x"
+    app:start "b"
+    assert.not_equal(seen, assert(app:query("flows.ready", query)))
+  end)
 
-  it("whose workflow fails the whole command is parked, and the others go on", function()
+  it("whose workflow fails the whole command suspends only that workflow", function()
     local app = apps.new [[
       function flows.define.main(flow, size) return flow:call "x" or ("x"):rep(size) .. ("y"):rep(size) end]]
     app:start("bad", 9 << 20)
@@ -128,8 +128,8 @@ describe("a call", function()
   end)
 end)
 
-describe("limits", function()
-  it("of concurrency count for each group, and the groups take turns", function()
+describe("an action's limits", function()
+  it("on concurrency apply to each group, and the groups are served in rotation", function()
     local app = caller "{ concurrency = 2 }"
     for _, id in ipairs { "a1", "a2", "a3", "a4", "b1" } do
       app:start(id, { group = id:sub(1, 1) })
@@ -142,23 +142,20 @@ describe("limits", function()
     assert.equal("a3", ids(app:take "x"))
   end)
 
-  it(
-    "of rate count the attempts in any period, and not those that waited for a worker",
-    function()
-      local app = caller "{ rate = 2, per_ms = 1000 }"
-      for i = 1, 5 do
-        app:start("w" .. i)
-      end
-      app:pass(5000)
-      assert.equal(1, #app:must("flows.work", { actions = { "x" } }).calls)
-      app:pass(500)
-      assert.equal("w2", ids(app:take "x"))
-      app:pass(500)
-      assert.equal("w3", ids(app:take "x"))
+  it("on rate count the attempts in any period, and an idle period allows no burst", function()
+    local app = caller "{ rate = 2, per_ms = 1000 }"
+    for i = 1, 5 do
+      app:start("w" .. i)
     end
-  )
+    app:pass(5000)
+    assert.equal(1, #app:must("flows.work", { actions = { "x" } }).calls)
+    app:pass(500)
+    assert.equal("w2", ids(app:take "x"))
+    app:pass(500)
+    assert.equal("w3", ids(app:take "x"))
+  end)
 
-  it("change for the calls that wait, by a deploy", function()
+  it("can be changed by a deploy for calls that are already waiting", function()
     local app = caller "{ concurrency = 1 }"
     for i = 1, 3 do
       app:start("w" .. i)
@@ -168,7 +165,7 @@ describe("limits", function()
     assert.equal("w2 w3", ids(app:take "x"))
   end)
 
-  it("must be valid", function()
+  it("are rejected if they are invalid", function()
     assert.error_matches(
       function() caller "{ concurrency = 0 }" end,
       "actions.x: the option concurrency must be an"

@@ -12,7 +12,7 @@ local function run_until(cluster, what, holds)
 end
 
 describe("api.actions", function()
-  it("run side by side, and tell failures from refusals", function()
+  it("run concurrently, and distinguish failures from rejections", function()
     local folder <close> = shell.folder()
     shell.write(
       folder.path .. "/fsm.lua",
@@ -63,7 +63,7 @@ describe("api.actions", function()
   end)
 end)
 
-describe("the lines that readers see", function()
+describe("the source lines that /v1/app shows for workflows", function()
   it("come from the state machine, and not from the files of api.lua", function()
     local files = {
       ["fsm.lua"] = 'require "parts.trip"',
@@ -98,9 +98,12 @@ describe("random workflows with unreliable workers", function()
     end
   end
 
-  it("never park, undo what they have done, and keep the limits", function() run(2, 4) end)
+  it(
+    "are never suspended, compensate their steps, and obey the limits",
+    function() run(2, 4) end
+  )
 
-  it("do so in more seeds #extra", function() run(5, 10) end)
+  it("behave correctly in more seeds #extra", function() run(5, 10) end)
 end)
 
 describe("examples/orders", function()
@@ -148,7 +151,7 @@ describe("examples/orders", function()
   )
 
   it(
-    "lets no client call the commands of timers and steps, or start an unchecked order",
+    "denies clients the commands of timers and steps, and starting an unchecked order",
     function()
       local cluster <close> = sim.cluster { app = "examples/orders" }
       for _, name in ipairs {
@@ -171,7 +174,7 @@ describe("examples/orders", function()
     end
   )
 
-  it("has at most 75 lines, and is sound", function()
+  it("has at most 75 lines, and passes `sim` and `check`", function()
     assert.is_true(
       tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) <= 75
     )
@@ -181,7 +184,7 @@ describe("examples/orders", function()
   end)
 
   it(
-    "is sound in more seeds #extra",
+    "passes `sim` with more seeds #extra",
     function() sim.check("examples/orders", { first = 4, seeds = 2 }) end
   )
 
@@ -193,7 +196,13 @@ describe("examples/orders", function()
       "= call.key .. call.attempt",
       "paid %d times",
     },
-    { "a missing undo", "fsm.lua", 'flow:undo("refund", payment)', "", "it was paid 1 times" },
+    {
+      "a missing compensation",
+      "fsm.lua",
+      'flow:undo("refund", payment)',
+      "",
+      "it was paid 1 times",
+    },
     {
       "a changed order of steps",
       "fsm.lua",

@@ -1,4 +1,4 @@
--- A deploy, and the workflows that are open.
+-- How a deploy treats the workflows that are still open.
 local apps = require "workflows.support"
 
 local function main(body) return "function flows.define.main(flow, input) " .. body .. " end" end
@@ -7,7 +7,7 @@ local OLD = main(
   'flow:undo("other") flow:all { function() flow:now() end } flow:wait "go" return "old"'
 ) .. " function fsm.commands.other() end"
 
-describe("a deploy", function()
+describe("a deploy with open workflows", function()
   local function changed(from, to) return (OLD:gsub(from:gsub("%p", "%%%0"), to)) end
 
   for _, row in ipairs {
@@ -17,7 +17,7 @@ describe("a deploy", function()
       "flow:sleep(1) flow:wait",
       'fsm.lua:1: step 3 was wait "go", and is now sleep',
     },
-    { "another name", '"go"', '"stop"', 'step 3 was wait "go", and is now wait "stop"' },
+    { "a renamed signal", '"go"', '"stop"', 'step 3 was wait "go", and is now wait "stop"' },
     {
       "a missing step",
       'flow:wait "go"',
@@ -39,13 +39,13 @@ describe("a deploy", function()
     { "an endless loop", "flow:wait", "while flow do end flow:wait", "more than" },
     { "a missing workflow", "define.main", "define.second", "the app no longer defines main" },
     {
-      "a missing command of an undo",
+      "a missing compensation command",
       "commands.other",
       "commands.second",
       "its undo needs the command other",
     },
   } do
-    it("is refused for " .. row[1], function()
+    it("is rejected for " .. row[1], function()
       local app = apps.new(OLD)
       app:start "w"
       local _, why = app:deploy(changed(row[2], row[3]), "{ instructions_max = 100000 }")
@@ -56,7 +56,7 @@ describe("a deploy", function()
   end
 
   it(
-    "may change what a workflow has not reached, and moves the line at which it waits",
+    "may change steps that a workflow has not reached, and updates the line where it waits",
     function()
       local app = apps.new(OLD)
       app:start "w"
@@ -66,7 +66,7 @@ describe("a deploy", function()
     end
   )
 
-  it("may change the steps of a new version", function()
+  it("may change the steps under a new workflow version", function()
     local app = apps.new(OLD)
     app:start "old"
     assert(
@@ -82,7 +82,7 @@ describe("a deploy", function()
     )
   end)
 
-  it("wakes the parked workflows, which see their events in the order of arrival", function()
+  it("resumes suspended workflows, which see their events in order of arrival", function()
     local source = main [[
       flow:wait "go"
       BUG
@@ -112,7 +112,7 @@ describe("a deploy", function()
   )
 
   it(
-    "takes samples after check_max, and a workflow that was left out is parked if it differs",
+    "checks only a sample beyond check_max, and an unchecked workflow that differs is suspended",
     function()
       local source = main 'if input == "odd" then flow:wait "a" else flow:wait "b" end'
       local app = apps.new(source)

@@ -1,4 +1,4 @@
--- The steps of a workflow, and its life from the start to the end.
+-- The steps of a workflow, and its life cycle from start to end.
 local apps = require "workflows.support"
 
 local function main(body, ...)
@@ -8,7 +8,7 @@ end
 local function has(text, part) assert.matches(part, text, 1, true) end
 
 describe("a workflow", function()
-  it("does each step once, and sees the same values in each replay", function()
+  it("executes each step once, and sees the same values in each replay", function()
     local app = main [[
       local seen = { flow:command("note", { text = input }), flow:now(), flow:random(1 << 40), flow:query "notes" }
       table.insert(seen[4], "changed")
@@ -30,7 +30,7 @@ describe("a workflow", function()
     )
   end)
 
-  it("starts once for an id, until its result has expired", function()
+  it("starts only once for an id, until its result has expired", function()
     local app = main(
       [[flow:command("note", { text = input }) return flow:wait "go"]],
       "{ keep_ms = 1000 }"
@@ -62,7 +62,7 @@ describe("a workflow", function()
     assert.same({ "b", 1, 1 }, { app:notes(), app:query "flows.counts".running, #app:take "x" })
   end)
 
-  it("can start, signal and cancel workflows in its steps, and itself", function()
+  it("can start, signal and cancel workflows in its steps, including itself", function()
     local app = apps.new(
       [[
       function flows.define.main(flow)
@@ -85,7 +85,7 @@ describe("a workflow", function()
     assert.same({ "meitnow", "cancelled" }, { app:notes(), app:get "w".status })
   end)
 
-  it("cannot draw random numbers in a script of Lua 5.1 either", function()
+  it("cannot call math.random through a Lua 5.1 script", function()
     local app = apps.new [[
       local lua51 = require "moonclave.lua51"
       local globals = lua51.globals {}
@@ -97,8 +97,7 @@ describe("a workflow", function()
   end)
 
   it(
-    "leaves math.random and fsm.call to the commands of its steps, "
-      .. "and to the command that has woken it",
+    "does not keep its commands, or the command that woke it, from using math.random and fsm.call",
     function()
       local app = apps.new [[
       function fsm.commands.roll() return fsm.call("note", { text = math.random(1, 1) }) end
@@ -108,34 +107,31 @@ describe("a workflow", function()
     end
   )
 
-  it(
-    "takes only values that can be read back, and that fit into the replies for workers",
-    function()
-      local app, deep = main 'return flow:call("x", input)', {}
-      for _ = 2, 20 do
-        deep = { a = deep }
-      end
-      for _, input in ipairs {
-        { { deep } },
-        { ["a\0"] = 1 },
-        { ["$bytes"] = "x" },
-        { ["$float"] = "x" },
-        { ["\xff"] = 1 },
-        { ["$bytes"] = "YQ==" },
-        { ["$float"] = "inf" },
-      } do
-        assert.equal(
-          "bad_request",
-          app:refusal("flows.start", { id = "w", name = "main", input = input })
-        )
-      end
-      app:start("w", deep)
-      app:answer(app:take "x"[1], { result = { "\0\xff" } })
-      assert.same({ deep, { "\0\xff" } }, { app:get "w".input, app:get "w".result })
+  it("accepts only inputs that survive JSON and fit into the replies to workers", function()
+    local app, deep = main 'return flow:call("x", input)', {}
+    for _ = 2, 20 do
+      deep = { a = deep }
     end
-  )
+    for _, input in ipairs {
+      { { deep } },
+      { ["a\0"] = 1 },
+      { ["$bytes"] = "x" },
+      { ["$float"] = "x" },
+      { ["\xff"] = 1 },
+      { ["$bytes"] = "YQ==" },
+      { ["$float"] = "inf" },
+    } do
+      assert.equal(
+        "bad_request",
+        app:refusal("flows.start", { id = "w", name = "main", input = input })
+      )
+    end
+    app:start("w", deep)
+    app:answer(app:take "x"[1], { result = { "\0\xff" } })
+    assert.same({ deep, { "\0\xff" } }, { app:get "w".input, app:get "w".result })
+  end)
 
-  it("that raises the error of a cancelled workflow has failed", function()
+  it("that raises the error of a cancelled workflow counts as failed", function()
     local app = main 'if input then error(input) end flow:wait "go"'
     app:start "child"
     assert.equal(
@@ -145,7 +141,7 @@ describe("a workflow", function()
   end)
 
   it(
-    "names the command that has refused",
+    "that fails by a rejected command names that command in its error",
     function()
       assert.same(
         { code = "taken", message = "the command `note` has refused with `taken`" },
@@ -154,7 +150,7 @@ describe("a workflow", function()
     end
   )
 
-  it("does not run its steps as the user who has woken it", function()
+  it("does not run its steps as the user who woke it", function()
     local app = apps.new [[
       function fsm.commands.who(_, _, ctx) return ctx.user and ctx.user.id or "nobody" end
       function flows.define.main(flow) return flow:command "who" end]]
@@ -163,7 +159,7 @@ describe("a workflow", function()
     assert.equal("nobody", app:get "w".result)
   end)
 
-  it("catches refusals with pcall, but not the waiting", function()
+  it("can catch a rejection with pcall, which does not intercept a wait", function()
     local app = main [[
       local fine, err = pcall(flow.command, flow, "note", { text = "refused", refuse = "no" })
       local _ <close> = setmetatable({}, { __close = function() flow:command("note", { text = "closed" }) end })
@@ -174,7 +170,7 @@ describe("a workflow", function()
     assert.equal("closed", app:notes())
   end)
 
-  it("restarts with an empty journal and new keys, and keeps its signals", function()
+  it("restarts with an empty history and new call keys, and keeps its signals", function()
     local app = main(
       [[
       if input == 3 then return flow:wait "early" end
@@ -204,9 +200,9 @@ describe("a workflow", function()
   end)
 end)
 
-describe("signals", function()
+describe("a workflow's signals", function()
   it(
-    "are kept in order until their wait, and refused before the start and after the end",
+    "are queued in order until a wait, and rejected before the start and after the end",
     function()
       local app = main(
         [[flow:sleep(10) return { flow:wait "a", flow:wait "a", flow:wait("b", ]]
@@ -250,7 +246,7 @@ describe("signals", function()
     assert.equal("done", app:get "w".status)
   end)
 
-  it("are limited, except for the one that is awaited", function()
+  it("are limited in number, except for the one that is awaited", function()
     local app = main [[return flow:wait "go"]]
     app:start "w"
     for _ = 1, 100 do
@@ -273,7 +269,7 @@ describe("branches", function()
     end
     return flow:all(branches)]]
 
-  it("of flow:all run side by side, in any order", function()
+  it("of flow:all run concurrently, in any order", function()
     local app = main(ALL)
     app:start "w"
     for _, i in ipairs { 3, 1, 2 } do
@@ -285,7 +281,7 @@ describe("branches", function()
     assert.same({ 21, 32, 13 }, app:get "w".result)
   end)
 
-  it("of flow:all take hundreds of results in one command", function()
+  it("of flow:all accept hundreds of results in one command", function()
     for _, careful in ipairs { false, true } do
       local app, answers =
         main [[
@@ -315,21 +311,24 @@ describe("branches", function()
     assert.same({ 2 }, app:get "w".result)
   end)
 
-  it("of flow:all are called off if one fails, after the calls that have begun", function()
-    local app = main(ALL)
-    app:start "w"
-    local begun = app:take "step1"[1]
-    app:answer(app:take "step2"[1], { error = { code = "no" } })
-    assert.same({ "running", {} }, { app:get "w".status, app:take "step3" })
-    app:answer(begun, { result = 1 })
-    assert.same(
-      { "failed", "no", "undo1" },
-      { app:get "w".status, app:get "w".error.code, app:notes() }
-    )
-    app:assert_no_calls()
-  end)
+  it(
+    "of flow:all are cancelled if one fails, after the calls in progress have finished",
+    function()
+      local app = main(ALL)
+      app:start "w"
+      local begun = app:take "step1"[1]
+      app:answer(app:take "step2"[1], { error = { code = "no" } })
+      assert.same({ "running", {} }, { app:get "w".status, app:take "step3" })
+      app:answer(begun, { result = 1 })
+      assert.same(
+        { "failed", "no", "undo1" },
+        { app:get "w".status, app:get "w".error.code, app:notes() }
+      )
+      app:assert_no_calls()
+    end
+  )
 
-  it("of flow:first end with the first, which stays the first in each replay", function()
+  it("of flow:first end when one finishes, and the same one wins in each replay", function()
     local app = main [[
       local which, value = flow:first {
         function() return flow:call "slow" end,
@@ -346,7 +345,7 @@ describe("branches", function()
   end)
 end)
 
-describe("undos", function()
+describe("compensations", function()
   local SAGA = [[
     flow:undo("note", { text = "first" })
     local payment = flow:call "charge"
@@ -362,7 +361,7 @@ describe("undos", function()
     return app
   end
 
-  it("run newest first when the workflow fails, and flows.retry begins it again", function()
+  it("run newest first when the workflow fails, and flows.retry restarts it", function()
     local app = charged()
     assert.same(
       { "undoing", "last" },
@@ -379,7 +378,7 @@ describe("undos", function()
     assert.equal(1, #app:take "charge")
   end)
 
-  it("follow a cancel, which drops a call that has not begun", function()
+  it("run after a cancel, which drops a call that has not begun", function()
     local app = main(SAGA)
     app:start "w"
     assert.same(
@@ -390,7 +389,7 @@ describe("undos", function()
     app:assert_no_calls()
   end)
 
-  it("include that of a call which was under way at the cancel, unless it is forced", function()
+  it("include that of a call in progress at the cancel, unless the cancel is forced", function()
     local app = main(SAGA)
     app:start "w"
     app:start "forced"
@@ -407,24 +406,27 @@ describe("undos", function()
     app:assert_no_calls()
   end)
 
-  it("include that of a call under way, if commands stand between the two", function()
-    for _, charge in ipairs {
-      'flow:call "charge"',
-      'flow:all { function() flow:call "charge" end }',
-    } do
-      local app = main(charge .. [[
+  it(
+    "include that of a call in progress, even if commands come before its flow:undo",
+    function()
+      for _, charge in ipairs {
+        'flow:call "charge"',
+        'flow:all { function() flow:call "charge" end }',
+      } do
+        local app = main(charge .. [[
         flow:command("note", { text = "paid" })
         flow:undo("note", { text = "refunded" })
         flow:command("note", { text = "sold" })]])
-      app:start "w"
-      local call = app:take "charge"[1]
-      app:must("flows.cancel", { id = "w" })
-      app:answer(call, {})
-      assert.same({ "cancelled", "paid refunded" }, { app:get "w".status, app:notes() })
+        app:start "w"
+        local call = app:take "charge"[1]
+        app:must("flows.cancel", { id = "w" })
+        app:answer(call, {})
+        assert.same({ "cancelled", "paid refunded" }, { app:get "w".status, app:notes() })
+      end
     end
-  end)
+  )
 
-  it("park the workflow if one fails, until it is retried or skipped", function()
+  it("suspend the workflow if one fails, until it is retried or skipped", function()
     local app = charged()
     app:must("flows.cancel", { id = "w" })
     for _, skip in ipairs { false, true } do
@@ -442,7 +444,7 @@ describe("undos", function()
   end)
 end)
 
-describe("a workflow is parked, and its wake-up undone,", function()
+describe("a workflow is suspended, and its wake-up is rolled back,", function()
   for _, row in ipairs {
     { "by a bug", "\nreturn input.x.y", "fsm.lua:2: attempt to index", "fsm.lua:2" },
     {
@@ -495,7 +497,7 @@ describe("a workflow is parked, and its wake-up undone,", function()
       "more than 1000 steps: call flow:restart",
     },
     {
-      "by a journal that is too large",
+      "by a history that is too large",
       "for _ = 1, 30 do flow:undo('x', ('x'):rep(200000)) end flow:wait 'x'",
       "the journal has more than",
       options = "{ instructions_max = 50000000 }",
@@ -544,7 +546,7 @@ describe("a workflow is parked, and its wake-up undone,", function()
     end)
   end
 
-  it("and shows the signal that has woken it, and the step that has failed", function()
+  it("and shows the signal that woke it, and the step that failed", function()
     local app = main 'flow:wait "go" flow:command("note", 5)'
     app:start "w"
     app:signal("w", "go", 7)
@@ -563,7 +565,7 @@ describe("a workflow is parked, and its wake-up undone,", function()
     )
   end)
 
-  it("and keeps no text that differs between releases of Lua", function()
+  it("and stores no error text that differs between releases of Lua", function()
     local app = main(
       [[if input == 1 then for _ in 5 do end end
       if input == 2 then return setmetatable({}, { __add = 5 }) + 1 end
@@ -579,7 +581,7 @@ describe("a workflow is parked, and its wake-up undone,", function()
     assert.does_not.match("fsm.lua", app:start("w3", 3).problem)
   end)
 
-  it("by a limit that nothing can catch", function()
+  it("by a limit that cannot be caught", function()
     local app = main "flow:sleep(5) return ('x'):rep(9 << 20) .. ('y'):rep(9 << 20)"
     app:start "w"
     app:pass(5, true)
@@ -608,7 +610,7 @@ describe("flows.result", function()
 end)
 
 describe("flows.list", function()
-  it("ends a page before large inputs spend the budget of the query", function()
+  it("ends a page before large inputs exhaust the budget of the query", function()
     local app = main 'flow:wait "go"'
     for i = 11, 20 do
       app:start("w" .. i, ("x"):rep(250000))
@@ -616,7 +618,7 @@ describe("flows.list", function()
     assert.equal("w19", app:query "flows.list".after)
   end)
 
-  it("has pages, and the lines at which workflows wait", function()
+  it("returns pages, with the lines at which workflows wait", function()
     local app = main [[if input then return end
       return flow:all {
         function() return flow:call "a" end,

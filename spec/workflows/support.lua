@@ -1,5 +1,5 @@
--- An app with workflows in a state machine, without a cluster. The spec plays clients and workers,
--- and sets the clock.
+-- An app with workflows in a state machine, without a cluster. The spec acts as the clients and
+-- workers, and sets the clock.
 local assert = require "luassert"
 local fsm = require "native.machine"
 
@@ -47,8 +47,8 @@ end
 
 function M:query(name, arguments) return outcome(self.machine:query(name, arguments or {})) end
 
----Lets time pass, and then a few milliseconds for the timers that timers have set. Those that fail
----raise, unless `may_fail`.
+---Advances the clock by `ms`, and then by a few milliseconds for timers that other timers have set.
+---Raises an error if a timer fails, unless `may_fail` is true.
 function M:pass(ms, may_fail)
   for _, step in ipairs { ms or 0, 1, 1, 1 } do
     self.time = self.time + step
@@ -60,7 +60,7 @@ function M:pass(ms, may_fail)
   end
 end
 
----Returns true, or nil and why the deploy was refused.
+---Returns true, or nil and the reason why the deploy was rejected.
 function M:deploy(source, options)
   local code, text = self.machine:upgrade(bundle_of(source, options), self:entry())
   if code ~= "ok" then return nil, text end
@@ -75,7 +75,7 @@ end
 
 function M:must(name, arguments) return must(self:command(name, arguments)) end
 
----Returns the code with which a command is refused.
+---Returns the code with which a command is rejected.
 function M:refusal(name, arguments) return (select(2, self:command(name, arguments)) or {}).code end
 
 ---Starts the workflow `main`.

@@ -1,4 +1,4 @@
--- What the log, the debugger and the clients of a real node show of an app with workflows.
+-- How an app with workflows appears in the log, in the debugger and to the clients of a real node.
 local apps = require "workflows.support"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -20,7 +20,7 @@ function fsm.commands.half(_, given) return given.n / 2 end
 fsm.use("quota", require "moonclave.limiter", { limit = 5, window_ms = 1000 })
 fsm.sql = { tables = { t = { columns = { id = "string" }, key = { "id" } } }, queries = { ids = "SELECT id FROM t" } }]]
 
-describe("a node with parked workflows", function()
+describe("a node with suspended workflows", function()
   local folder, c
   local IN_WORKFLOW, IN_COMMAND = 3, 4 -- the entries with the two bugs
 
@@ -28,18 +28,15 @@ describe("a node with parked workflows", function()
     cluster.write_file(folder .. "/input", table.concat({ ... }, "\n"))
     return expect.exit(
       0,
-      cluster.execute(
-        "sh",
-        {
-          "-c",
-          ("'%s' inspect replay --addr %s --debug %d <%s/input"):format(
-            cluster.program,
-            c:address "n1",
-            index,
-            folder
-          ),
-        }
-      )
+      cluster.execute("sh", {
+        "-c",
+        ("'%s' inspect replay --addr %s --debug %d <%s/input"):format(
+          cluster.program,
+          c:address "n1",
+          index,
+          folder
+        ),
+      })
     )
   end
 
@@ -85,7 +82,7 @@ describe("a node with parked workflows", function()
     )
   end)
 
-  cluster.it("is debugged in the app's own files, up to the bug", function()
+  cluster.it("can be debugged in the app's own files, up to the bug", function()
     local text = debug(IN_WORKFLOW, "break 5", "continue", "continue", "input.n")
     has(
       text,
@@ -102,7 +99,7 @@ describe("a node with parked workflows", function()
   end)
 
   cluster.it(
-    "cannot replay a SELECT",
+    "explains that a SELECT cannot be replayed",
     function()
       has(
         expect.exit(
@@ -114,7 +111,7 @@ describe("a node with parked workflows", function()
     end
   )
 
-  cluster.it("explains an internal command at the prompt", function()
+  cluster.it("explains in the REPL that a command is internal", function()
     local function repl(text) return cluster.moonclave("repl", c:address "n1", "-e", text) end
     has(expect.exit(1, repl "quota.take{}"), "quota.take does not exist, or is internal")
     for _, text in ipairs { 'help "quota"', "quota", "query" } do
@@ -122,7 +119,7 @@ describe("a node with parked workflows", function()
     end
   end)
 
-  cluster.it("refuses the internal commands of modules over RPC and the Redis port", function()
+  cluster.it("rejects the internal commands of modules over RPC and the Redis port", function()
     local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
     local redis <close> = assert(resp.connect(c.redis_port))
     for _, name in ipairs { "flows.wake", "quota.take" } do

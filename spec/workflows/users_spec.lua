@@ -1,4 +1,5 @@
--- A sim.lua with `http` loads api.lua for its actions, also if that file signs users in.
+-- If sim.lua has `http`, the simulator loads api.lua for its actions. That must also work if
+-- api.lua authenticates users.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -26,7 +27,7 @@ describe("an app with workflows and users", function()
   )
 
   it(
-    "has moonclave.crypto there",
+    "can use moonclave.crypto in the simulator",
     function()
       start_with [[
       local crypto = require "moonclave.crypto"

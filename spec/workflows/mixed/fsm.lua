@@ -1,5 +1,5 @@
--- A workflow that follows the plan in its input. `taken` counts, by workflow, what was done and not
--- undone.
+-- A workflow that follows the plan in its input. `taken` counts, for each workflow, the steps that
+-- were executed and not compensated.
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", {
   actions = {
