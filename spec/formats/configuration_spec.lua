@@ -586,14 +586,10 @@ describe("building a configuration", function()
           VOTER,
           { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }
         ),
-        server(
-          "n2",
-          LEARNER,
-          {
-            incarnation = 2,
-            addresses = { { kind = "node", host = "fe80::1%eth0", port = 2 } },
-          }
-        ),
+        server("n2", LEARNER, {
+          incarnation = 2,
+          addresses = { { kind = "node", host = "fe80::1%eth0", port = 2 } },
+        }),
         server(
           "n3",
           VOTER,
