@@ -1,5 +1,5 @@
 /*
- * Slices, growing buffers and reference-counted blobs; buffer.h says who owns what. A buffer
+ * Slices, growing buffers and reference-counted blobs; buffer.h describes their ownership. A buffer
  * doubles when it grows, so that appending n bytes one at a time costs n moves, not n squared.
  */
 #include "base/buffer.h"
@@ -112,7 +112,7 @@ void buffer_append_format(struct buffer *buffer, const char *format, ...)
                          format, arguments);
     va_end(arguments);
     assert(size >= 0);
-    /* vsnprintf writes a final zero: beyond size, never part of it */
+    /* vsnprintf also writes a terminating zero, which is not part of the buffer's size. */
     buffer_reserve(buffer, (size_t)size + 1);
     if ((size_t)size >= available)
         vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);

@@ -1,6 +1,7 @@
 /*
- * Bytes: slices (borrowed), buffers (owned and growing), blobs (immutable and reference-counted). A
- * blob's count is not atomic: only the event loop's thread takes and drops references.
+ * Three containers for bytes: a slice borrows them, a buffer owns them and can grow, and a blob is
+ * immutable and reference-counted. A blob's reference count is not atomic: only the event loop's
+ * thread takes and drops references.
  */
 #ifndef MOONCLAVE_BASE_BUFFER_H
 #define MOONCLAVE_BASE_BUFFER_H
@@ -33,7 +34,7 @@ static inline bool slice_equal(struct slice a, struct slice b)
 {
     return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
-/* equal without regard to case? */
+/* Returns true if `text` equals `word`, ignoring case. */
 static inline bool slice_is_word(struct slice text, const char *word)
 {
     return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
@@ -47,13 +48,15 @@ static inline bool slice_to_text(struct slice text, char *out, size_t size)
     out[text.size] = 0;
     return true;
 }
-int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
-bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
+/* Compares bytewise, with a prefix before the longer slice. Returns -1, 0 or 1. */
+int slice_compare(struct slice a, struct slice b);
+/* Returns true if `word` is an element of a list such as "GET, HEAD". */
+bool slice_is_listed(struct slice word, const char *list);
 /* Returns the part of *text before the first separator, or all of it, and advances *text past that
  * separator. */
 struct slice slice_split(struct slice *text, char separator);
-/* Is this a 64-bit integer in canonical decimal form: "10" or "-3", not "010", "+10", "1.0" or "
- * 1"? */
+/* Parses a 64-bit integer in canonical decimal form, such as "10" or "-3". Returns false for
+ * anything else, including "010", "+10", "1.0" and text with spaces. */
 bool slice_integer(struct slice text, int64_t *integer);
 
 /* Owned bytes that grow. Zero-initialise ({0}); free with buffer_deinit. */
@@ -63,8 +66,8 @@ struct buffer {
     size_t capacity;
 };
 
-void buffer_deinit(struct buffer *buffer); /* frees; the buffer is empty again */
-/* ensures capacity for `more` bytes after size */
+void buffer_deinit(struct buffer *buffer); /* frees the memory, and leaves an empty buffer */
+/* Ensures that `more` bytes can be appended without another allocation. */
 void buffer_reserve(struct buffer *buffer, size_t more);
 void buffer_append(struct buffer *buffer, const void *data, size_t size);
 void buffer_append_integer(struct buffer *buffer, int64_t number); /* in decimal */
@@ -84,12 +87,12 @@ static inline void buffer_append_byte(struct buffer *buffer, uint8_t byte)
     if (buffer->size == buffer->capacity) buffer_reserve(buffer, 1);
     buffer->data[buffer->size++] = byte;
 }
-/* empties the buffer, and keeps its memory */
+/* Empties the buffer, but keeps its memory. */
 static inline void buffer_clear(struct buffer *buffer)
 {
     buffer->size = 0;
 }
-/* valid until the next change */
+/* Returns the buffer's content. The slice is valid until the buffer is changed. */
 static inline struct slice buffer_slice(const struct buffer *buffer)
 {
     return slice_of(buffer->data, buffer->size);
@@ -106,7 +109,7 @@ struct blob *blob_new(const void *data, size_t size); /* copies; the caller gets
 struct blob *blob_new_empty(size_t size);             /* the caller fills it before sharing it */
 struct blob *blob_ref(struct blob *blob);             /* adds a reference; null is allowed */
 void blob_unref(struct blob *blob); /* drops a reference, frees at 0; null is allowed */
-size_t blob_count(void);            /* how many exist, to find leaks */
+size_t blob_count(void);            /* the number of live blobs, for leak checks */
 
 /* Little-endian integers at unaligned addresses. Each is one load or store. */
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__

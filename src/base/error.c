@@ -1,5 +1,5 @@
-/* Functions for the error table: everything is read from the rows in error.h. No state, no
- * allocation. */
+/* Looks up the rows of the error tables in error.h, and formats error messages. This file has no
+ * state and does not allocate. */
 #include "base/error.h"
 
 #include "base/buffer.h"

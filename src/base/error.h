@@ -1,13 +1,14 @@
 /*
- * Every error that Moonclave can report. Adding one is adding a row to one of two tables. Numbers
- * are frozen, because nodes send them to each other. Messages of refused entries are part of the
- * chain that nodes compare, so they are frozen too.
+ * Every error that Moonclave can report. To add an error, add a row to one of the two tables. The
+ * numbers must not change, because nodes send them to each other. The messages of rejected entries
+ * must not change either, because they are part of the hash chain that nodes compare.
  *
  * The outcome tells a client whether its command may still take effect:
- *   DEFINITE  certainly not done, now or later
- *   UNKNOWN   may have been done, or may still be done
- * It is about this request only. If an earlier request with the same session and sequence, or the
- * same key, had an unknown outcome, that does not change when a retry is refused.
+ *   DEFINITE  it was not applied, and never will be
+ *   UNKNOWN   it may have been applied, or may still be
+ * The outcome describes this request only. If an earlier request with the same session and
+ * sequence, or the same idempotency key, had an unknown outcome, that does not change when a retry
+ * is rejected.
  */
 #ifndef MOONCLAVE_BASE_ERROR_H
 #define MOONCLAVE_BASE_ERROR_H
@@ -79,13 +80,13 @@ enum error_code error_set(struct error *error, enum error_code code, const char 
  * UTF-8. */
 void error_text_end(char *text);
 
-/* The error that a client sees for `code`: one of ERROR_TABLE. It also gives the HTTP status and
- * the outcome. */
+/* Returns the error of ERROR_TABLE that a client sees for `code`. That error also determines the
+ * HTTP status and the outcome. */
 enum error_code error_for_client(enum error_code code);
 const char *error_name(enum error_code code); /* "not_leader"; "internal" for an unknown number */
 const char *error_help(enum error_code code); /* the default message */
 int error_http_status(enum error_code code);  /* for example 503 */
-bool error_is_definite(enum error_code code); /* was the request certainly not done? */
+bool error_is_definite(enum error_code code); /* true if the outcome is DEFINITE */
 bool error_from_number(unsigned number, enum error_code *code);             /* false: no such row */
 bool error_from_name(const char *name, size_t size, enum error_code *code); /* false: no such row */
 

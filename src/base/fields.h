@@ -1,6 +1,6 @@
 /*
- * The fields of a struct as rows, for code that encodes, decodes or shows it. A new field is a
- * member and a row.
+ * Describes the fields of a struct as the rows of a table, for generic code that encodes, decodes
+ * or displays the struct. To add a field, add a struct member and a row.
  */
 #ifndef MOONCLAVE_BASE_FIELDS_H
 #define MOONCLAVE_BASE_FIELDS_H

@@ -1,4 +1,4 @@
-/* Refuses data of another format level. See format.h. */
+/* Rejects data of another format level. See format.h. */
 #include "base/format.h"
 
 #include <inttypes.h>

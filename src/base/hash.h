@@ -12,7 +12,7 @@ uint64_t hash_seeded(const void *data, size_t size, uint64_t seed);
 /* Hashes a header's first `size` bytes (72 at most) together with `rest`, the hash of what follows
  * the header. */
 uint64_t hash_header(const uint8_t *header, size_t size, uint64_t rest);
-/* hashes both numbers as 16 little-endian bytes */
+/* Hashes the two numbers as 16 little-endian bytes. */
 uint64_t hash_pair(uint64_t first, uint64_t second);
 
 #endif

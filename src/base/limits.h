@@ -18,15 +18,15 @@
 #define LIMIT_PEAK_US      UINT64_C(120000000) /* A peak is reported for one to two such periods. */
 
 /* clang-format off */
-/* These also end the errors of the limits that have no row, because only a single request can
- * exceed them. */
+/* The endings of remedies. They are also used in the errors of limits that only a single request
+ * can exceed, which have no row. */
 #define OR_RAISE(setting) ", or raise the limit with `moonclave config set " #setting "=...`"
 #define OR_RAISE_ON_NODE(setting) \
     ", or raise the limit on each node with `moonclave config set " #setting "=... --addr NODE`"
-/* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its
- * text is frozen. */
+/* The rows are sorted by name. The remedy of a CLUSTER limit is part of replicated replies, so its
+ * text must not change. */
 #define LIMITS_TABLE(X) \
-    /* constant, name, scope, unit, what the limit counts, the way out, the setting */ \
+    /* constant, name, scope, unit, what the limit counts, the remedy, the setting */ \
     X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
     X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max), "entry_bytes_max") \
     X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
@@ -62,11 +62,11 @@ struct limits {
     struct limit_use of[LIMITS_COUNT];
 };
 
-/* Returns what an operator can do, as a sentence without a period. */
+/* Returns the remedy for reaching the limit, as a sentence without a period. */
 const char *limit_way_out(enum limit limit);
 /* Returns the name of the setting that raises the limit, or null. */
 const char *limit_setting(enum limit limit);
-bool limit_is_near(struct limit_use use); /* Has the use reached LIMIT_WARN_PERCENT? */
+bool limit_is_near(struct limit_use use); /* true from LIMIT_WARN_PERCENT on */
 /* Adds {max, used} to a map, under the name of the limit. A limit that is near also gets its
  * `scope`, "node" or "cluster", and a `warning` without a subject: "uses 85% of the limit ...". */
 struct mp_map;

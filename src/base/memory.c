@@ -1,4 +1,5 @@
-/* Allocation that aborts when memory is out (memory.h). This is the only file that calls malloc. */
+/* Allocation that aborts when there is no memory (see memory.h). This is the only file that calls
+ * malloc. */
 #include "base/memory.h"
 
 #include <stdint.h>
@@ -55,7 +56,7 @@ void *memory_grow(void *items, size_t count, size_t *capacity, size_t size)
     return memory_resize(items, *capacity, size);
 }
 
-/* For the one caller that can handle a failure: a VM whose owner then stops the node. */
+/* Returns a copy of the string, which the caller frees with memory_free. */
 char *memory_copy_text(const char *text)
 {
     size_t size = strlen(text) + 1;
@@ -73,7 +74,7 @@ static size_t whole_pages(size_t size)
 }
 
 /* Maps more than needed and keeps the highest aligned part. That part usually adjoins the previous
- * mapping, so the kernel merges them: their number is limited. */
+ * mapping, so the kernel merges the two. That matters because the number of mappings is limited. */
 void *memory_map(size_t size, bool huge)
 {
     size_t kept = whole_pages(size);
@@ -181,7 +182,7 @@ void block_free(void *block, size_t size)
 }
 
 /* By itself glibc returns only the end of a heap. The allocators of musl and macOS return free
- * pages unasked. */
+ * pages automatically. */
 void memory_trim(void)
 {
     free_unused();

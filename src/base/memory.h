@@ -1,7 +1,7 @@
 /*
- * Allocation that succeeds or stops the program. A node without memory cannot keep its promises, so
- * it reports that and aborts, rather than continue with wrong answers. Callers need no null checks.
- * Sizes are in bytes.
+ * Allocation that succeeds or stops the program. A node that is out of memory cannot work
+ * correctly, so it reports that and aborts, rather than continue with wrong answers. Callers need
+ * no null checks. Sizes are in bytes.
  */
 #ifndef MOONCLAVE_BASE_MEMORY_H
 #define MOONCLAVE_BASE_MEMORY_H
@@ -11,7 +11,7 @@
 
 void *memory_alloc(size_t size);              /* uninitialised */
 void *memory_zero(size_t count, size_t size); /* zeroed; overflow-checked */
-/* realloc of count * size, overflow-checked */
+/* Reallocates to count * size bytes, with a check for overflow. */
 void *memory_resize(void *memory, size_t count, size_t size);
 /* Returns the array with capacity for one more item after `count`; a full array doubles. `size` is
  * that of an item. */
@@ -19,29 +19,28 @@ void *memory_grow(void *items, size_t count, size_t *capacity, size_t size);
 char *memory_copy_text(const char *text);
 void memory_free(void *memory);
 
-/* Blocks are for what every request allocates: Lua's values, waiters, blobs, jobs. Each thread
- * keeps up to 4 MiB of small freed blocks for reuse, because they are freed in bursts that overflow
- * the cache of malloc. Resizing null allocates. `size` is above 0, and block_free must get the size
- * that the block was last given. */
+/* Blocks are for the objects that every request allocates: Lua's values, waiters, blobs, jobs. Each
+ * thread keeps up to 4 MiB of small freed blocks for reuse, because they are freed in bursts that
+ * overflow the cache of malloc. Resizing null allocates. `size` is above 0, and block_free must get
+ * the size that the block was last given. */
 void *block_resize(void *block, size_t size);
-/* Returns null if memory is out, and leaves `block` unchanged. */
+/* Like block_resize, but returns null if there is no memory, and leaves `block` unchanged. */
 void *block_try_resize(void *block, size_t size);
 void block_free(void *block, size_t size);
 
-/* Zeroed pages from the system, at a multiple of MEMORY_HUGE_PAGE. `huge` asks for huge pages, or
- * for small ones. */
+/* memory_map returns zeroed pages from the system, aligned to MEMORY_HUGE_PAGE. `huge` chooses
+ * between huge and small pages. */
 #define MEMORY_HUGE_PAGE ((size_t)2 << 20)
 void *memory_map(size_t size, bool huge);
 void memory_unmap(void *memory, size_t size);
-/* Changes that choice for a whole mapping. */
+/* Changes the choice between huge and small pages for a whole mapping. */
 void memory_advise_huge(void *memory, size_t size, bool huge);
 /* Returns whole pages of a mapping to the system. They can be used again, with an unknown
  * content. */
 void memory_release(void *memory, size_t size);
 
-/* Returns to the system the pages that malloc holds free, and this thread's unused blocks before
- * that. The time grows with the number of free areas, and other threads cannot allocate
- * meanwhile. */
+/* Frees this thread's cached blocks, and returns malloc's free pages to the system. The time grows
+ * with the number of free areas, and other threads cannot allocate meanwhile. */
 void memory_trim(void);
 
 /* Reports that `size` bytes could not be allocated, and aborts. For libraries that allocate by

@@ -1,6 +1,6 @@
 /*
  * xoshiro256** by Blackman and Vigna, seeded through splitmix64 as they advise (a state of all
- * zeros would stay there). Integer arithmetic only, so that a seed means the same run on every
+ * zeros would never change). Integer arithmetic only, so that a seed means the same run on every
  * machine.
  */
 #include "base/random.h"
@@ -40,7 +40,7 @@ uint64_t random_next(struct random *random)
     return result;
 }
 
-/* The lowest 2^64 mod limit numbers are rejected: so every remainder is equally likely. */
+/* The lowest 2^64 mod limit numbers are rejected, so that every remainder is equally likely. */
 uint64_t random_below(struct random *random, uint64_t limit)
 {
     assert(limit > 0);

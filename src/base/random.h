@@ -11,7 +11,7 @@ struct random {
 
 void random_init(struct random *random, uint64_t seed);
 uint64_t random_next(struct random *random);
-/* 0 ... limit - 1, unbiased; limit > 0 */
+/* Returns a uniformly distributed number from 0 to limit - 1. `limit` must be positive. */
 uint64_t random_below(struct random *random, uint64_t limit);
 double random_unit(struct random *random); /* [0, 1) */
 

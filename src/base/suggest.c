@@ -1,4 +1,4 @@
-/* See suggest.h. */
+/* Edit distances, for suggesting the name that a user probably meant. See suggest.h. */
 #include "base/suggest.h"
 
 #include <string.h>

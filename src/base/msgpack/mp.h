@@ -1,9 +1,9 @@
 /*
  * Reading and writing msgpack.
  *
- * Values between folders are msgpack bytes in canonical form: shortest integers, floats always 8
- * bytes with one NaN, strings as `str` where they are valid UTF-8 and as `bin` otherwise, map keys
- * in order (integers ascending, then strings bytewise). Equal values give equal bytes.
+ * Values are passed between folders as msgpack bytes in canonical form: shortest integers, floats
+ * always 8 bytes with one NaN, strings as `str` where they are valid UTF-8 and as `bin` otherwise,
+ * map keys in order (integers ascending, then strings bytewise). Equal values give equal bytes.
  *
  * Writing uses msgpack-c. Reading is a cursor over the bytes that never allocates. Bytes from
  * outside first pass mp_check, which scans them once against limits, so that five hostile bytes
@@ -18,14 +18,14 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* containers within containers; msgpack-c cannot decode deeper than 32 */
+/* The maximum nesting depth of a value. msgpack-c cannot decode deeper than 32. */
 #define VALUE_DEPTH_MAX 24
 
 enum mp_type {
     MP_NIL,
     MP_BOOLEAN,
     MP_INTEGER,  /* fits int64_t */
-    MP_UNSIGNED, /* above INT64_MAX: not a valid value here; read only to be refused, or as an id */
+    MP_UNSIGNED, /* above INT64_MAX: valid only as an id, not as a value */
     MP_FLOAT,
     MP_STRING, /* str or bin: Lua has one string type */
     MP_ARRAY,
@@ -56,16 +56,19 @@ static inline struct mp_reader mp_reader_of(struct slice bytes)
     if (!bytes.data) return (struct mp_reader){0};
     return (struct mp_reader){bytes.data, bytes.data + bytes.size};
 }
-/* false: malformed, ended, or an ext type */
+/* Reads the head of the next value. Returns false at the end of the input, if the input is
+ * malformed, or for an ext type. */
 bool mp_read(struct mp_reader *reader, struct mp_item *item);
-/* Like mp_read, for streams. After false nothing was read, and *malformed tells invalid from
- * incomplete input. */
+/* Like mp_read, for streams. If it returns false, nothing was read, and *malformed tells invalid
+ * from incomplete input. */
 bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malformed);
-/* one whole value; its bytes in *skipped if not null */
+/* Skips one whole value, and sets *skipped to its bytes unless `skipped` is null. Returns false if
+ * the value is malformed or incomplete. */
 bool mp_skip(struct mp_reader *reader, struct slice *skipped);
 bool mp_at_end(const struct mp_reader *reader);
 
-/* Typed reads. false: malformed, or of another type; do not use the reader any more. */
+/* These read a value of one type. They return false if it is malformed or has another type, and the
+ * reader must not be used after that. */
 bool mp_read_integer(struct mp_reader *reader, int64_t *value);
 bool mp_read_u64(struct mp_reader *reader, uint64_t *value); /* 0 ... 2^64-1 */
 bool mp_read_boolean(struct mp_reader *reader, bool *value);
@@ -74,24 +77,23 @@ bool mp_read_array(struct mp_reader *reader, uint32_t *count);
 bool mp_read_map(struct mp_reader *reader, uint32_t *count);
 
 struct mp_limits {
-    uint32_t depth;    /* containers within containers; 0: none allowed */
+    uint32_t depth;    /* the maximum nesting depth; 0 allows no container */
     uint64_t elements; /* in total: the value itself, every element, every key */
     size_t bytes;
-    /* appended to the error about them, as in " (frame_bytes_max)"; null: nothing */
+    /* Appended to the error for exceeding `bytes`, such as " (frame_bytes_max)". May be null. */
     const char *bytes_note;
 };
 
-/* Is this exactly one well-formed value within the limits? OK, BAD_REQUEST or TOO_LARGE with a
- * text. */
+/* Checks that the bytes are exactly one well-formed value within the limits. Returns BAD_REQUEST or
+ * TOO_LARGE, with a message, if not. */
 enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, struct error *error);
 
-/* How long is the value at the start of these bytes? For streams: begin with {0}, then call with
- * all bytes received so far, which only ever grow; each call goes on where the last one ended. OK
- * with *size; OK with *size 0: more bytes are needed; otherwise as mp_check. Begin again with {0}
- * once the value is complete or has failed. */
-#define MP_SCAN_DEPTH_MAX \
-    32 /* limits.depth may not be more: the scan keeps its own small stack \
-        */
+/* mp_scan finds the size of the value at the start of a stream. Begin with a zeroed `scan`, and
+ * call it with all bytes received so far; each call continues where the last one ended. It returns
+ * OK and sets *size, which is 0 if more bytes are needed. Its errors are those of mp_check. Zero
+ * `scan` again once the value is complete or has failed. limits.depth must not exceed
+ * MP_SCAN_DEPTH_MAX, the size of the scan's stack. */
+#define MP_SCAN_DEPTH_MAX 32
 struct mp_scan {
     size_t offset;                    /* scanned so far */
     uint64_t elements;                /* announced so far */
@@ -108,7 +110,8 @@ void mp_write_u64(struct buffer *out, uint64_t value);
 void mp_write_float(struct buffer *out, double value);
 void mp_write_string(struct buffer *out, struct slice value); /* str where valid UTF-8, else bin */
 void mp_write_text(struct buffer *out, const char *value);
-/* The head of a string that is written in pieces; `text`: all of it is valid UTF-8. */
+/* Writes the head of a string that the caller appends in pieces. `text` says whether the whole
+ * string is valid UTF-8. */
 void mp_write_string_head(struct buffer *out, uint32_t size, bool text);
 void mp_write_array(struct buffer *out, uint32_t count);
 void mp_write_map(struct buffer *out, uint32_t count);
@@ -131,15 +134,16 @@ struct buffer *mp_put(struct mp_map *map, const char *key); /* the caller writes
 struct mp_map mp_put_map(struct mp_map *map, const char *key);
 void mp_put_boolean(struct mp_map *map, const char *key, bool value);
 void mp_put_u64(struct mp_map *map, const char *key, uint64_t value);
-/* nil if unknown */
+/* Writes nil instead of `value` unless `known` is true. */
 void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value);
 void mp_put_text(struct mp_map *map, const char *key, const char *value);
 /* Writes nil if `value` is null. */
 void mp_put_optional_text(struct mp_map *map, const char *key, const char *value);
-/* hashes, as text of 16 digits */
+/* Writes the value as 16 hexadecimal digits, which is how hashes are shown. */
 void mp_put_hex(struct mp_map *map, const char *key, uint64_t value);
 
-/* Finds a string key in the map at the start of `map`. false: not a map, or no such key. */
+/* Finds a string key in the map at the start of `map`. Returns false if it is not a map, or has no
+ * such key. */
 bool mp_map_get(struct slice map, const char *key, struct slice *value);
 /* Like mp_map_get, but also false for a value of another type. *value is set only on success. */
 bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
@@ -158,9 +162,10 @@ void mp_write_masked(struct buffer *out, struct slice map, const char *keys, con
 
 /* UTF-8 (base/utf8.c), which decides whether a string is a `str` or a `bin`. */
 bool utf8_valid(struct slice bytes);
-/* the largest size up to `max` that does not cut a character */
+/* Returns the largest size up to `max` that does not split a character. */
 size_t utf8_prefix_size(struct slice text, size_t max);
-/* that prefix, or "?" if the text is not valid UTF-8 */
+/* Returns the prefix of at most `max` bytes that splits no character, or "?" if the text is not
+ * valid UTF-8. */
 struct slice utf8_for_message(struct slice text, size_t max);
 
 #endif

@@ -294,8 +294,9 @@ bool mp_is_true(struct slice map, const char *key)
 
 /* ---- checking untrusted bytes ---- */
 
-/* Most values are complete and far from all limits: a value has no more elements than bytes, and no
- * more levels than containers. 0: the value needs the exact scan. */
+/* The fast path for a value that is complete and far from all limits. It relies on a value having
+ * no more elements than bytes, and no more levels than containers. Returns the value's size, or 0
+ * if the value needs the exact scan. */
 static size_t size_of_small(struct slice bytes, const struct mp_limits *limits)
 {
     size_t max = limits->elements < limits->bytes ? (size_t)limits->elements : limits->bytes;
