@@ -1,4 +1,4 @@
-/* See access.h. */
+/* Parses and formats roles and identities, and derives their owners. See access.h. */
 #include "secure/access.h"
 
 #include "base/hash.h"
@@ -81,6 +81,6 @@ uint64_t access_owner(const struct access *access)
         slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && is_reserved;
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
-    /* bit 63: never a reserved owner */
+    /* Bit 63 is set, so that the result is never a reserved owner. */
     return hash_bytes(name.data, name.size) | UINT64_C(1) << 63;
 }

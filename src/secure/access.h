@@ -2,9 +2,9 @@
  * Access control: roles, and the identities that have them.
  *
  * An identity is text: "node" (the cluster's own nodes), "operator" (any holder of the cluster's
- * secret), or "ROLE.NAME.UNTIL" of a token, such as "read.grafana.1805241600". Its key is derived
- * from all of that text (secure/secret.h), so nobody can change the role, the name or the expiry of
- * a token.
+ * secret), or "ROLE.NAME.UNTIL" of a token, such as "read.grafana.1805241600". Its secret key is
+ * derived from all of that text (secure/secret.h), so nobody can change the role, the name or the
+ * expiry of a token.
  */
 #ifndef MOONCLAVE_SECURE_ACCESS_H
 #define MOONCLAVE_SECURE_ACCESS_H
@@ -24,7 +24,7 @@ enum role {
     ROLE_OPERATE,  /* members, transfer, snapshot, backup, settings */
     ROLE_ADMIN,    /* deploy, restore, skip, tokens */
     ROLE_NODE,     /* messages between nodes */
-    ROLE_INTERNAL, /* no client has it: api.access closes a name with it */
+    ROLE_INTERNAL, /* no client has it, so api.access uses it to deny a name */
 };
 
 #define ACCESS_NAME_MAX     64
@@ -41,18 +41,18 @@ struct access {
 };
 
 const char *role_name(enum role role); /* "read" */
-/* accepts read, write, operate and admin */
+/* Parses the name of a role. Returns false unless it is read, write, operate or admin. */
 bool role_from_name(struct slice name, enum role *role);
-/* a token name has 1 to 64 letters, digits, '-' and '_' */
+/* Returns true for a valid token name: 1 to 64 letters, digits, '-' and '_'. */
 bool access_name_valid(struct slice name);
-/* Parses an identity. false: the text is not one. */
+/* Parses an identity. Returns false if the text is not a valid identity. */
 bool access_parse(struct slice identity, struct access *access);
-/* Writes the identity of a token. false: its name is not valid. */
+/* Writes the identity of a token. Returns false if the token's name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
-/* The owner of this client's sessions and idempotency keys (raft/provenance.h). Of a token
- * only the name counts, and of a user only the id, so renewed credentials keep them. */
+/* Returns the owner of this client's sessions and idempotency keys (raft/provenance.h). It depends
+ * only on a token's name or a user's id, so it stays the same when credentials are renewed. */
 uint64_t access_owner(const struct access *access);
-/* the same for a user, which is a msgpack map; 0 if that is empty */
+/* Like access_owner, for a user given as a msgpack map. Returns 0 if `user` is empty. */
 uint64_t access_user_owner(struct slice user);
 
 #endif

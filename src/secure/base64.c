@@ -1,4 +1,4 @@
-/* See base64.h. */
+/* Strict base64 on top of OpenSSL's lenient functions. See base64.h. */
 #include "secure/base64.h"
 
 #include <limits.h>

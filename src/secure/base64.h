@@ -7,8 +7,8 @@
 /* Appends the text for `bytes` to `out`. */
 void base64_encode(struct slice bytes, struct buffer *out);
 /* Appends the bytes for `text` to `out`. Accepts only what base64_encode writes: no white space, no
- * missing padding, and no unused bits that are set. false: the text is refused, and nothing was
- * appended. */
+ * missing padding, and no unused bits that are set. Returns false, and appends nothing, for any
+ * other text. */
 bool base64_decode(struct slice text, struct buffer *out);
 
 #endif

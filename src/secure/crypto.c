@@ -1,4 +1,4 @@
-/* See crypto.h. */
+/* HMAC, scrypt and signatures for apps, with OpenSSL. See crypto.h. */
 #include "secure/crypto.h"
 
 #include <openssl/decoder.h>
@@ -8,7 +8,7 @@
 
 #define SCRYPT_BYTES_MAX (257 << 20)
 
-/* Empties the thread's queue of errors, which TLS would take for its own. */
+/* Clears the thread's OpenSSL error queue, because TLS would mistake those errors for its own. */
 static bool outcome(bool succeeded)
 {
     ERR_clear_error();

@@ -1,4 +1,4 @@
-/* See digests.h. */
+/* SHA-256 and SHA-1, with OpenSSL. See digests.h. */
 #include "secure/digests.h"
 
 #include <openssl/evp.h>

@@ -1,4 +1,5 @@
-/* See secret.h. */
+/* Reads the cluster's secret file, derives credentials from it, and formats tokens. See
+ * secret.h. */
 #include "secure/secret.h"
 
 #include <assert.h>
@@ -37,7 +38,7 @@ static bool read_hex(struct slice text, uint8_t *bytes, size_t size)
     return true;
 }
 
-/* Does `text` begin with `prefix`? If so, removes the prefix. */
+/* If `text` begins with `prefix`, removes the prefix and returns true. */
 static bool skip_prefix(struct slice *text, const char *prefix)
 {
     size_t size = strlen(prefix);

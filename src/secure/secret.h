@@ -22,14 +22,14 @@ struct secrets {
     uint8_t bytes[SECRETS_MAX][SECRET_SIZE];
 };
 
-/* Proves an identity to the other side. */
+/* An identity and its secret key, which together authenticate one side of a connection. */
 struct credential {
     char identity[ACCESS_IDENTITY_MAX + 1];
     uint8_t key[SECRET_SIZE];
 };
 
-/* Reads a secret file. UNAVAILABLE: the file cannot be read. USAGE: other users can read it, or a
- * line is not a secret. */
+/* Reads a secret file. Returns UNAVAILABLE if the file cannot be read, and USAGE if other users can
+ * read it or a line is not a secret. */
 enum error_code secrets_read(const char *path, struct secrets *secrets, struct error *error);
 /* Writes a new secret, made from the system's random numbers. */
 void secret_make(char text[SECRET_TEXT_SIZE + 1]);
@@ -39,20 +39,21 @@ void secrets_credential(const struct secrets *secrets, const char *identity,
                         struct credential *credential);
 /* Writes a credential as a token: "mct1.read.grafana.1805241600.KEY". */
 void token_write(const struct credential *credential, char text[TOKEN_TEXT_MAX + 1]);
-/* Parses a token. false: the text is not a token. Does not verify the key. */
+/* Parses a token. Returns false if the text is not a token. Does not verify the key. */
 bool token_read(struct slice text, struct credential *credential);
 
-/* Are identity and key the same? Compares keys in constant time, as does the next function. */
+/* Returns true if both the identity and the key are equal. Compares the keys in constant time, as
+ * does the next function. */
 bool credential_equal(const struct credential *a, const struct credential *b);
-/* Is the credential derived from one of the secrets? */
+/* Returns true if the credential is derived from one of the secrets. */
 bool secrets_accept(const struct secrets *secrets, const struct credential *credential);
 
-/* How TLS names a key on the wire: the identity, and a fingerprint that says which of several
- * secrets it is from. */
+/* A key name identifies a pre-shared key in the TLS handshake. It consists of the identity and a
+ * fingerprint, which tells which of several secrets the key is derived from. */
 #define KEY_NAME_MAX (ACCESS_IDENTITY_MAX + 1 + 16)
 void credential_key_name(const struct credential *credential, char name[KEY_NAME_MAX + 1]);
 /* Finds the credential for a key name. Other programs send an identity without a fingerprint; its
- * key is derived from the first secret. false: no secret has such a key. */
+ * key is derived from the first secret. Returns false if no secret yields such a key. */
 bool secrets_find_key(const struct secrets *secrets, struct slice name,
                       struct credential *credential);
 

@@ -1,4 +1,5 @@
-/* See tls.h. */
+/* TLS with pre-shared keys or a certificate, using OpenSSL through a BIO over the caller's buffers.
+ * See tls.h. */
 #include "secure/tls.h"
 
 #include "base/memory.h"
@@ -19,7 +20,7 @@ struct tls {
     /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `pending` */
     struct buffer *encrypted;
     struct slice received;           /* within tls_decrypt: what OpenSSL has not read yet */
-    struct credential credential;    /* ours, or the one that the other side named */
+    struct credential credential;    /* the client's own, or the one that a server looked up */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
@@ -132,8 +133,8 @@ struct tls_certificate {
     SSL_CTX *context;
 };
 
-/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and reads on: a client could ask
- * without end. */
+/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and continues to read, so a client
+ * could request one endlessly. This callback ends the connection instead. */
 static void end_at_renegotiation(const SSL *ssl, int event, int alert)
 {
     struct tls *tls = SSL_get_app_data(ssl);
@@ -181,7 +182,7 @@ void tls_certificate_free(struct tls_certificate *certificate)
     memory_free(certificate);
 }
 
-/* ---- beginning and end ---- */
+/* ---- opening and closing ---- */
 
 static struct tls *tls_new(SSL_CTX *context)
 {
@@ -250,7 +251,7 @@ const struct credential *tls_credential(const struct tls *tls)
     return &tls->credential;
 }
 
-/* ---- in ---- */
+/* ---- input ---- */
 
 static enum error_code fail(struct tls *tls, struct error *error)
 {
@@ -275,8 +276,8 @@ static enum error_code fail(struct tls *tls, struct error *error)
                      "from another cluster");
 }
 
-/* Lets OpenSSL read all received bytes, or those up to the end of the connection. false: TLS has
- * failed. */
+/* Lets OpenSSL read all received bytes, or those up to the end of the connection. Returns false if
+ * TLS has failed. */
 static bool read_received(struct tls *tls, struct buffer *plain)
 {
     int outcome = SSL_ERROR_NONE;
@@ -307,7 +308,7 @@ enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffe
     return ok ? ERROR_OK : fail(tls, error);
 }
 
-/* ---- out ---- */
+/* ---- output ---- */
 
 static void flush_pending(struct tls *tls, struct buffer *encrypted)
 {
