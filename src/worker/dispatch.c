@@ -21,7 +21,7 @@ struct job {
     struct web_connection *connection;
     uint64_t exchange;  /* its request id */
     uint64_t number;    /* among the jobs of its worker, from 1 */
-    uint64_t owner;     /* of its client's sessions and keys */
+    uint64_t owner;     /* of its client's sessions and idempotency keys */
     uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its answer is not a stream */
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
     unsigned ticks;     /* since it began to authenticate */
@@ -64,7 +64,7 @@ static struct web_connection *job_end(struct job *job)
     return connection;
 }
 
-/* Ends the job's handler, too. */
+/* Like job_end, but also cancels the job's handler. */
 static struct web_connection *job_abort(struct job *job)
 {
     struct worker *worker = job->list->worker;
@@ -73,13 +73,13 @@ static struct web_connection *job_abort(struct job *job)
     return job_end(job);
 }
 
-/* The job's client has left. */
+/* Called when the job's client has disconnected. */
 static void job_cancelled(void *job)
 {
     job_abort(job);
 }
 
-/* Frees the job, and refuses its request, of which nothing was done. */
+/* Frees the job, and rejects its request, which has had no effect. */
 static void job_refuse(struct job *job, enum error_code code, const char *message)
 {
     struct link_request request;
@@ -171,8 +171,8 @@ void dispatch_waiting(struct workers *pool, enum error_code refusal, const char 
     }
 }
 
-/* Prefers a worker that makes progress, and then the one with the fewest jobs. Returns null if none
- * serves. */
+/* Prefers a worker that makes progress, and then the one with the fewest jobs. Returns null if no
+ * worker is serving. */
 static struct worker *least_busy(const struct workers *pool)
 {
     struct worker *best = NULL;
@@ -218,8 +218,8 @@ void dispatch_serve(void *context, struct web_connection *connection,
                 http->body);
 }
 
-/* Frees the job, and lets the server go on with its request: with the answer of api.authenticate,
- * or else with the live query that its handler has returned. */
+/* Frees the job, and lets the server continue with its request: with the answer of
+ * api.authenticate, or else with the live query that its handler has returned. */
 static void job_hand_back(struct job *job, struct slice value)
 {
     struct link_request request;

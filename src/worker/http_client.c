@@ -119,7 +119,7 @@ static void on_socket(uv_poll_t *poll, int status, int events)
 {
     uv_os_fd_t fd = -1;
     uv_fileno((uv_handle_t *)poll, &fd);
-    /* an error ends polling */
+    /* libuv stops polling after an error, so polling is restarted. */
     if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket);
     act(fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) |
                 (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
@@ -221,7 +221,7 @@ static void set_response(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
     curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
 #if LIBCURL_VERSION_NUM >= 0x075700
-    /* a timeout does not wait for the thread that resolves a name */
+    /* With this option, a timeout does not wait for the thread that resolves a name. */
     curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
 #endif
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);

@@ -7,7 +7,8 @@
 #include "worker/pool.h"
 #include "worker/protocol.h"
 
-/* for this long a fault lengthens the pause before a restart, and health mentions it */
+/* For this long after a fault, another fault lengthens the pause before a restart, and the health
+ * report mentions the fault. */
 #define FAULT_MS 60000
 
 /* A list of HTTP requests for handlers, oldest first. */
@@ -20,7 +21,7 @@ struct jobs {
 enum worker_state {
     WORKER_LOADING,
     WORKER_SERVING,
-    WORKER_RETIRED, /* finishes the jobs that it has begun */
+    WORKER_RETIRED, /* gets no new jobs, but finishes those that it has begun */
     WORKER_STOPPING,
     WORKER_DEAD, /* killed, but not reaped yet */
 };
@@ -35,7 +36,7 @@ struct worker {
     struct jobs jobs;
     struct pending_list pending;       /* its requests to the host */
     uint64_t messages_sent, jobs_sent; /* how many the node has sent to the worker */
-    uint64_t heartbeat, taken;         /* as the page had them at the last tick */
+    uint64_t heartbeat, taken;         /* copied from the shared page at the last tick */
     unsigned quiet_ticks;              /* without progress */
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
     /* api_memory_max and api_files_max when the worker was started */
@@ -51,21 +52,22 @@ struct workers {
     const struct server_app *app;
 
     struct worker *all;   /* oldest first */
-    struct worker *trial; /* loads the newest bundle; null: none does */
+    struct worker *trial; /* the worker that is loading the newest bundle, or null */
     bool untried;         /* it is not known yet whether the newest bundle loads */
-    bool stopped;         /* the host answers nothing any more */
-    /* the newest app, and the last one that has loaded, as in LINK_LOAD; or empty */
+    bool stopped;         /* the host has stopped answering requests */
+    /* The newest app and the last app that loaded successfully, encoded as in LINK_LOAD. Either may
+     * be empty. */
     struct buffer newest, good;
     struct jobs waiting;
     size_t job_bytes; /* of all jobs */
     struct {
-        struct worker *worker; /* runs the tasks, or is cancelling them; null: none does */
+        struct worker *worker; /* the worker that runs or is cancelling the tasks, or null */
         uint64_t term;         /* 0: the tasks are cancelled */
         struct buffer state;   /* as the worker has reported it */
     } tasks;
 
     uv_timer_t tick; /* checks the workers for stalls */
-    /* delays the next start after a fault, or the end of the workers after workers_stop */
+    /* Delays the next start after a fault, or the termination of the workers after workers_stop. */
     uv_timer_t pause;
     struct deferred maintain; /* starts and stops processes */
     uint64_t faults, faults_in_a_row, fault_ms;
@@ -82,9 +84,9 @@ int worker_spawn(struct worker *worker);
 /* Queues a message whose body is `first` and `second`. */
 void worker_send(struct worker *worker, struct link_head head, struct slice first,
                  struct slice second);
-/* its unread messages take half of client_memory_max */
+/* Returns true if the worker's unread messages take half of client_memory_max. */
 bool worker_is_full(const struct worker *worker);
-/* Kills the process group, and releases the stream and the page. */
+/* Kills the process group, and releases the stream and the shared page. */
 void worker_kill(struct worker *worker);
 /* Returns true if the process has ended, and logs the signal of a crash. Does not wait. */
 bool worker_reap(const struct worker *worker);
@@ -96,33 +98,33 @@ bool worker_reap(const struct worker *worker);
  * null. */
 void tasks_set_term(struct workers *pool, uint64_t term, struct worker *candidate);
 void tasks_cancel(struct worker *worker);
-/* the worker has confirmed tasks_cancel, or has died */
+/* Records that the worker has confirmed tasks_cancel, or has died. */
 bool tasks_ended(const struct worker *worker);
 bool tasks_set_state(const struct worker *worker, struct slice state);
 
 /* ---- dispatch.c ---- */
 
-/* For server_api. If no worker serves, or api.lua is loading, the request waits for
+/* For server_api. If no worker is serving, or api.lua is loading, the request waits for
  * dispatch_waiting. */
 void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http,
                     size_t literals, bool authenticates);
-/* Refuses the jobs that wait for a worker. With ERROR_OK it routes each of them again, because
+/* Rejects the jobs that wait for a worker. With ERROR_OK it routes each of them again, because
  * routes and roles may have changed meanwhile. */
 void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message);
 /* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another
  * worker. Ends its streams, whose clients connect again. */
 void dispatch_recall(struct worker *worker);
-/* answers that job, if any, with the worker's fault */
+/* Answers the job with this exchange id, if there is one, with the worker's fault. */
 void dispatch_fail(struct worker *worker, uint64_t exchange);
 void dispatch_fail_all(struct worker *worker); /* answers all jobs of the worker with its fault */
 /* Ends the worker's calls of api.authenticate that have lasted for `ticks_max` calls of this
  * function, and the streams whose clients' credentials are no longer valid. */
 void dispatch_tick(struct worker *worker, unsigned ticks_max);
-/* Takes a worker's LINK_WRITE. Returns false if the message is not valid. */
+/* Handles a worker's LINK_WRITE. Returns false if the message is not valid. */
 bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice text);
-/* Takes a worker's LINK_RESPOND. Returns false if the message is not valid. */
+/* Handles a worker's LINK_RESPOND. Returns false if the message is not valid. */
 bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice body);
-/* Takes a worker's LINK_SUBMIT or LINK_RELAY. Returns false if the message is not valid. */
+/* Handles a worker's LINK_SUBMIT or LINK_RELAY. Returns false if the message is not valid. */
 bool dispatch_request(struct worker *worker, const struct link_head *head, struct slice body);
 
 #endif

@@ -1,10 +1,11 @@
 /*
  * `moonclave worker`: the process that runs one version of api.lua. The API VM's ports are messages
- * to the node (protocol.h), which are sent together at the end of a turn. Writes may block, because
- * the node always reads.
+ * to the node (protocol.h), which are sent together at the end of an event loop iteration. Writes
+ * may block, because the node always reads.
  *
  * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary
- * point, so the data that its handlers share may be half changed, and no other handler may go on.
+ * point, so the data that its handlers share may be half changed, and no other handler may
+ * continue.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -23,7 +24,7 @@
 #include <unistd.h>
 
 #define READ_BYTES (256 * 1024)
-/* messages for the node are collected for at most this long */
+/* Messages for the node are collected for at most this long. */
 #define GATHER_US 1000
 #define BUCKETS   4093 /* of the hash table of sleepers */
 #define SET_ON_PAGE(field, value) \
@@ -304,10 +305,10 @@ static void lower_limit(int resource, uint64_t max)
 
 static enum error_code confine(const struct link_setup *setup, struct error *error)
 {
-    /* so that the OOM killer spares the node */
+    /* The OOM killer should choose a worker rather than the node. */
     int score = open("/proc/self/oom_score_adj", O_WRONLY);
     if (score >= 0) dprintf(score, "1000"), close(score);
-    /* the sanitizer maps terabytes */
+    /* AddressSanitizer maps terabytes, so the limit is not set under it. */
     if (__lsan_do_leak_check == NULL) lower_limit(RLIMIT_DATA, setup->memory_max);
     lower_limit(RLIMIT_NOFILE, setup->files_max);
     if (setup->user != 0 &&
@@ -365,7 +366,7 @@ static void serve(const struct link_head *head, struct slice body)
         head->type == LINK_AUTHENTICATE
             ? api_authenticate(self.api, head->exchange, &request.http)
             : api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false});
-    if (!served) /* api.lua made other routes here */
+    if (!served) /* api.lua defined different routes in this worker */
         respond(NULL, head->exchange, &(struct http_response){.status = 404});
 }
 
@@ -401,7 +402,7 @@ static void handle(const struct link_head *head, struct slice body)
     }
 }
 
-/* Handles the messages that have come. Returns false if there was no whole one. */
+/* Handles the messages that have arrived. Returns false if there was no complete message. */
 static bool handle_all(void)
 {
     struct link_head head;
@@ -468,9 +469,10 @@ void worker_run(void)
         return;
     }
     prctl(PR_SET_NAME, "moonclave-api");
-    /* a worker ends by a signal, which would lose what is buffered */
+    /* A worker is ended by a signal, which would lose buffered output. */
     setvbuf(stdout, NULL, _IOLBF, 0);
-    /* the node may have inherited files, or a library opened some without O_CLOEXEC */
+    /* The node may have inherited descriptors, or a library may have opened some without
+     * O_CLOEXEC. */
     closefrom(LINK_SOCKET + 1);
     sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
     signal(SIGHUP, die);

@@ -3,7 +3,7 @@
  * trusts nothing that a worker sends.
  *
  * Messages and timers only change a worker's state. `maintain` then starts and stops processes, at
- * the end of the turn.
+ * the end of the event loop iteration.
  */
 #include "worker/internal.h"
 
@@ -19,7 +19,7 @@
 
 /* Stalls are counted in ticks, not by the clock: a suspended machine must not look like a stalled
  * handler. */
-#define TICKS           20 /* api_stall_ms is divided into so many ticks */
+#define TICKS           20 /* api_stall_ms is divided into this many ticks */
 #define TICKS_STALLED   18 /* so that the client has its answer within api_stall_ms */
 #define PAUSE_MS        50 /* delays the restart after the second fault in a row */
 #define PAUSE_DOUBLINGS 6
@@ -39,10 +39,10 @@ static void maintain_later(struct workers *pool)
     net_defer(pool->net, &pool->maintain);
 }
 
-/* ---- a worker's end ---- */
+/* ---- ending a worker ---- */
 
-/* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key".
- * Returns `text`. */
+/* Writes `what` and the script that the shared page names, in printable ASCII: "stalled in GET
+ * /kv/:key". Returns `text`. */
 static const char *describe_fault(const struct link_page *page, struct slice what,
                                   char text[FAULT_TEXT_MAX])
 {
@@ -95,8 +95,8 @@ static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SI
     buffer_deinit(&data);
 }
 
-/* A worker has ended before it loaded api.lua. `trial` means that it was the first to try the
- * newest bundle. */
+/* Handles a worker that has ended before it loaded api.lua. `trial` means that it was the first to
+ * try the newest bundle. */
 static void start_failed(struct workers *pool, bool trial)
 {
     if (trial) server_api_failed(pool->server);
@@ -138,15 +138,15 @@ static void closed(void *context, const char *why)
     terminate(worker);
 }
 
-/* ---- a worker's messages: false means that one is not valid ---- */
+/* ---- handlers of a worker's messages, which return false for an invalid message ---- */
 
 static int shown(struct slice text)
 {
     return text.size < LOG_TEXT_MAX ? (int)text.size : LOG_TEXT_MAX;
 }
 
-/* Makes the newest bundle the one that is served, and retires the workers of the last one. Takes
- * the outline. */
+/* Makes the newest bundle the one that is served, and retires the workers of the previous bundle.
+ * Takes ownership of `outline`. */
 static void adopt(struct workers *pool, struct outline *outline)
 {
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
@@ -339,8 +339,8 @@ static uint64_t workers_wanted(const struct workers *pool)
     return pool->good.size > 0 ? pool->settings->api_workers : 0;
 }
 
-/* Stops the retired workers that have no more jobs, starts the missing ones, and hands out what has
- * waited for them. */
+/* Stops the retired workers that have no more jobs, starts the missing ones, and dispatches the
+ * requests and events that were waiting for a worker. */
 static void maintain(void *context)
 {
     struct workers *pool = context;
@@ -454,7 +454,7 @@ void workers_free(struct workers *pool)
     buffer_deinit(&pool->newest);
     buffer_deinit(&pool->good);
     buffer_deinit(&pool->scratch);
-    /* its callback runs after that of `pause` */
+    /* The close callback of `tick` frees the pool. It runs after `pause` has been closed. */
     uv_close((uv_handle_t *)&pool->tick, net_free_data);
     uv_close((uv_handle_t *)&pool->pause, NULL);
 }

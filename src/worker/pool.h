@@ -17,18 +17,18 @@ struct workers_options {
     struct net *net;
     struct server *server;
     const struct settings *settings; /* the node changes them in place */
-    uint64_t user, group;            /* that workers run as; user 0: the node's own */
+    uint64_t user, group;            /* the ids that workers run as; user 0 means the node's */
 };
 
 struct workers *workers_new(const struct workers_options *options);
 /* Loads the api.lua of server_app in a new worker, and tells the server the outcome. `names` is
  * from fsm_names. */
 void workers_load(struct workers *pool, struct slice names);
-/* Call it after each turn. `term` is the term in which this node leads and is ready; 0: api.tasks
- * must not run. */
+/* Starts or cancels api.tasks. Call it after each event loop iteration. `term` is the term in which
+ * this node is the leader and is ready, or 0 if the tasks must not run. */
 void workers_turn(struct workers *pool, uint64_t term);
-/* The host answers nothing any more: the workers get a second to finish their handlers, and are
- * then stopped. */
+/* Call it when the host has stopped answering requests. The workers get a second to finish their
+ * handlers, and are then stopped. */
 void workers_stop(struct workers *pool);
 /* Runs the loop until all workers have ended. Call it after workers_stop. */
 void workers_wait(struct workers *pool);
@@ -36,17 +36,17 @@ void workers_free(struct workers *pool);
 
 struct workers_report {
     uint64_t serving;  /* processes */
-    uint64_t requests; /* that wait for a handler's answer */
+    uint64_t requests; /* requests that wait for a handler's response */
 };
 struct workers_report workers_report(const struct workers *pool);
-/* Fills in the row of the workers. */
+/* Fills in the use of LIMIT_WORKER_MEMORY. */
 void workers_limits(const struct workers *pool, struct limits *limits);
 /* Adds the keys `tasks` and `workers` to the node's status. */
 void workers_write_status(const struct workers *pool, struct mp_map *status);
 
 /* The main function of `moonclave worker`. A node starts its own program with that one argument, so
- * every program that runs a node must lead here. Returns only if no node has started the process,
- * after it has said so on stderr. */
+ * every program that runs a node must then call this function. Returns only if no node has started
+ * the process, after it has said so on stderr. */
 void worker_run(void);
 
 #endif

@@ -1,5 +1,6 @@
 /*
- * The node's end of a worker process: its start, its messages and its end.
+ * Starts a worker process, sends messages to it, and kills and reaps it. This file runs in the
+ * node.
  *
  * posix_spawn does not copy the node's page tables as fork does, which would stop a node with
  * a large state for a long time. The program comes from /proc/self/exe: its file may have been
@@ -17,8 +18,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-/* The node's environment, without the variables that lead to the secret. The caller frees the
- * array. */
+/* Returns the node's environment, without the variables that would reveal the secret. The caller
+ * frees the array. */
 static char **environment(void)
 {
     static const char hidden[] = "MOONCLAVE_SECRET_FILE, MOONCLAVE_TOKEN, CREDENTIALS_DIRECTORY";
@@ -104,7 +105,7 @@ bool worker_reap(const struct worker *worker)
 {
     int status = 0;
     if (waitpid(worker->pid, &status, WNOHANG) == 0) return false;
-    /* the node itself sends SIGKILL */
+    /* SIGKILL is not logged, because the node itself sends it. */
     if (worker->fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL)
         log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", worker->fault,
                   strsignal(WTERMSIG(status)));

@@ -1,4 +1,4 @@
-/* See protocol.h. */
+/* Encodes and decodes the messages between a node and its workers. See protocol.h. */
 #include "worker/protocol.h"
 
 #include "base/fields.h"

@@ -1,8 +1,8 @@
 /*
  * The link between a node (pool.c) and its worker (main.c): messages over a socket pair, and one
- * page of memory. Both are the same program, so numbers travel as their bytes. A struct does so
- * only if it has no padding, which would be uninitialized. The node trusts neither the messages nor
- * the page.
+ * shared memory page. Both sides are the same program, so numbers are sent in their native
+ * representation. A struct is sent that way only if it has no padding, which would be
+ * uninitialized. The node trusts neither the messages nor the page.
  */
 #ifndef MOONCLAVE_WORKER_PROTOCOL_H
 #define MOONCLAVE_WORKER_PROTOCOL_H
@@ -57,11 +57,12 @@ struct link_setup {
     uint64_t user, group; /* user 0: the node's */
 };
 
-/* The node can read the page when the worker has stalled or died, and the worker writes it without
- * a system call. */
+/* The shared memory page. The node can read it even when the worker has stalled or died, and the
+ * worker writes it without a system call. */
 #define LINK_CLOSED (UINT64_C(1) << 63)
 struct link_page {
-    /* counts jobs. After the node has added LINK_CLOSED, no other one begins */
+    /* Counts the jobs that the worker has begun. Once the node has added LINK_CLOSED, the worker
+     * begins no more. */
     _Atomic uint64_t begun;
     _Atomic uint64_t taken;     /* counts the messages that the worker has read */
     _Atomic uint64_t heartbeat; /* changes whenever the worker begins some work; 0: it is idle */
@@ -74,12 +75,13 @@ struct link_page {
 #define NOTHING ((struct slice){0})
 /* Appends a message whose body is `first` and `second`. */
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second);
-/* Takes a message from the front of the bytes. Returns false if it is incomplete; *head is zero if
- * even that is. */
+/* Takes a message from the front of the bytes. Returns false if the message is incomplete. *head is
+ * then zero if the head is incomplete too. */
 bool link_next(struct slice *bytes, struct link_head *head, struct slice *body);
-/* copies from the front; false: too few bytes */
+/* Removes `size` bytes from the front, and copies them to `to`. Returns false if there are too
+ * few. */
 bool link_take(struct slice *bytes, void *to, size_t size);
-/* the caller appends the request's body */
+/* Writes the fields of a request for SUBMIT or RELAY. The caller appends the request's body. */
 void link_write_submit(struct buffer *out, const struct request *request);
 /* Reads the body of SUBMIT or RELAY. The request borrows from it; *name is that of its command,
  * query or action. Returns false if the body is not valid. */
@@ -94,8 +96,8 @@ struct link_response {
     struct http_response http;
     struct http_header headers[LINK_HEADERS_MAX];
 };
-/* These write and read the body of a message. The caller appends the HTTP body. What is read
- * borrows from the bytes. */
+/* These write and read the body of a message. The caller appends the HTTP body. The structs that
+ * are read point into `bytes`. */
 void link_write_request(struct buffer *out, const struct http_request *http);
 void link_read_request(struct slice bytes, struct link_request *request);
 void link_write_response(struct buffer *out, const struct http_response *http);

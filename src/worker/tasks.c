@@ -1,7 +1,7 @@
 /*
- * When and where api.tasks run: in one worker, while this node leads and is ready. Tasks start only
- * after the last worker that ran them has cancelled them or has died, because a term cannot fence
- * two workers of one leader.
+ * Decides when and where api.tasks run: in one worker, while this node is the leader and is ready.
+ * Tasks start only after the last worker that ran them has cancelled them or has died, because a
+ * term cannot fence two workers of one leader.
  */
 #include "worker/internal.h"
 
@@ -40,8 +40,8 @@ bool tasks_ended(const struct worker *worker)
     return true;
 }
 
-/* The text of an error may hold anything that the task knows, and the role read sees the status and
- * the health. */
+/* The text of an error may hold anything that the task knows, so it is removed: clients with the
+ * role `read` can see the status and the health report. */
 static void keep_without_errors(struct buffer *out, struct slice state)
 {
     struct mp_reader rows = mp_reader_of(state);
