@@ -4,7 +4,7 @@ local hex = require "support.bytes".hex
 local shell = require "support.shell"
 
 describe("a buffer", function()
-  it("holds what was appended, minus what was consumed", function()
+  it("holds the appended bytes, minus the consumed ones", function()
     local buffer = base.buffer()
     assert.same({ "", 0 }, { buffer:bytes() })
     buffer:append "hello"
@@ -18,7 +18,7 @@ describe("a buffer", function()
     assert.equal("", (buffer:bytes()))
   end)
 
-  it("keeps its memory when cleared and gives it back when closed", function()
+  it("keeps its memory when cleared, and frees it when closed", function()
     local buffer = base.buffer()
     buffer:append(("x"):rep(1000))
     local _, capacity = buffer:bytes()
@@ -31,7 +31,7 @@ describe("a buffer", function()
     assert.equal("again", (buffer:bytes()))
   end)
 
-  it("agrees with a string through any order of changes", function()
+  it("behaves like a string under random appends and consumes", function()
     local buffer, model = base.buffer(), ""
     local random = base.random(3, 3000, 1000)
     for i = 1, #random - 1, 2 do
@@ -55,7 +55,7 @@ describe("a buffer", function()
     end
   end)
 
-  it("grows by doubling, so that many small appends are few moves", function()
+  it("doubles its capacity, so that many small appends cause few reallocations", function()
     local buffer, moves, before = base.buffer(), 0, 0
     for _ = 1, 10000 do
       buffer:byte(1)
@@ -68,7 +68,7 @@ describe("a buffer", function()
 end)
 
 describe("bytes", function()
-  it("compare bytewise, the shorter first", function()
+  it("compare bytewise, with a prefix before the longer string", function()
     assert.equal(0, base.compare("a", "a"))
     assert.equal(0, base.compare("", ""))
     assert.equal(-1, base.compare("a", "b"))
@@ -78,7 +78,7 @@ describe("bytes", function()
     assert.equal(-1, base.compare("", "\0"))
   end)
 
-  it("in a blob live as long as one reference does", function()
+  it("in a blob are freed with the last reference", function()
     local first, taken, dropped, last = base.blob("payload", 5)
     assert.equal(first, taken)
     assert.equal(first, dropped)
@@ -86,7 +86,7 @@ describe("bytes", function()
     assert.equal(select(4, base.blob("", 0)), last)
   end)
 
-  it("hash as XXH3 does everywhere", function()
+  it("hash to the reference values of XXH3", function()
     assert.equal(0x2d06800538d394c2, base.hash "")
     assert.equal(0x78af5f94892f3950, base.hash "abc")
     assert.equal(base.hash "abc", base.hash("abc", 0))
@@ -97,8 +97,8 @@ describe("bytes", function()
 end)
 
 describe("random numbers", function()
-  -- From a second implementation, below: what a seed means is frozen, the simulator's seeds depend
-  -- on it.
+  -- A second implementation of the generator. The sequence for a seed must not change, because the
+  -- simulator's seeds depend on it.
   local function reference(seed, count)
     local function splitmix()
       seed = seed + 0x9e3779b97f4a7c15
@@ -123,7 +123,7 @@ describe("random numbers", function()
     return list
   end
 
-  it("are the same for the same seed, everywhere", function()
+  it("match a reference implementation for each seed", function()
     for _, seed in ipairs { 0, 1, 42, -1, math.mininteger } do
       assert.same(reference(seed, 50), base.random(seed, 50))
     end
@@ -131,7 +131,7 @@ describe("random numbers", function()
     assert.are_not.same(base.random(1, 5), base.random(2, 5))
   end)
 
-  it("below a limit stay below it, reach everything, and favour nothing", function()
+  it("below a limit stay in range, and are uniformly distributed", function()
     for _, limit in ipairs { 1, 2, 3, 7, 1000, math.maxinteger } do
       for _, drawn in ipairs(base.random(9, 500, limit)) do
         assert.is_true(drawn >= 0 and drawn < limit)
@@ -152,7 +152,7 @@ describe("random numbers", function()
     end
   end)
 
-  it("in the unit interval never reach 1 and have their middle in the middle", function()
+  it("in the unit interval stay below 1, and average 0.5", function()
     local sum = 0
     for _, drawn in ipairs(base.random(13, 20000, "unit")) do
       assert.is_true(drawn >= 0 and drawn < 1)
@@ -162,8 +162,8 @@ describe("random numbers", function()
   end)
 end)
 
-describe("an id", function()
-  it("is 1 to 64 letters, digits, - _ .", function()
+describe("a node id", function()
+  it("consists of 1 to 64 letters, digits, hyphens, underscores and dots", function()
     for _, id in ipairs { "n1", "A", "node-1.example_org", ("x"):rep(64), "0", "." } do
       assert.is_true(base.id_valid(id), id)
     end
@@ -174,7 +174,7 @@ describe("an id", function()
 end)
 
 describe("a log line", function()
-  it("reaches the sink from its level on", function()
+  it("is written only if its level reaches the threshold", function()
     assert.same(
       { "info raft became leader" },
       base.log("info", "info", "raft", "became leader")
@@ -185,7 +185,7 @@ describe("a log line", function()
     assert.same({ "debug x y" }, base.log("debug", "debug", "x", "y"))
   end)
 
-  it("cannot be forged by what a stranger sent", function()
+  it("has its control characters replaced, so that clients cannot forge lines", function()
     local line = base.log(
       "info",
       "info",
@@ -195,7 +195,7 @@ describe("a log line", function()
     assert.equal('info net refused "a 2026-01-01T00:00:00.000Z ERROR fake" [31m', line)
   end)
 
-  it("is cut when it is too long, and says so", function()
+  it("that is too long is truncated, and ends in an ellipsis", function()
     local line = base.log("info", "info", "net", ("x"):rep(10000))[1]
     assert.equal(2047, #line - #"info net ")
     assert.matches("x%.%.%.$", line)
@@ -218,7 +218,7 @@ describe("a log line", function()
     assert.matches("Z ERROR a%-long%-component two\n", text)
   end)
 
-  it("says how much memory could not be had before the process ends", function()
+  it("reports the requested size before the process aborts for lack of memory", function()
     for _, wrap in ipairs { "true", "false" } do
       local text = in_another_process("base.memory_exhaust(" .. wrap .. ")")
       if not text:find "AddressSanitizer" then
@@ -229,8 +229,8 @@ describe("a log line", function()
   end)
 end)
 
-describe("hex, which the specs of formats stand on", function()
-  it("goes there and back", function()
+describe("the helpers in support.bytes", function()
+  it("convert to and from hex, and enumerate prefixes and bit flips", function()
     local bytes = require "support.bytes"
     assert.equal("00ff10", hex "\0\xff\x10")
     assert.equal("\0\xff\x10", bytes.unhex "00 ff\n10")

@@ -2,7 +2,7 @@
 local base = require "native.base"
 
 describe("a histogram", function()
-  it("counts each duration in the first bucket that holds it, its bound included", function()
+  it("counts a duration in the first bucket whose bound is not less than it", function()
     local bounds = base.histogram({}).bounds
     assert.equal(22, #bounds)
     assert.same({ 64, 128, -1 }, { bounds[1], bounds[2], bounds[22] })
@@ -19,7 +19,7 @@ describe("a histogram", function()
     assert.same({ 2, 1 }, { ends.counts[1], ends.counts[22] })
   end)
 
-  it("guesses its quantiles, never above the longest", function()
+  it("estimates quantiles, and never above the maximum", function()
     local list = {}
     for i = 1, 1000 do
       list[i] = i
@@ -31,8 +31,8 @@ describe("a histogram", function()
   end)
 end)
 
-describe("a histogram of the last seconds", function()
-  it("has what is of this turn of five seconds and of the one before", function()
+describe("a histogram of recent durations", function()
+  it("covers the current window of five seconds and the previous one", function()
     local s = 1000000
     local list = { { 4 * s, 70 }, { 7 * s, 200 }, { 9 * s, 200 }, { 12 * s, 100 } }
     for _, row in ipairs {
@@ -53,7 +53,7 @@ describe("a histogram of the last seconds", function()
     assert.same({ count = 0, max = 0, median = 0, p99 = 0 }, base.histogram_recent({}, 3 * s))
   end)
 
-  it("guesses within a bucket, and never beyond the longest", function()
+  it("interpolates within a bucket, and never beyond the maximum", function()
     local list = {}
     -- 1001 to 2000 us, of which 1025 to 2000 are in one bucket
     for i = 1, 1000 do
@@ -69,8 +69,8 @@ describe("a histogram of the last seconds", function()
   end)
 end)
 
-describe("the types of events", function()
-  it("are selected by a list of names; none selects all", function()
+describe("event types", function()
+  it("are selected by a list of names, and an empty list selects all", function()
     local all = base.event_types ""
     assert.is_true(#all >= 17)
     assert.same({ "ready", "disk_full" }, base.event_types "disk_full,ready")

@@ -1,11 +1,11 @@
--- The tables of base: errors and settings. Each row is a promise to clients or operators.
+-- The tables of errors and settings. Clients and operators rely on each row.
 local base = require "native.base"
 local expect = require "support.expect"
 
-describe("errors", function()
+describe("the table of errors", function()
   local rows = base.errors()
 
-  it("numbers and codes are frozen, in this order", function()
+  it("keeps its numbers, codes, HTTP statuses and outcomes", function()
     local seen = {}
     for i, row in ipairs(rows) do
       seen[i] = string.format(
@@ -51,7 +51,7 @@ describe("errors", function()
     }, seen)
   end)
 
-  it("a reply never has a code that is private to a node", function()
+  it("replaces private codes in replies to clients", function()
     local replaced = {}
     for _, row in ipairs(rows) do
       local body = base.unpack(base.reply_error(row.number))
@@ -68,30 +68,27 @@ describe("errors", function()
     }, replaced)
   end)
 
-  it(
-    "the guide lists exactly the codes that clients see, and the Lua client knows no others",
-    function()
-      local function read(path)
-        local file <close> = assert(io.open(path))
-        return file:read "a"
-      end
-      local guide, client =
-        read "lua/moonclave/guide/http.md", read "lua/moonclave/client/errors.lua"
-      local listed, public = {}, {}
-      for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do
-        listed[code] = tonumber(status)
-      end
-      for _, row in ipairs(rows) do
-        if row.code == row.for_client and row.code ~= "ok" then public[row.code] = row.http end
-      end
-      assert.same(public, listed)
-      for code in client:gmatch "([%l_]+) = true" do
-        assert.truthy(public[code], code)
-      end
+  it("matches the guide's list of codes, and the Lua client knows no others", function()
+    local function read(path)
+      local file <close> = assert(io.open(path))
+      return file:read "a"
     end
-  )
+    local guide, client =
+      read "lua/moonclave/guide/http.md", read "lua/moonclave/client/errors.lua"
+    local listed, public = {}, {}
+    for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do
+      listed[code] = tonumber(status)
+    end
+    for _, row in ipairs(rows) do
+      if row.code == row.for_client and row.code ~= "ok" then public[row.code] = row.http end
+    end
+    assert.same(public, listed)
+    for code in client:gmatch "([%l_]+) = true" do
+      assert.truthy(public[code], code)
+    end
+  end)
 
-  it("no number and no code stands twice, and each has a sentence for people", function()
+  it("has unique numbers and codes, and a default message for each", function()
     local numbers, codes = {}, {}
     for _, row in ipairs(rows) do
       assert.is_nil(numbers[row.number], row.code)
@@ -104,23 +101,20 @@ describe("errors", function()
     end
   end)
 
-  it(
-    "what is not a row is not found, and is treated as the worst: internal, outcome unknown",
-    function()
-      assert.is_nil(base.error_named(9999))
-      assert.is_nil(base.error_named "nonsense")
-      assert.is_nil(base.error_named "not_leade")
-      assert.is_nil(base.error_named "")
-      assert.same({ "internal", 500, false }, { base.error_of(9999) })
-    end
-  )
+  it("treats an unknown error as internal, with an unknown outcome", function()
+    assert.is_nil(base.error_named(9999))
+    assert.is_nil(base.error_named "nonsense")
+    assert.is_nil(base.error_named "not_leade")
+    assert.is_nil(base.error_named "")
+    assert.same({ "internal", 500, false }, { base.error_of(9999) })
+  end)
 
   it(
-    "a text that is too long is cut, not spilled",
+    "truncates a message that is too long",
     function() assert.equal(511, #base.error_text(("x"):rep(5000))) end
   )
 
-  it("the body of an error reply has a code and a message", function()
+  it("gives each error reply a code and a message", function()
     assert.same(
       { code = "overloaded", message = "busy" },
       (base.unpack(base.reply_error(5, "busy")))
@@ -136,33 +130,26 @@ describe("settings", function()
   local rows = base.settings_table()
   local defaults = base.settings {}
 
-  it(
-    "each has a sound default, limits, a unit at the end of its name or help, and one name",
-    function()
-      local names = {}
-      for _, row in ipairs(rows) do
-        assert.is_nil(names[row.name])
-        names[row.name] = true
-        assert.is_true(row.min <= row.initial and row.initial <= row.max, row.name)
-        assert.equal(row.initial, defaults[row.name])
-        assert.is_true(#row.help > 10 and #row.unit > 0)
-        if row.unit == "ms" then assert.matches("_ms$", row.name) end
-      end
-      assert.is_true(#rows >= 22)
+  it("each have a unique name, a unit, help text and a default within their limits", function()
+    local names = {}
+    for _, row in ipairs(rows) do
+      assert.is_nil(names[row.name])
+      names[row.name] = true
+      assert.is_true(row.min <= row.initial and row.initial <= row.max, row.name)
+      assert.equal(row.initial, defaults[row.name])
+      assert.is_true(#row.help > 10 and #row.unit > 0)
+      if row.unit == "ms" then assert.matches("_ms$", row.name) end
     end
-  )
+    assert.is_true(#rows >= 22)
+  end)
+
+  it("are valid at their defaults, and with independent ones at their minimum", function()
+    assert.is_not_nil(defaults)
+    assert.is_not_nil(base.settings { clients_max = 1, http_idle_ms = 100 })
+  end)
 
   it(
-    "the defaults together are safe, and so are the limits of each alone where "
-      .. "nothing depends on it",
-    function()
-      assert.is_not_nil(defaults)
-      assert.is_not_nil(base.settings { clients_max = 1, http_idle_ms = 100 })
-    end
-  )
-
-  it(
-    "both limits of each are accepted and one past them is refused, with the limits in the text",
+    "accept both limits, and reject a value beyond them with the limits in the message",
     function()
       local dependent = {
         heartbeat_ms = true,
@@ -212,7 +199,7 @@ describe("settings", function()
     end
   )
 
-  it("a dash is as good as an underscore, and a wrong name is named", function()
+  it("accept dashes for underscores, and suggest a name for a mistyped one", function()
     assert.equal(2000, base.settings { ["election-timeout-ms"] = 2000 }.election_timeout_ms)
     for name, meant in pairs {
       election_timeout = "election_timeout_ms",
@@ -231,118 +218,111 @@ describe("settings", function()
     end
   end)
 
-  it(
-    "texts are whole decimal numbers, with a unit of theirs or without, and nothing else",
-    function()
-      assert.equal(1234, base.settings { election_timeout_ms = "1234" }.election_timeout_ms)
-      for text, number in pairs {
-        ["1500ms"] = 1500,
-        ["5s"] = 5000,
-        ["2min"] = 120000,
-        ["007s"] = 7000,
-        default = 5000,
-      } do
-        assert.equal(
-          number,
-          base.settings { request_timeout_ms = text }.request_timeout_ms,
-          text
-        )
-      end
-      assert.equal(
-        3600000 * 24 * 30,
-        base.settings { session_timeout_ms = "30d" }.session_timeout_ms
-      )
-      assert.equal(3600000 * 2, base.settings { session_timeout_ms = "2h" }.session_timeout_ms)
-      for text, number in pairs {
-        ["64MiB"] = 64 << 20,
-        ["70000KiB"] = 70000 << 10,
-        ["100000000B"] = 100000000,
-        ["3GiB"] = 3 << 30,
-      } do
-        assert.equal(number, base.settings { client_memory_max = text }.client_memory_max, text)
-      end
-      assert.equal(1 << 40, base.settings { snapshot_log_bytes = "1TiB" }.snapshot_log_bytes)
-      for text, number in pairs {
-        ["true"] = 1,
-        on = 1,
-        ["1"] = 1,
-        ["false"] = 0,
-        off = 0,
-        default = 0,
-      } do
-        assert.equal(number, base.settings { follower_reads = text }.follower_reads, text)
-      end
-      -- what could be two things, or a unit of something else, is refused and says which there are
-      for name, texts in pairs {
-        client_memory_max = {
-          "64MB",
-          "64M",
-          "64mib",
-          "64 MiB",
-          "64k",
-          "1s",
-          "on",
-          "MiB",
-          "0.5GiB",
-        },
-        request_timeout_ms = {
-          "5m",
-          "5 s",
-          "5S",
-          "5sec",
-          "1KiB",
-          "true",
-          "s",
-          "1s1",
-          "18446744073709551616",
-          "18446744073709551615s",
-          "Default",
-        },
-        waiting_requests_max = { "5k", "5s", "5B", "true" },
-        follower_reads = { "yes", "True", "1s" },
-      } do
-        for _, text in ipairs(texts) do
-          local made, code, why = base.settings { [name] = text }
-          assert.is_nil(made, text)
-          assert.equal("usage", code)
-          assert.matches(
-            ('%s is "%s": it must be a whole number'):format(name, text),
-            why,
-            1,
-            true
-          )
-        end
-      end
-      assert.matches(
-        "or with a unit: ms, s, min, h, d$",
-        select(3, base.settings { request_timeout_ms = "5m" })
-      )
-      assert.matches(
-        "or with a unit: B, KiB, MiB, GiB, TiB$",
-        select(3, base.settings { client_memory_max = "5M" })
-      )
-      for _, text in ipairs {
-        "",
-        " 1",
-        "1 ",
-        "-1",
-        "+1",
-        "0x10",
-        "1e3",
-        "1.5",
-        "ten",
-        "99999999999999999999999",
-      } do
-        local made, code, why = base.settings { election_timeout_ms = text }
+  it("are parsed only from whole decimal numbers with an optional valid unit", function()
+    assert.equal(1234, base.settings { election_timeout_ms = "1234" }.election_timeout_ms)
+    for text, number in pairs {
+      ["1500ms"] = 1500,
+      ["5s"] = 5000,
+      ["2min"] = 120000,
+      ["007s"] = 7000,
+      default = 5000,
+    } do
+      assert.equal(number, base.settings { request_timeout_ms = text }.request_timeout_ms, text)
+    end
+    assert.equal(
+      3600000 * 24 * 30,
+      base.settings { session_timeout_ms = "30d" }.session_timeout_ms
+    )
+    assert.equal(3600000 * 2, base.settings { session_timeout_ms = "2h" }.session_timeout_ms)
+    for text, number in pairs {
+      ["64MiB"] = 64 << 20,
+      ["70000KiB"] = 70000 << 10,
+      ["100000000B"] = 100000000,
+      ["3GiB"] = 3 << 30,
+    } do
+      assert.equal(number, base.settings { client_memory_max = text }.client_memory_max, text)
+    end
+    assert.equal(1 << 40, base.settings { snapshot_log_bytes = "1TiB" }.snapshot_log_bytes)
+    for text, number in pairs {
+      ["true"] = 1,
+      on = 1,
+      ["1"] = 1,
+      ["false"] = 0,
+      off = 0,
+      default = 0,
+    } do
+      assert.equal(number, base.settings { follower_reads = text }.follower_reads, text)
+    end
+    -- An ambiguous or unsuitable unit is rejected, and the message lists the valid units.
+    for name, texts in pairs {
+      client_memory_max = {
+        "64MB",
+        "64M",
+        "64mib",
+        "64 MiB",
+        "64k",
+        "1s",
+        "on",
+        "MiB",
+        "0.5GiB",
+      },
+      request_timeout_ms = {
+        "5m",
+        "5 s",
+        "5S",
+        "5sec",
+        "1KiB",
+        "true",
+        "s",
+        "1s1",
+        "18446744073709551616",
+        "18446744073709551615s",
+        "Default",
+      },
+      waiting_requests_max = { "5k", "5s", "5B", "true" },
+      follower_reads = { "yes", "True", "1s" },
+    } do
+      for _, text in ipairs(texts) do
+        local made, code, why = base.settings { [name] = text }
         assert.is_nil(made, text)
         assert.equal("usage", code)
-        assert.matches('election_timeout_ms is "' .. text .. '"', why, 1, true)
-        assert.matches("from 20 to 600000 (ms)", why, 1, true)
+        assert.matches(
+          ('%s is "%s": it must be a whole number'):format(name, text),
+          why,
+          1,
+          true
+        )
       end
     end
-  )
+    assert.matches(
+      "or with a unit: ms, s, min, h, d$",
+      select(3, base.settings { request_timeout_ms = "5m" })
+    )
+    assert.matches(
+      "or with a unit: B, KiB, MiB, GiB, TiB$",
+      select(3, base.settings { client_memory_max = "5M" })
+    )
+    for _, text in ipairs {
+      "",
+      " 1",
+      "1 ",
+      "-1",
+      "+1",
+      "0x10",
+      "1e3",
+      "1.5",
+      "ten",
+      "99999999999999999999999",
+    } do
+      local made, code, why = base.settings { election_timeout_ms = text }
+      assert.is_nil(made, text)
+      assert.equal("usage", code)
+      assert.matches('election_timeout_ms is "' .. text .. '"', why, 1, true)
+      assert.matches("from 20 to 600000 (ms)", why, 1, true)
+    end
+  end)
 
-  -- settings, what the refusal names, and the nearest safe choice
+  -- Each row has the settings, a part of the error message, and the nearest safe settings.
   local unsafe = {
     {
       { heartbeat_ms = 334 },
@@ -402,7 +382,7 @@ describe("settings", function()
     },
   }
   for _, row in ipairs(unsafe) do
-    it("unsafe together: " .. row[2], function()
+    it("that are unsafe together are rejected: " .. row[2], function()
       local text = expect.failure("usage", base.settings(row[1]))
       assert.matches(row[2], text, 1, true)
       local safe, _, why = base.settings(row[3])
@@ -410,7 +390,7 @@ describe("settings", function()
     end)
   end
 
-  it("what people read of a value is what they may write, exactly", function()
+  it("are displayed in a form that parses back to the same value", function()
     assert.equal("64MiB", base.setting_text("client_memory_max", 64 << 20))
     assert.equal("1025KiB", base.setting_text("client_memory_max", 1025 << 10))
     assert.equal("1000001", base.setting_text("client_memory_max", 1000001))
@@ -440,14 +420,17 @@ describe("settings", function()
     end
   end)
 
-  it("what cannot change while running says why, and all of the cluster's can", function()
-    for _, row in ipairs(rows) do
-      assert.equal(not row.live, row.fixed ~= nil, row.name)
-      if row.scope == "replicated" then assert.is_true(row.live, row.name) end
+  it(
+    "give a reason if they cannot change at run time, and replicated ones always can",
+    function()
+      for _, row in ipairs(rows) do
+        assert.equal(not row.live, row.fixed ~= nil, row.name)
+        if row.scope == "replicated" then assert.is_true(row.live, row.name) end
+      end
     end
-  end)
+  )
 
-  it("a change is refused for what it makes unsafe, not for what was so before", function()
+  it("reject a change only if it touches an unsafe combination", function()
     local function change(before, after, replicated)
       local ok, code, text = base.settings_change(before, after, replicated)
       return ok and "ok" or code .. ": " .. text
@@ -462,7 +445,8 @@ describe("settings", function()
       1,
       true
     )
-    -- unsafe before: what does not touch it goes on, what touches it has to mend it
+    -- If the settings were already unsafe, an unrelated change is accepted, but a related change
+    -- must fix them.
     local bad = { session_timeout_ms = 1000 }
     assert.equal("ok", change(bad, { session_timeout_ms = 1000, snapshot_window = 3 }))
     assert.matches(
@@ -472,7 +456,7 @@ describe("settings", function()
       true
     )
     assert.equal("ok", change(bad, { session_timeout_ms = 5000 }))
-    -- what all nodes decide alike knows nothing of a node's own settings
+    -- The replicated check, which must give the same result on every node, ignores node settings.
     assert.equal("ok", change({}, { session_timeout_ms = 1000 }, true))
     assert.matches(
       "query_memory_max is 1048576",

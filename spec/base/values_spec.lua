@@ -1,5 +1,5 @@
--- Values between folders are msgpack in canonical form: equal values give equal bytes, and foreign
--- bytes are walked against limits before anyone believes them.
+-- Values are passed between folders as canonical msgpack, in which equal values have equal bytes.
+-- Untrusted bytes are checked against limits before they are used.
 local base = require "native.base"
 local bytes = require "support.bytes"
 local expect = require "support.expect"
@@ -7,8 +7,9 @@ local hex, unhex = bytes.hex, bytes.unhex
 
 local function packed(value) return hex(base.pack(value)) end
 
-describe("writing values", function()
-  -- name, value, bytes: frozen. They are on disks and in chains of hashes.
+describe("the msgpack writer", function()
+  -- Each row has a name, a value and its bytes. The bytes must not change, because they are stored
+  -- on disks and hashed into chains.
   local golden = {
     { "nil", base.null, "c0" },
     { "false", false, "c2" },
@@ -60,10 +61,13 @@ describe("writing values", function()
     { "nested", { { {} }, { k = { 1 } } }, "929190" .. "81a16b9101" },
   }
   for _, row in ipairs(golden) do
-    it(row[1], function() assert.equal(row[3], packed(row[2])) end)
+    it(
+      "gives the golden bytes for: " .. row[1],
+      function() assert.equal(row[3], packed(row[2])) end
+    )
   end
 
-  it("containers of 15, 16 and 65536 have longer and longer heads", function()
+  it("uses longer heads for containers of 16 and of 65536 elements", function()
     local list = {}
     for i = 1, 65536 do
       list[i] = 0
@@ -76,20 +80,17 @@ describe("writing values", function()
     assert.equal("df000100000100", packed(base.object(list)):sub(1, 14))
   end)
 
-  it(
-    "a number above the greatest integer is written as unsigned, and read as such only",
-    function()
-      assert.equal("cfffffffffffffffff", hex(base.pack_u64(-1)))
-      assert.equal("unsigned -1", base.unpack(base.pack_u64(-1)))
-      assert.equal(-1, base.read_u64(base.pack_u64(-1)))
-      assert.equal(5, base.read_u64(base.pack(5)))
-      assert.is_nil(base.read_u64(base.pack(-5)))
-      assert.is_nil(base.read_u64(base.pack("5")))
-    end
-  )
+  it("writes a number above INT64_MAX as unsigned, and it is read only as unsigned", function()
+    assert.equal("cfffffffffffffffff", hex(base.pack_u64(-1)))
+    assert.equal("unsigned -1", base.unpack(base.pack_u64(-1)))
+    assert.equal(-1, base.read_u64(base.pack_u64(-1)))
+    assert.equal(5, base.read_u64(base.pack(5)))
+    assert.is_nil(base.read_u64(base.pack(-5)))
+    assert.is_nil(base.read_u64(base.pack("5")))
+  end)
 end)
 
--- A random value of everything there is, from a list of random numbers.
+-- Returns a seeded generator of random values of every type, and its source of random numbers.
 local function maker(seed)
   local numbers, at = base.random(seed, 4000), 0
   local function draw(limit)
@@ -147,31 +148,28 @@ local function shuffled(value, draw)
   return copy
 end
 
-describe("canonical form", function()
-  it(
-    "values come back, and give the same bytes again, whatever the order their keys were put in",
-    function()
-      local distinct = {}
-      for seed = 1, 300 do
-        local value, draw = maker(seed)
-        local made = { value(0), value(0), value(0) }
-        local once = base.pack(made)
-        local back, size = base.unpack(once)
-        assert.equal(#once, size)
-        assert.equal(hex(once), packed(back))
-        assert.equal(hex(once), packed(shuffled(made, draw)))
-        assert.is_true(base.check(once))
-        distinct[once] = true
-      end
-      local count = 0
-      for _ in pairs(distinct) do
-        count = count + 1
-      end
-      assert.is_true(count > 200, "the values were not various")
+describe("canonical msgpack", function()
+  it("round-trips, and does not depend on the order in which keys were inserted", function()
+    local distinct = {}
+    for seed = 1, 300 do
+      local value, draw = maker(seed)
+      local made = { value(0), value(0), value(0) }
+      local once = base.pack(made)
+      local back, size = base.unpack(once)
+      assert.equal(#once, size)
+      assert.equal(hex(once), packed(back))
+      assert.equal(hex(once), packed(shuffled(made, draw)))
+      assert.is_true(base.check(once))
+      distinct[once] = true
     end
-  )
+    local count = 0
+    for _ in pairs(distinct) do
+      count = count + 1
+    end
+    assert.is_true(count > 200, "the values were not various")
+  end)
 
-  it("Lua's values have it too, with few keys and with many", function()
+  it("is also what the Lua client writes, for small and large maps", function()
     local pack = require("moonclave.channel").pack
     for count = 1, 40 do
       local map, list = {}, {}
@@ -185,23 +183,20 @@ describe("canonical form", function()
     end
   end)
 
-  it(
-    "every value ends where skip and measure say it ends, and no prefix of it is one",
-    function()
-      for seed = 400, 440 do
-        local one = base.pack(maker(seed)(0))
-        assert.equal(#one, base.measure(one .. "\x01\x02"))
-        assert.equal(hex(one), hex(base.skip(one .. "\x01\x02")))
-        for size, prefix in bytes.prefixes(one) do
-          assert.equal(0, base.measure(prefix), "cut at " .. size)
-          assert.is_nil(base.skip(prefix))
-          expect.failure("bad_request", base.check(prefix))
-        end
+  it("values are measured and skipped exactly, and no prefix is a complete value", function()
+    for seed = 400, 440 do
+      local one = base.pack(maker(seed)(0))
+      assert.equal(#one, base.measure(one .. "\x01\x02"))
+      assert.equal(hex(one), hex(base.skip(one .. "\x01\x02")))
+      for size, prefix in bytes.prefixes(one) do
+        assert.equal(0, base.measure(prefix), "cut at " .. size)
+        assert.is_nil(base.skip(prefix))
+        expect.failure("bad_request", base.check(prefix))
       end
     end
-  )
+  end)
 
-  it("a scan that gets the bytes in pieces finds the same end", function()
+  it("values are scanned to the same end when they arrive in pieces", function()
     for seed = 500, 560 do
       local one = base.pack(maker(seed)(0))
       for _, step in ipairs { 1, 2, 3, 7 } do
@@ -213,8 +208,8 @@ describe("canonical form", function()
   end)
 end)
 
-describe("reading untrusted bytes", function()
-  it("other forms of the same values are read too", function()
+describe("the msgpack reader", function()
+  it("accepts non-canonical encodings", function()
     local forms = {
       ["cc05"] = 5,
       ["cd0005"] = 5,
@@ -237,19 +232,19 @@ describe("reading untrusted bytes", function()
     assert.same({ a = 1 }, (base.unpack(unhex "df00000001a16101")))
   end)
 
-  it("ext types and the byte that begins nothing are refused", function()
+  it("rejects ext types and the reserved byte 0xc1", function()
     for _, head in ipairs { "c1", "c7", "c8", "c9", "d4", "d5", "d6", "d7", "d8" } do
       local text = expect.failure("bad_request", base.check(unhex(head .. ("00"):rep(20))))
       assert.matches("0x" .. head, text, 1, true)
     end
   end)
 
-  it("bytes after the value are refused", function()
+  it("rejects trailing bytes after the value", function()
     local text = expect.failure("bad_request", base.check(unhex "0101"))
     assert.matches("1 bytes after", text, 1, true)
   end)
 
-  it("five hostile bytes are refused at their first head, whatever they claim", function()
+  it("rejects a head that announces too much, without waiting for the data", function()
     local limits = { elements = 1000, bytes = 10000 }
     for _, bomb in ipairs {
       "ddffffffff",
@@ -270,7 +265,7 @@ describe("reading untrusted bytes", function()
     end
   end)
 
-  it("many small containers add up against the limit on elements", function()
+  it("counts the elements of all containers against one limit", function()
     local fine, code = base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 9 })
     assert.is_true(fine, code)
     expect.failure(
@@ -279,7 +274,7 @@ describe("reading untrusted bytes", function()
     )
   end)
 
-  it("depth is limited, and a deep bomb is not recursed into", function()
+  it("limits the depth, and does not recurse into deep nesting", function()
     local function nested(depth) return ("\x91"):rep(depth) .. "\x01" end
     assert.is_true(base.check(nested(24)))
     local text = expect.failure("too_large", base.check(nested(25)))
@@ -291,7 +286,7 @@ describe("reading untrusted bytes", function()
     assert.equal(3000001, #base.skip(("\x91"):rep(3000000) .. "\x01"))
   end)
 
-  it("a map is asked for one key without being decoded", function()
+  it("finds one key in a map without decoding the map", function()
     local map = base.pack { name = "n1", list = { 1, { 2 } }, [7] = "seven" }
     assert.equal("n1", (base.unpack(base.map_get(map, "name"))))
     assert.same({ 1, { 2 } }, (base.unpack(base.map_get(map, "list"))))
@@ -302,7 +297,7 @@ describe("reading untrusted bytes", function()
     end
   end)
 
-  it("one turned bit anywhere is read or refused, never run past", function()
+  it("never reads past the input when any bit is flipped", function()
     for seed = 600, 620 do
       for _, changed in bytes.flips(base.pack(maker(seed)(0))) do
         local size = base.measure(changed)
@@ -314,7 +309,7 @@ describe("reading untrusted bytes", function()
     end
   end)
 
-  it("the reader links no allocator", function()
+  it("references no allocator", function()
     local build = os.getenv "MOONCLAVE_BUILD" or "build"
     local pipe = assert(io.popen("nm -u '" .. build .. "/base/msgpack/read.o'"))
     local symbols = pipe:read("a"):gsub("__[au][sb][%w_]+", "") -- a sanitizer's own
@@ -326,10 +321,10 @@ describe("reading untrusted bytes", function()
   end)
 end)
 
-describe("UTF-8", function()
+describe("UTF-8 validation", function()
   local function valid(text) return base.utf8_valid(unhex(text)) end
 
-  it("is what Unicode says it is", function()
+  it("rejects overlong forms, surrogates, excessive code points and truncation", function()
     for _, good in ipairs {
       "",
       "00",
@@ -360,7 +355,7 @@ describe("UTF-8", function()
     end
   end)
 
-  it("agrees with Lua on every code point, and at every offset in a long string", function()
+  it("agrees with Lua on boundary and random input, at every offset of a string", function()
     for _, point in ipairs {
       0,
       0x7f,

@@ -1,9 +1,9 @@
--- Every input that the fuzzer has kept, once more: no assertion of the node or of fuzz.c may fail.
+-- Replays every input that the fuzzer has kept. No assertion of the node or of fuzz.c may fail.
 local shell = require "support.shell"
 
-describe("the corpus", function()
+describe("the fuzzing corpus", function()
   for _, target in ipairs { "http", "rpc", "redis", "frames", "hello" } do
-    it("of " .. target .. " does no harm", function()
+    it("of " .. target .. " replays without a crash or a failed assertion", function()
       local folder <close> = shell.folder()
       shell.must("lua5.4 spec/fuzz/corpus.lua unpack %s '%s'", target, folder.path)
       local text = shell.must(

@@ -1,5 +1,5 @@
--- The client against nodes that the spec plays: its session, members, addresses and events, how it
--- ends, what a plain script makes of it, and misuse.
+-- Tests the client against fake nodes: its session, members, addresses and events, closing it, its
+-- use in a blocking script, and misuse.
 local cluster = require "support.cluster"
 local fake = require "support.fake_nodes"
 local moonclave = require "moonclave"
@@ -7,8 +7,8 @@ local moonclave = require "moonclave"
 local connect, with, strike_once, ANSWER_BYTES =
   fake.connect, fake.with, fake.strike_once, fake.ANSWER_BYTES
 
-describe("a session", function()
-  it("that has expired is opened again where the command was certainly not done", function()
+describe("the client's session", function()
+  it("is reopened after it expires if the command was certainly not applied", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       nodes.machine.sessions = {}
@@ -17,31 +17,28 @@ describe("a session", function()
     end)
   end)
 
-  it(
-    "that has expired after an unknown outcome is an error, never a second execution",
-    function()
-      with(1, {}, function(client, nodes)
-        assert.are.equal(1, client:propose "add")
-        strike_once(nodes[1], "command/add", { first = 0, after = "close" })
-        local opened = nodes[1]
-        local real = nodes.machine.command
-        nodes.machine.command = function(self, arguments, options)
-          -- done, and then the session is gone
-          local result = real(self, arguments, options)
-          self.sessions, self.command = {}, nil
-          return result
-        end
-        local result, err = client:propose "add"
-        assert.are.same({ nil, "timeout" }, { result, err.code })
-        assert.is_truthy(err.message:find("session_expired", 1, true), err.message)
-        assert.are.equal(2, nodes.machine.done)
-        assert.are.equal(3, client:propose "add") -- in another session
-        assert.is_nil(opened.fault)
-      end)
-    end
-  )
+  it("that expires after an unknown outcome gives an error, not a second execution", function()
+    with(1, {}, function(client, nodes)
+      assert.are.equal(1, client:propose "add")
+      strike_once(nodes[1], "command/add", { first = 0, after = "close" })
+      local opened = nodes[1]
+      local real = nodes.machine.command
+      nodes.machine.command = function(self, arguments, options)
+        -- done, and then the session is gone
+        local result = real(self, arguments, options)
+        self.sessions, self.command = {}, nil
+        return result
+      end
+      local result, err = client:propose "add"
+      assert.are.same({ nil, "timeout" }, { result, err.code })
+      assert.is_truthy(err.message:find("session_expired", 1, true), err.message)
+      assert.are.equal(2, nodes.machine.done)
+      assert.are.equal(3, client:propose "add") -- in another session
+      assert.is_nil(opened.fault)
+    end)
+  end)
 
-  it("is opened once, by the first caller", function()
+  it("is opened only once for many concurrent callers", function()
     with(2, {}, function(client, nodes)
       local bodies = {}
       for i = 1, 20 do
@@ -53,7 +50,7 @@ describe("a session", function()
     end)
   end)
 
-  it("has no more under way than the cluster keeps replies for", function()
+  it("keeps no more commands in flight than the cluster stores replies for", function()
     with(1, { window = 4 }, function(client, nodes)
       local bodies, now, peak = {}, 0, 0
       local real = nodes.machine.command
@@ -88,32 +85,29 @@ describe("a session", function()
     end)
   end)
 
-  cluster.it(
-    "is closed with the client, and by the collector where nobody does that",
-    function()
-      local nodes <close> = fake.nodes(1)
-      do
-        local client <close> = connect(nodes)
-        assert(client:propose "add")
-        assert.is_truthy(next(nodes.machine.sessions))
-      end
-      assert.is_nil(next(nodes.machine.sessions))
-      local function forget() assert(connect(nodes):propose "add") end
-      forget()
+  cluster.it("is closed with the client, or else by the garbage collector", function()
+    local nodes <close> = fake.nodes(1)
+    do
+      local client <close> = connect(nodes)
+      assert(client:propose "add")
       assert.is_truthy(next(nodes.machine.sessions))
-      cluster.eventually("the session is closed", function()
-        collectgarbage()
-        return not next(nodes.machine.sessions)
-      end)
-      cluster.eventually(
-        "the connections are closed",
-        function() return not next(nodes[1].connections) end
-      )
     end
-  )
+    assert.is_nil(next(nodes.machine.sessions))
+    local function forget() assert(connect(nodes):propose "add") end
+    forget()
+    assert.is_truthy(next(nodes.machine.sessions))
+    cluster.eventually("the session is closed", function()
+      collectgarbage()
+      return not next(nodes.machine.sessions)
+    end)
+    cluster.eventually(
+      "the connections are closed",
+      function() return not next(nodes[1].connections) end
+    )
+  end)
 end)
 
-describe("members", function()
+describe("the cluster's members", function()
   local function ids(client)
     local list = {}
     for i, node in ipairs(client:nodes()) do
@@ -123,7 +117,7 @@ describe("members", function()
   end
 
   cluster.it(
-    "are learnt, followed where they move, and forgotten when they are none any more",
+    "are discovered by the client, followed when they move, and forgotten when removed",
     function()
       local nodes <close> = fake.nodes(3)
       local client <close> = connect(nodes, { addresses = { nodes[2].address } })
@@ -159,27 +153,24 @@ describe("members", function()
   )
 end)
 
-describe("an address", function()
-  cluster.it(
-    "may be the path of a unix socket, or a name, which is resolved while the loop goes on",
-    function()
-      local nodes <close> = fake.nodes(1)
-      local folder = cluster.folder()
-      local port = nodes[1].port
-      local named <close> = connect(nodes, { addresses = { "localhost:" .. port } })
-      assert.are.equal(1, named:propose "add")
-      nodes[1]:close()
-      nodes[1]:listen(folder .. "/socket")
-      for i, address in ipairs { folder .. "/socket", "unix:" .. folder .. "/socket" } do
-        local client <close> = connect(nodes, { addresses = { address } })
-        assert.are.equal(1 + i, client:propose "add")
-      end
-      cluster.remove(folder)
+describe("an address given to the client", function()
+  cluster.it("may be a unix socket, or a host name, also on the event loop", function()
+    local nodes <close> = fake.nodes(1)
+    local folder = cluster.folder()
+    local port = nodes[1].port
+    local named <close> = connect(nodes, { addresses = { "localhost:" .. port } })
+    assert.are.equal(1, named:propose "add")
+    nodes[1]:close()
+    nodes[1]:listen(folder .. "/socket")
+    for i, address in ipairs { folder .. "/socket", "unix:" .. folder .. "/socket" } do
+      local client <close> = connect(nodes, { addresses = { address } })
+      assert.are.equal(1 + i, client:propose "add")
     end
-  )
+    cluster.remove(folder)
+  end)
 
   cluster.it(
-    "that is none, or where nobody is, is told with its reason, in coroutines and blocking",
+    "that is malformed or unreachable gives its reason, with or without an event loop",
     function()
       for _, loop in ipairs { "luv", false } do
         for address, reason in pairs {
@@ -205,8 +196,9 @@ describe("an address", function()
   )
 end)
 
-describe("events", function()
-  -- Reads so many events: "n1/2" for the second of n1, "lost 3" ...
+describe("the client's events", function()
+  -- Reads `count` events, and returns them as texts: "n1/2" for the second event of n1, "lost 3",
+  -- and so on.
   local function read(next_event, count)
     local list = {}
     for i = 1, count do
@@ -225,8 +217,7 @@ describe("events", function()
   end
 
   it(
-    "come one after the other, with what is missed, restarts, "
-      .. "and another node in place of a dead one",
+    "arrive in order, report gaps and restarts, and move to another node after a failure",
     function()
       with(2, {}, function(client, nodes)
         local one, two = nodes[1], nodes[2]
@@ -254,7 +245,7 @@ describe("events", function()
     end
   )
 
-  it("of one node only, from a number on, and for a time", function()
+  it("can be limited to one node, a starting id and a timeout", function()
     with(2, {}, function(client, nodes)
       nodes[2].happened = 3
       local next_event =
@@ -279,7 +270,7 @@ describe("events", function()
 end)
 
 describe("closing", function()
-  it("ends what is under way with an error, and what comes later raises", function()
+  it("the client fails pending calls with an error, and later calls raise", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       nodes[1].fault = function() return { lose = true } end
@@ -301,7 +292,7 @@ describe("closing", function()
     end)
   end)
 
-  it("of a coroutine that waits leaves nothing behind", function()
+  it("a coroutine that waits for a command releases its place in the session", function()
     with(1, { window = 2 }, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       nodes[1].fault = function(request)
@@ -321,7 +312,7 @@ describe("closing", function()
   end)
 end)
 
-describe("a plain script, which blocks", function()
+describe("a blocking script", function()
   -- Runs Lua text with the nodes' addresses as its arguments. Returns everything that it has
   -- printed.
   local function script(nodes, text, begun)
@@ -343,7 +334,7 @@ describe("a plain script, which blocks", function()
   ]]
 
   cluster.it(
-    "gets right answers over connections that break at every byte, each command done once",
+    "gets correct results, exactly once, over connections that break at every byte",
     function()
       local nodes <close> = fake.nodes(2)
       local struck = 0
@@ -386,7 +377,7 @@ describe("a plain script, which blocks", function()
     assert.are.equal(101, nodes.machine.next_session)
   end)
 
-  cluster.it("can be interrupted, and goes on to use the client", function()
+  cluster.it("can be interrupted, and can use the client afterwards", function()
     local nodes <close> = fake.nodes(1)
     assert.are.equal(1, nodes.machine:add())
     nodes[1].fault = function(request)
@@ -408,8 +399,8 @@ describe("a plain script, which blocks", function()
   end)
 end)
 
-describe("misuse", function()
-  it("raises at the script's line, and says what is meant", function()
+describe("misuse of the client", function()
+  it("raises an error at the caller's line that says what is expected", function()
     with(1, {}, function(client)
       local function raises(text, call)
         local ok, message = pcall(call)

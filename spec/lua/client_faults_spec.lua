@@ -1,6 +1,6 @@
--- The client against nodes that the spec plays: connections that break at every byte, silence,
--- garbage and refusals. The client must never give a wrong answer, do a command twice, or go on
--- past its timeout.
+-- Tests the client against fake nodes that break connections at every byte, stay silent, send
+-- garbage and reject requests. The client must never return a wrong result, execute a command
+-- twice, or exceed its timeout.
 local cluster = require "support.cluster"
 local fake = require "support.fake_nodes"
 local moonclave = require "moonclave"
@@ -11,12 +11,10 @@ local connect, with, strike_once, ANSWER_BYTES =
 
 local function seconds() return uv.hrtime() / 1e9 end
 
-describe("a connection that breaks within an answer", function()
+describe("when a connection breaks during a response,", function()
   for how, outcome in pairs { close = "closed the connection", reset = "reset" } do
     it(
-      "at every byte, with a session: the command is done once, and its answer is right ("
-        .. how
-        .. ")",
+      "a command in a session is applied once, with the right result (" .. how .. ")",
       function()
         with(2, {}, function(client, nodes)
           local expected = 0
@@ -34,10 +32,7 @@ describe("a connection that breaks within an answer", function()
     )
 
     it(
-      "at every byte, without one: it is not sent again, and nobody says that it was "
-        .. "or was not done ("
-        .. how
-        .. ")",
+      "a command without a session is not resent, and its outcome is unknown (" .. how .. ")",
       function()
         with(1, {}, function(client, nodes)
           local done = 0
@@ -56,7 +51,7 @@ describe("a connection that breaks within an answer", function()
       end
     )
 
-    it("at every byte of a query's: it is asked again (" .. how .. ")", function()
+    it("a query is retried (" .. how .. ")", function()
       with(2, {}, function(client, nodes)
         nodes.machine.total = 77
         for cut = 0, ANSWER_BYTES do
@@ -67,7 +62,7 @@ describe("a connection that breaks within an answer", function()
     end)
   end
 
-  it("while many wait on it: each gets its own answer", function()
+  it("each of many concurrent commands still gets its own result", function()
     with(2, { timeout = 20 }, function(client, nodes)
       local strikes, bodies, results = 0, {}, {}
       for _, node in ipairs(nodes) do
@@ -101,8 +96,8 @@ describe("a connection that breaks within an answer", function()
   end)
 end)
 
-describe("a request that never left whole", function()
-  it("is sent elsewhere, though it is a plain command", function()
+describe("a command without a session", function()
+  it("is sent to another node if its request was never sent completely", function()
     with(2, { timeout = 10 }, function(client, nodes)
       client:members { node = "n1" }
       nodes[1].deaf = true
@@ -121,7 +116,7 @@ describe("a request that never left whole", function()
     end)
   end)
 
-  it("is sent where somebody listens, when the leader's port is dead", function()
+  it("is sent to another node if the leader refuses the connection", function()
     with(3, {}, function(client, nodes)
       nodes[1]:close()
       for i = 1, 5 do
@@ -136,8 +131,8 @@ describe("a request that never left whole", function()
   end)
 end)
 
-describe("silence", function()
-  it("of one node costs a part of the time, and not the answer", function()
+describe("a silent node", function()
+  it("delays a request, which another node then answers", function()
     with(2, { timeout = 4 }, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       nodes[1].fault = function(request)
@@ -151,33 +146,30 @@ describe("silence", function()
     end)
   end)
 
-  it(
-    "of all ends at the deadline: unknown for a command, also for one that is asked again",
-    function()
-      with(2, {}, function(client, nodes)
-        assert.are.equal(1, client:propose "add")
-        for _, node in ipairs(nodes) do
-          node.fault = function() return { lose = true } end
-        end
-        for _, options in ipairs { {}, { session = false }, { key = "k" } } do
-          options.timeout = 0.3
-          local began = seconds()
-          local result, err = client:propose("add", {}, options)
-          local took = seconds() - began
-          assert.are.same({ nil, "timeout" }, { result, err.code })
-          assert.is_true(took > 0.25 and took < 2, took .. " s")
-        end
-        local _, err = client:query("get", nil, { timeout = 0.2 })
-        assert.are.equal("timeout", err.code)
-        assert.is_truthy(
-          tostring(err):find("get was not answered in time", 1, true),
-          tostring(err)
-        )
-      end)
-    end
-  )
+  it("causes a timeout at the deadline if all nodes are silent, even with retries", function()
+    with(2, {}, function(client, nodes)
+      assert.are.equal(1, client:propose "add")
+      for _, node in ipairs(nodes) do
+        node.fault = function() return { lose = true } end
+      end
+      for _, options in ipairs { {}, { session = false }, { key = "k" } } do
+        options.timeout = 0.3
+        local began = seconds()
+        local result, err = client:propose("add", {}, options)
+        local took = seconds() - began
+        assert.are.same({ nil, "timeout" }, { result, err.code })
+        assert.is_true(took > 0.25 and took < 2, took .. " s")
+      end
+      local _, err = client:query("get", nil, { timeout = 0.2 })
+      assert.are.equal("timeout", err.code)
+      assert.is_truthy(
+        tostring(err):find("get was not answered in time", 1, true),
+        tostring(err)
+      )
+    end)
+  end)
 
-  it("of some takes nothing from the others, where all are asked at once", function()
+  it("does not delay the other nodes' answers when all are asked at once", function()
     with(4, {}, function(client, nodes)
       nodes[1].fault = function() return { lose = true } end
       nodes[2].fault = nodes[1].fault
@@ -199,7 +191,7 @@ describe("silence", function()
   end)
 
   cluster.it(
-    "before connecting is not silence after: what was held back is taken back",
+    "that never completes a connection does not get the command after the timeout",
     function()
       local nodes <close> = fake.nodes(1)
       -- A listener whose queue is full: to connect there takes for ever.
@@ -230,8 +222,8 @@ describe("silence", function()
   )
 end)
 
-describe("answers in pieces", function()
-  it("of one byte are whole ones", function()
+describe("a response", function()
+  it("is read correctly when it arrives one byte at a time", function()
     with(1, {}, function(client, nodes)
       nodes[1].fault = function() return { by_byte = true } end
       for i = 1, 5 do
@@ -244,7 +236,7 @@ describe("answers in pieces", function()
   end)
 end)
 
-describe("garbage", function()
+describe("a malformed response", function()
   local HTTP = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n"
   local strangers = {
     HTTP,
@@ -267,48 +259,48 @@ describe("garbage", function()
     "\x94\x01\x01\xc0\x81\xc3\x01", -- a key that is neither string nor integer
   }
 
-  cluster.it("from the only node is not an answer, and says what to look at", function()
-    local nodes <close> = fake.nodes(1)
-    for _, bytes in ipairs(strangers) do
-      nodes[1].fault = function() return { bytes = bytes } end
-      local began = seconds()
-      local client, err =
-        moonclave.connect { addresses = nodes.addresses(), loop = "luv", timeout = 2 }
-      assert.is_nil(client, ("%q"):format(bytes))
-      assert.are.equal("unavailable", err.code)
-      assert.is_true(seconds() - began < 1.9, ("%q: %s"):format(bytes, err))
-    end
-    local _, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv" }
-    assert.is_truthy(err.message:find("does not speak msgpack-RPC", 1, true), err.message)
-  end)
-
-  it(
-    "from one node is asked about elsewhere; a plain command's outcome is unknown then",
+  cluster.it(
+    "from the only node gives an error that says that it does not speak msgpack-RPC",
     function()
-      with(2, {}, function(client, nodes)
-        local expected = 0
-        for _, bytes in ipairs(strangers) do
-          strike_once(nodes[1], "command/add", { bytes = bytes })
-          expected = expected + 1
-          assert.are.equal(expected, client:propose "add")
-          strike_once(nodes[1], "query/get", { bytes = bytes })
-          assert.are.equal(expected, client:query "get")
-        end
-        assert.are.equal(expected, nodes.machine.done)
-        client:leader()
-        nodes[2]:close()
-        nodes[1].fault = function(request)
-          return request.method == "command/add" and { bytes = HTTP } or nil
-        end
-        local result, err = client:propose("add", {}, { session = false })
-        assert.are.same({ nil, "timeout" }, { result, err.code })
-      end)
+      local nodes <close> = fake.nodes(1)
+      for _, bytes in ipairs(strangers) do
+        nodes[1].fault = function() return { bytes = bytes } end
+        local began = seconds()
+        local client, err =
+          moonclave.connect { addresses = nodes.addresses(), loop = "luv", timeout = 2 }
+        assert.is_nil(client, ("%q"):format(bytes))
+        assert.are.equal("unavailable", err.code)
+        assert.is_true(seconds() - began < 1.9, ("%q: %s"):format(bytes, err))
+      end
+      local _, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv" }
+      assert.is_truthy(err.message:find("does not speak msgpack-RPC", 1, true), err.message)
     end
   )
+
+  it("causes a retry on another node, or an unknown outcome without a session", function()
+    with(2, {}, function(client, nodes)
+      local expected = 0
+      for _, bytes in ipairs(strangers) do
+        strike_once(nodes[1], "command/add", { bytes = bytes })
+        expected = expected + 1
+        assert.are.equal(expected, client:propose "add")
+        strike_once(nodes[1], "query/get", { bytes = bytes })
+        assert.are.equal(expected, client:query "get")
+      end
+      assert.are.equal(expected, nodes.machine.done)
+      client:leader()
+      nodes[2]:close()
+      nodes[1].fault = function(request)
+        return request.method == "command/add" and { bytes = HTTP } or nil
+      end
+      local result, err = client:propose("add", {}, { session = false })
+      assert.are.same({ nil, "timeout" }, { result, err.code })
+    end)
+  end)
 end)
 
-describe("large answers", function()
-  it("come whole", function()
+describe("a large response", function()
+  it("arrives intact", function()
     with(1, { timeout = 30 }, function(client, nodes)
       local text, list = ("0123456789abcdef"):rep(768 * 1024), {}
       for i = 1, 300000 do
@@ -328,29 +320,26 @@ describe("large answers", function()
   end)
 end)
 
-describe("refusals", function()
+describe("an error response", function()
   local AGAIN = { "not_leader", "unavailable", "shutting_down", "overloaded", "disk_full" }
 
-  it(
-    "that are definite are asked about elsewhere, or later, also for a plain command",
-    function()
-      with(2, {}, function(client, nodes)
-        local expected = 0
-        for _, code in ipairs(AGAIN) do
-          for _, options in ipairs { { session = false }, {}, { key = code } } do
-            for _, node in ipairs(nodes) do
-              strike_once(node, "command/add", { err = code })
-            end
-            expected = expected + 1
-            assert.are.equal(expected, client:propose("add", {}, options), code)
+  it("that is definite and temporary causes a retry, even without a session", function()
+    with(2, {}, function(client, nodes)
+      local expected = 0
+      for _, code in ipairs(AGAIN) do
+        for _, options in ipairs { { session = false }, {}, { key = code } } do
+          for _, node in ipairs(nodes) do
+            strike_once(node, "command/add", { err = code })
           end
+          expected = expected + 1
+          assert.are.equal(expected, client:propose("add", {}, options), code)
         end
-        assert.are.equal(expected, nodes.machine.done)
-      end)
-    end
-  )
+      end
+      assert.are.equal(expected, nodes.machine.done)
+    end)
+  end)
 
-  it("that last are told at the deadline", function()
+  it("that persists is returned at the deadline", function()
     with(2, {}, function(client, nodes)
       for _, code in ipairs(AGAIN) do
         for _, node in ipairs(nodes) do
@@ -367,7 +356,7 @@ describe("refusals", function()
     end)
   end)
 
-  it("that leave it unknown are asked about again only where it is done once", function()
+  it("with an unknown outcome causes a retry only in a session", function()
     with(2, {}, function(client, nodes)
       local expected = 0
       for _, code in ipairs { "timeout", "commit_unknown", "internal" } do
@@ -389,7 +378,7 @@ describe("refusals", function()
     end)
   end)
 
-  it("after an attempt that may have been done are not an outcome", function()
+  it("after an attempt that may have been applied is reported as a timeout", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       for _, code in ipairs {
@@ -413,35 +402,32 @@ describe("refusals", function()
     end)
   end)
 
-  it(
-    "of the app that mean 'try again' are not the outcome if an earlier attempt may be done",
-    function()
-      with(1, {}, function(client, nodes)
-        for _, case in ipairs {
-          { "limited", 429, "timeout" },
-          { "closed", 503, "timeout" },
-          { "overloaded", nil, "timeout" },
-          { "sold_out", 410, "sold_out" },
-          { "overloaded", 409, "overloaded" },
-        } do
-          local first = true
-          nodes[1].fault = function(request)
-            if request.method ~= "command/add" then return nil end
-            if not first then
-              return { err = { code = case[1], status = case[2], rejected = true } }
-            end
-            first = false
-            return { first = 0, after = "close" }
+  it("of the app that means 'try again' is a timeout after an unknown attempt", function()
+    with(1, {}, function(client, nodes)
+      for _, case in ipairs {
+        { "limited", 429, "timeout" },
+        { "closed", 503, "timeout" },
+        { "overloaded", nil, "timeout" },
+        { "sold_out", 410, "sold_out" },
+        { "overloaded", 409, "overloaded" },
+      } do
+        local first = true
+        nodes[1].fault = function(request)
+          if request.method ~= "command/add" then return nil end
+          if not first then
+            return { err = { code = case[1], status = case[2], rejected = true } }
           end
-          assert.are.equal(case[3], select(2, client:propose "add").code)
-          -- its only attempt was refused
-          assert.are.equal(case[1], select(2, client:propose "add").code)
+          first = false
+          return { first = 0, after = "close" }
         end
-      end)
-    end
-  )
+        assert.are.equal(case[3], select(2, client:propose "add").code)
+        -- its only attempt was refused
+        assert.are.equal(case[1], select(2, client:propose "add").code)
+      end
+    end)
+  end)
 
-  it("of the app are its own, whatever they are called, and the first reply stays", function()
+  it("of the app is returned without a retry, whatever its code", function()
     with(2, {}, function(client, nodes)
       for _, code in ipairs {
         "unavailable",

@@ -1,5 +1,6 @@
--- The client against real clusters: exactly once through kill -9 of leaders, nodes that are not
--- there, values as they were given; in coroutines on luv's loop, and blocking, in a stock lua5.4.
+-- Tests the client against real clusters: exactly-once execution while leaders are killed, nodes
+-- that are down, and values that arrive unchanged. The client runs both in coroutines on luv's loop
+-- and blocking, in a stock lua5.4.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local lua = require("support.fake_nodes").lua
@@ -68,8 +69,8 @@ repeat
 until file
 ]]
 
-describe("a counter while its leader is killed -9, twice, and a follower", function()
-  it("has each acknowledged increment once, and none is lost", function()
+describe("a counter whose leader is killed twice, and then a follower,", function()
+  it("applies each acknowledged increment exactly once", function()
     with_cluster(function(c, addresses, folder)
       cluster.write_file(folder .. "/increments", INCREMENTS)
       local program, arguments =
@@ -132,159 +133,153 @@ describe("a counter while its leader is killed -9, twice, and a follower", funct
 end)
 
 describe("a client of three nodes", function()
-  it(
-    "finds all of them from one address, follows the leader, and gets values as they were given",
-    function()
-      with_cluster(function(c, addresses)
-        local client <close> = connect { addresses[1] }
-        cluster.eventually("it knows all members", function()
-          client:members()
-          return #client:nodes() == 3
-        end)
-        local leader = c:leader()
-        assert.are.same({ leader, c:address(leader) }, { client:leader() })
-        for _, name in ipairs(c.names) do
-          assert.are.equal(name, assert(client:status { node = name }).id)
-        end
-        assert.are.equal("n2", assert(client:status { address = addresses[2] }).id)
+  it("discovers them from one address, follows the leader, and preserves values", function()
+    with_cluster(function(c, addresses)
+      local client <close> = connect { addresses[1] }
+      cluster.eventually("it knows all members", function()
+        client:members()
+        return #client:nodes() == 3
+      end)
+      local leader = c:leader()
+      assert.are.same({ leader, c:address(leader) }, { client:leader() })
+      for _, name in ipairs(c.names) do
+        assert.are.equal(name, assert(client:status { node = name }).id)
+      end
+      assert.are.equal("n2", assert(client:status { address = addresses[2] }).id)
 
-        local values = {
-          0,
-          -1,
-          1 << 62,
-          math.mininteger,
-          0.5,
-          1.0,
-          -0.0,
-          1e300,
-          "text",
-          "",
-          "\xff\x00\xfe",
-          true,
-          false,
-          { 1, 2, { 3 } },
-          { a = 1, b = { c = "d" } },
-          { [5] = "five", x = "ex" },
-          ("x"):rep(100000),
-          {},
-        }
-        for _, value in ipairs(values) do
-          local got, err = client:propose("echo", value)
-          assert.is_nil(err)
-          assert.are.same(value, got)
-          assert.are.equal(math.type(value), math.type(got))
-          local read
-          read, err = client:query "value"
-          assert.is_nil(err)
-          assert.are.same(value, read)
-        end
-        local object = client:propose("echo", moonclave.object {})
-        assert.are.equal("object", getmetatable(object).__jsontype)
-        assert.are.same({ n = 2 }, table.pack(client:propose "nothing")) -- no result, and no error
-        local text = ("0123456789"):rep(200000)
-        assert.is_true(
-          text:rep(5) == client:query("repeated", { text = text, times = 5 }, { timeout = 20 })
-        )
+      local values = {
+        0,
+        -1,
+        1 << 62,
+        math.mininteger,
+        0.5,
+        1.0,
+        -0.0,
+        1e300,
+        "text",
+        "",
+        "\xff\x00\xfe",
+        true,
+        false,
+        { 1, 2, { 3 } },
+        { a = 1, b = { c = "d" } },
+        { [5] = "five", x = "ex" },
+        ("x"):rep(100000),
+        {},
+      }
+      for _, value in ipairs(values) do
+        local got, err = client:propose("echo", value)
+        assert.is_nil(err)
+        assert.are.same(value, got)
+        assert.are.equal(math.type(value), math.type(got))
+        local read
+        read, err = client:query "value"
+        assert.is_nil(err)
+        assert.are.same(value, read)
+      end
+      local object = client:propose("echo", moonclave.object {})
+      assert.are.equal("object", getmetatable(object).__jsontype)
+      assert.are.same({ n = 2 }, table.pack(client:propose "nothing")) -- no result, and no error
+      local text = ("0123456789"):rep(200000)
+      assert.is_true(
+        text:rep(5) == client:query("repeated", { text = text, times = 5 }, { timeout = 20 })
+      )
 
-        assert.are.equal(1, client:propose("add", {}, { key = "once" }))
-        assert.are.equal(1, client:propose("add", {}, { key = "once" }))
-        assert.are.equal(2, client:propose("add", {}, { session = false }))
-        for _, consistency in ipairs { "linearizable", "lease", "stale" } do
-          cluster.eventually(
-            consistency,
-            function()
-              return client:query("get", nil, { consistency = consistency, node = "n3" }) == 2
-            end
-          )
-        end
-
-        local _, err = client:propose "fail"
-        assert.are.equal("command_failed", err.code)
-        assert.is_truthy(err.message:find("on purpose", 1, true) and err.traceback)
-        _, err = client:propose "missing"
-        assert.are.equal("no_such_command", err.code)
-        _, err = client:query "missing"
-        assert.are.equal("no_such_command", err.code)
-        for _, code in ipairs {
-          "unavailable",
-          "timeout",
-          "not_leader",
-          "conflict",
-          "session_expired",
-        } do
-          local began = seconds()
-          local result
-          result, err = client:propose("refuse", { code = code })
-          assert.are.same({ code, "no", { 1, 2 } }, { err.code, err.message, err.more })
-          assert.is_nil(result)
-          assert.is_true(err.rejected)
-          assert.is_true(seconds() - began < 4)
-        end
-        _, err = client:propose "partly" -- what an app calls by that name is left alone
-        assert.are.same({ "partly", { "b" } }, { err.code, err.rejected })
-        _, err = client:status { node = "n9" }
-        assert.are.equal(
-          "not_found: there is no node n9: the members are n1, n2, n3",
-          tostring(err)
-        )
-
-        local other = leader == "n1" and "n2" or "n1"
-        assert.are.equal(other, assert(client:admin("transfer", { id = other })).leader)
+      assert.are.equal(1, client:propose("add", {}, { key = "once" }))
+      assert.are.equal(1, client:propose("add", {}, { key = "once" }))
+      assert.are.equal(2, client:propose("add", {}, { session = false }))
+      for _, consistency in ipairs { "linearizable", "lease", "stale" } do
         cluster.eventually(
-          "it knows the new leader",
-          function() return client:leader() == other end
+          consistency,
+          function()
+            return client:query("get", nil, { consistency = consistency, node = "n3" }) == 2
+          end
         )
-        assert.are.equal(3, client:propose "add")
-        assert.is_number(assert(client:admin("snapshot", nil, { node = "n2" })).index)
-        local _, refused = client:admin("remove", { id = "n9" })
-        assert.is_string(refused.code)
-        assert.are.equal(3, #assert(client:call "members"))
-        assert.are.equal("voter", assert(client:call("members", {}, { node = "n2" }))[1].role)
+      end
 
-        c:signal(other, "sigstop") -- it leads, takes what is sent, and says nothing
-        local result, silent = client:propose("add", {}, { timeout = 15 })
-        c:signal(other, "sigcont")
-        assert.are.equal(4, result, tostring(silent))
-      end)
-    end
-  )
+      local _, err = client:propose "fail"
+      assert.are.equal("command_failed", err.code)
+      assert.is_truthy(err.message:find("on purpose", 1, true) and err.traceback)
+      _, err = client:propose "missing"
+      assert.are.equal("no_such_command", err.code)
+      _, err = client:query "missing"
+      assert.are.equal("no_such_command", err.code)
+      for _, code in ipairs {
+        "unavailable",
+        "timeout",
+        "not_leader",
+        "conflict",
+        "session_expired",
+      } do
+        local began = seconds()
+        local result
+        result, err = client:propose("refuse", { code = code })
+        assert.are.same({ code, "no", { 1, 2 } }, { err.code, err.message, err.more })
+        assert.is_nil(result)
+        assert.is_true(err.rejected)
+        assert.is_true(seconds() - began < 4)
+      end
+      _, err = client:propose "partly" -- what an app calls by that name is left alone
+      assert.are.same({ "partly", { "b" } }, { err.code, err.rejected })
+      _, err = client:status { node = "n9" }
+      assert.are.equal(
+        "not_found: there is no node n9: the members are n1, n2, n3",
+        tostring(err)
+      )
 
-  it(
-    "says unavailable within the time when all are down, and goes on when they are back",
-    function()
-      with_cluster(function(c, addresses)
-        local client <close> = connect(addresses)
-        assert.are.equal(1, client:propose "add")
-        c:kill(table.unpack(c.names))
-        for _, call in ipairs {
-          function(options) return client:propose("add", {}, options) end,
-          function(options)
-            options.session = false
-            return client:propose("add", {}, options)
-          end,
-          function(options) return client:query("get", {}, options) end,
-          function(options) return client:members(options) end,
-          function(options)
-            options.node = "n2"
-            return client:status(options)
-          end,
-        } do
-          local began = seconds()
-          local result, err = call { timeout = 0.4 }
-          assert.are.same({ nil, "unavailable" }, { result, err.code })
-          assert.is_truthy(err.message:find("Connection refused", 1, true), err.message)
-          assert.is_true(seconds() - began < 3)
-        end
-        local nobody, why = moonclave.connect { addresses = addresses, timeout = 2 }
-        assert.are.same({ nil, "unavailable" }, { nobody, why.code })
-        c:launch()
-        assert.are.equal(2, client:propose("add", {}, { timeout = 30 }))
-        assert.are.equal(2, client:query "get")
-      end)
-    end
-  )
+      local other = leader == "n1" and "n2" or "n1"
+      assert.are.equal(other, assert(client:admin("transfer", { id = other })).leader)
+      cluster.eventually(
+        "it knows the new leader",
+        function() return client:leader() == other end
+      )
+      assert.are.equal(3, client:propose "add")
+      assert.is_number(assert(client:admin("snapshot", nil, { node = "n2" })).index)
+      local _, refused = client:admin("remove", { id = "n9" })
+      assert.is_string(refused.code)
+      assert.are.equal(3, #assert(client:call "members"))
+      assert.are.equal("voter", assert(client:call("members", {}, { node = "n2" }))[1].role)
 
-  it("is told what happens, also when the node that tells it is gone", function()
+      c:signal(other, "sigstop") -- it leads, takes what is sent, and says nothing
+      local result, silent = client:propose("add", {}, { timeout = 15 })
+      c:signal(other, "sigcont")
+      assert.are.equal(4, result, tostring(silent))
+    end)
+  end)
+
+  it("returns unavailable in time when all are down, and resumes when they return", function()
+    with_cluster(function(c, addresses)
+      local client <close> = connect(addresses)
+      assert.are.equal(1, client:propose "add")
+      c:kill(table.unpack(c.names))
+      for _, call in ipairs {
+        function(options) return client:propose("add", {}, options) end,
+        function(options)
+          options.session = false
+          return client:propose("add", {}, options)
+        end,
+        function(options) return client:query("get", {}, options) end,
+        function(options) return client:members(options) end,
+        function(options)
+          options.node = "n2"
+          return client:status(options)
+        end,
+      } do
+        local began = seconds()
+        local result, err = call { timeout = 0.4 }
+        assert.are.same({ nil, "unavailable" }, { result, err.code })
+        assert.is_truthy(err.message:find("Connection refused", 1, true), err.message)
+        assert.is_true(seconds() - began < 3)
+      end
+      local nobody, why = moonclave.connect { addresses = addresses, timeout = 2 }
+      assert.are.same({ nil, "unavailable" }, { nobody, why.code })
+      c:launch()
+      assert.are.equal(2, client:propose("add", {}, { timeout = 30 }))
+      assert.are.equal(2, client:query "get")
+    end)
+  end)
+
+  it("keeps receiving events when the node that sends them is killed", function()
     with_cluster(function(c, addresses)
       local client <close> = connect(addresses)
       local told = {}
@@ -332,7 +327,7 @@ print(done)
 
 describe("a stock lua5.4", function()
   cluster.it(
-    "runs examples/client.lua, coroutines on luv's loop, and is told when nobody is there",
+    "runs examples/client.lua and coroutines on luv, and reports a cluster that is down",
     function()
       local c <close> = cluster.started { flags = FLAGS }
       local addresses = {}
@@ -376,7 +371,7 @@ describe("a stock lua5.4", function()
   )
 
   cluster.it(
-    "loads the library without any side effect, and it is linked into the program",
+    "loads the library without side effects, and the program has it built in",
     function()
       local code, text = cluster.execute(lua {
         "-e",

@@ -60,7 +60,7 @@ describe("a health report", function()
     it("says " .. text, function() assert.equal(text, judge(table.unpack(case)).text) end)
   end
 
-  it("names the first of the most important problems", function()
+  it("gives the first of the most important problems as its reason", function()
     for why, problems in pairs {
       [""] = {},
       slow = { NOTE, SLOW, { code = "later", id = "" } },
@@ -138,7 +138,7 @@ describe("the health rules", function()
     end
   end)
 
-  it("report a limit of the cluster only on a node that is ready", function()
+  it("report a cluster-wide limit only on a node that is ready", function()
     local status = healthy()
     status.limits.state = { scope = "cluster", warning = "uses much" }
     status.limits.disk = { scope = "node", warning = "uses more" }
@@ -155,7 +155,7 @@ describe("the health rules", function()
     assert.equal("", problems(status))
   end)
 
-  it("shorten a long error message between two characters", function()
+  it("truncate a long error message without splitting a character", function()
     for _, padding in ipairs { "", "x", "xx" } do
       local status = healthy()
       status.app.error = padding .. ("€"):rep(200)

@@ -50,8 +50,8 @@ local function bad(lines)
   return text
 end
 
-describe("a history", function()
-  it("of nothing, or of one after the other, is linearizable", function()
+describe("the linearizability checker", function()
+  it("accepts empty and sequential histories", function()
     good {}
     good { "r- a 0 1" }
     good { "w1 a 0 1", "r1 a 2 3", "w2 a 4 5", "r2 b 6 7", "d a 8 9", "r- b 10 11", "d! a 12 13" }
@@ -67,20 +67,20 @@ describe("a history", function()
     }
   end)
 
-  it("with a stale read is not", function()
+  it("rejects a stale read", function()
     bad { "w1 a 0 1", "w2 a 2 3", "r1 b 4 5" }
     bad { "w1 a 0 1", "r- b 2 3" }
     bad { "w1 a 0 1", "d a 2 3", "r1 b 4 5" }
   end)
 
-  it("may see a write that goes on early or late, but not both ways", function()
+  it("lets reads see a concurrent write early or late, but never go back", function()
     good { "w1 a 0 10", "r- b 1 2", "r1 b 3 4" }
     good { "w1 a 0 10", "r1 b 1 2", "r1 c 3 4" }
     bad { "w1 a 0 10", "r1 b 1 2", "r- c 3 4" }
     good { "w1 a 0 10", "r1 b 1 5", "r- c 4 6" }
   end)
 
-  it("whose two writes overlap may have them in either order, but in one", function()
+  it("allows overlapping writes in either order, but the same for all readers", function()
     good { "w1 a 0 10", "w2 b 0 10", "r1 c 11 12", "r1 d 13 14" }
     good { "w1 a 0 10", "w2 b 0 10", "r2 c 11 12", "r2 d 13 14" }
     bad { "w1 a 0 10", "w2 b 0 10", "r1 c 11 12", "r2 d 13 14" }
@@ -88,13 +88,13 @@ describe("a history", function()
     bad { "w1 a 0 10", "w2 b 0 10", "r1 c 2 3", "r2 d 4 5", "r1 c 6 7" }
   end)
 
-  it("with a lost write is not: it was acknowledged", function()
+  it("rejects the loss of an acknowledged write", function()
     bad { "w1 a 0 1", "w2 a 2 3", "r1 b 4 5", "r1 b 6 7" }
     bad { "pa a 0 1", "pb b 2 3", "pc a 4 5", "rac a 6 7" }
     good { "pa a 0 1", "pb b 2 5", "pc a 3 4", "racb a 6 7" }
   end)
 
-  it("with a write done twice is not", function()
+  it("rejects a write that was applied twice, and impossible results", function()
     bad { "pa a 0 1", "raa a 2 3" }
     bad { "c->1 a 0 1", "c->1 b 2 3" }
     bad { "c->1 a 0 9", "c->2 b 0 9" }
@@ -104,7 +104,7 @@ describe("a history", function()
     bad { "w1 a 0 1", "d! a 2 3" }
   end)
 
-  it("with an unknown outcome may have it, or not, at any time since", function()
+  it("lets an unknown operation take effect at any later time, or never", function()
     good { "w1 a 0 1", "w2 b 2", "r1 a 3 4", "r2 a 5 6" }
     good { "w1 a 0 1", "w2 b 2", "r2 a 3 4", "r2 a 5 6" }
     good { "w1 a 0 1", "w2 b 2", "r1 a 30 40", "r1 a 50 60" }
@@ -120,7 +120,7 @@ describe("a history", function()
     good { "w1 a 0 1", "w2 b 2 ", "w3 a 3 4", "r3 c 5 6", "r2 c 7 8" }
   end)
 
-  it("leaves out what surely was not done, and reads without an answer", function()
+  it("ignores failed operations and unanswered reads", function()
     local list = history { "w1 a 0 1", "w2 b 2 3", "r1 c 4 5" }
     assert.is_false(linearizable.check(list))
     list[2].outcome = "failed"
@@ -128,7 +128,7 @@ describe("a history", function()
     assert.is_true(linearizable.check { { kind = "read", result = "x", invoked = 0 } })
   end)
 
-  it("is judged key by key, and may begin with values", function()
+  it("checks each key separately, and accepts initial values", function()
     local list = history { "w1 a 0 1", "r1 a 2 3", "w2 b 0 1", "r2 b 2 3" }
     assert.is_false(linearizable.check(list))
     for i, op in ipairs(list) do
@@ -144,7 +144,7 @@ describe("a history", function()
     assert.is_true(linearizable.check(list, { initial = { [""] = "7" } }))
   end)
 
-  it("that cannot be explained is explained", function()
+  it("explains why a history is not linearizable", function()
     local text = bad { "w1 alice 0 1", "w2 bob 2 3", "r1 carol 4 5" }
     assert.equal(
       [[
@@ -159,7 +159,7 @@ but this operation had yet to see that value, and nothing could write it again:
     )
   end)
 
-  it("that makes no sense raises", function()
+  it("raises an error for a malformed history", function()
     assert.has_error(function() linearizable.check { { kind = "swap", invoked = 0 } } end)
     assert.has_error(function() linearizable.check { { kind = "read", returned = 1 } } end)
     assert.has_error(
@@ -170,7 +170,7 @@ but this operation had yet to see that value, and nothing could write it again:
     )
   end)
 
-  it("too hard for the effort allowed is undecided, which is not true", function()
+  it("returns nil, not true, when it exceeds steps_max", function()
     local list = history { "w1 a 0 10", "w2 b 0 10", "w3 c 0 10", "r9 d 11 12" }
     local answer, text = linearizable.check(list, { steps_max = 5 })
     assert.is_nil(answer)
@@ -221,8 +221,8 @@ local function brute_force(list)
   return extend(nil)
 end
 
-describe("the search", function()
-  it("agrees with trying every order, on thousands of small histories", function()
+describe("the linearizability checker's search", function()
+  it("agrees with brute force on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
     for seed = 1, 6000 do
       local random = generator(seed)
@@ -287,24 +287,21 @@ describe("the search", function()
     return list
   end
 
-  it(
-    "accepts what a correct store does: many clients, long histories, a tenth unknown",
-    function()
-      for seed = 1, 10 do
-        local list = run_of_a_store(seed, 8, 1000, 10)
-        local answer, text = linearizable.check(list, { steps_max = 2000000 })
-        assert.is_true(answer, text)
-      end
-      for seed = 11, 15 do
-        assert.is_true(
-          linearizable.check(run_of_a_store(seed, 12, 1000, 5), { steps_max = 2000000 })
-        )
-      end
+  it("accepts long histories of a correct store with many unknown outcomes", function()
+    for seed = 1, 10 do
+      local list = run_of_a_store(seed, 8, 1000, 10)
+      local answer, text = linearizable.check(list, { steps_max = 2000000 })
+      assert.is_true(answer, text)
+    end
+    for seed = 11, 15 do
       assert.is_true(
-        linearizable.check(run_of_a_store(16, 10, 20000, 0), { steps_max = 2000000 })
+        linearizable.check(run_of_a_store(seed, 12, 1000, 5), { steps_max = 2000000 })
       )
     end
-  )
+    assert.is_true(
+      linearizable.check(run_of_a_store(16, 10, 20000, 0), { steps_max = 2000000 })
+    )
+  end)
 
   it("finds one stale read among a thousand operations", function()
     for seed = 1, 10 do

@@ -36,8 +36,8 @@ local function bad(list, model)
   return text
 end
 
-describe("a history judged by a model", function()
-  it("keeps real time", function()
+describe("the model checker", function()
+  it("respects the real-time order of operations", function()
     good { op("set", 1, 0, 1), op("get", 1, 2, 3) }
     bad { op("set", 1, 0, 1), op("set", 2, 2, 3), op("get", 1, 4, 5) }
     good { op("set", 1, 0, 9), op("set", 2, 0, 9), op("get", 1, 10, 11) }
@@ -45,33 +45,30 @@ describe("a history judged by a model", function()
     good {}
   end)
 
-  it("may have what is unknown, or not; never what surely was not done", function()
+  it("lets an unknown operation take effect or not, but never a failed one", function()
     good { op("set", 1, 0, 1), op("set", 2, 2), op("get", 1, 3, 4), op("get", 2, 5, 6) }
     bad { op("set", 1, 0, 1), op("set", 2, 2), op("get", 2, 3, 4), op("get", 1, 5, 6) }
     bad { op("set", 1, 0, 1), op("set", 2, 2, 3, { outcome = "failed" }), op("get", 2, 4, 5) }
     good { op("get", 7, 0) }
   end)
 
-  it(
-    "takes the order that indexes name, and does not believe it where real time forbids it",
-    function()
-      local list = {
-        op("set", 1, 0, 9, { index = 5 }),
-        op("set", 2, 0, 9, { index = 3 }),
-        op("get", 1, 10, 11, { index = 5 }),
-      }
-      good(list)
-      list[3].result = 2 -- not in this order, but in another
-      good(list)
-      bad {
-        op("set", 1, 0, 1, { index = 2 }),
-        op("set", 2, 2, 3, { index = 1 }),
-        op("get", 1, 4, 5, { index = 2 }),
-      }
-    end
-  )
+  it("uses the indexes' order as a hint, and rejects it if it contradicts real time", function()
+    local list = {
+      op("set", 1, 0, 9, { index = 5 }),
+      op("set", 2, 0, 9, { index = 3 }),
+      op("get", 1, 10, 11, { index = 5 }),
+    }
+    good(list)
+    list[3].result = 2 -- not in this order, but in another
+    good(list)
+    bad {
+      op("set", 1, 0, 1, { index = 2 }),
+      op("set", 2, 2, 3, { index = 1 }),
+      op("get", 1, 4, 5, { index = 2 }),
+    }
+  end)
 
-  it("judges stale queries by their index only", function()
+  it("checks a stale query only against its index", function()
     local stale = { consistency = "stale", index = 1 }
     local list = {
       op("set", 1, 0, 1, { index = 1 }),
@@ -83,29 +80,26 @@ describe("a history judged by a model", function()
     good { list[1], list[2], op("get", 9, 4, 5, stale) }
   end)
 
-  it("an error of the service changed nothing, whatever step says", function()
+  it("treats a command that returned an error as having changed nothing", function()
     local refused = op("set", 2, 2, 3, { error = { code = "no" } })
     good { op("set", 1, 0, 1), refused, op("get", 1, 4, 5) }
     bad { op("set", 1, 0, 1), refused, op("get", 2, 4, 5) }
   end)
 
-  it(
-    "gives step a state of its own to change in place, and takes one result as the state given",
-    function()
-      local list_model = {
-        init = function() return {} end,
-        step = function(state, one)
-          if one.kind == "query" then return #state == one.result end
-          state[#state + 1] = one.arguments
-          return true
-        end,
-      }
-      good({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 2, 10, 11) }, list_model)
-      bad({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 3, 10, 11) }, list_model)
-    end
-  )
+  it("gives step a copy of the state that it may change in place", function()
+    local list_model = {
+      init = function() return {} end,
+      step = function(state, one)
+        if one.kind == "query" then return #state == one.result end
+        state[#state + 1] = one.arguments
+        return true
+      end,
+    }
+    good({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 2, 10, 11) }, list_model)
+    bad({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 3, 10, 11) }, list_model)
+  end)
 
-  it("is divided by the model's keys; false is not judged, and no key is an error", function()
+  it("partitions by the model's keys, skips false, and raises an error for no key", function()
     local keyed = {
       partition = function(one) return one.key end,
       step = register.step,
@@ -145,7 +139,7 @@ describe("a history judged by a model", function()
     assert.is_true(calls.hash > 0 and calls.equal > 0)
   end)
 
-  it("that cannot be explained is explained", function()
+  it("explains why a history is not linearizable", function()
     assert.equal(
       [[
 no order of its operations explains what the clients saw
@@ -166,7 +160,7 @@ the model's state is 1, which does not explain:
     )
   end)
 
-  it("too hard for the effort allowed is undecided", function()
+  it("returns undecided when it exceeds steps_max", function()
     local list = { op("get", 99, 100, 101) }
     for i = 1, 8 do
       list[#list + 1] = op("set", i, 0, 9)
@@ -176,7 +170,7 @@ the model's state is 1, which does not explain:
     assert.matches("undecided after 20 steps", text)
   end)
 
-  it("by a model that is invalid, or raises, is an error and not a result", function()
+  it("raises an error for an invalid model or history, or a step that raises", function()
     assert.error_matches(function() checker.check({}, {}) end, "no step")
     assert.error_matches(
       function() checker.check({}, { step = 1 }) end,
@@ -250,8 +244,8 @@ local function brute_force(list)
   return extend(0)
 end
 
-describe("the search", function()
-  it("agrees with trying every order, on thousands of small histories", function()
+describe("the model checker's search", function()
+  it("agrees with brute force on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
     for seed = 1, 10000 do
       local random, list = generator(seed), {}
@@ -324,7 +318,7 @@ describe("the search", function()
     return list
   end
 
-  it("accepts what a correct service does, and finds one wrong answer in it", function()
+  it("accepts a correct service's history, and finds one wrong result in it", function()
     for seed = 1, 8 do
       for _, with_index in ipairs { true, false } do
         local list = run_of_a_map(seed, 6, 1500, with_index)
@@ -342,7 +336,7 @@ describe("the search", function()
     end
   end)
 
-  it("is fast where the service names the order: 20,000 operations", function()
+  it("checks 20,000 operations quickly when they have indexes", function()
     local list = run_of_a_map(99, 10, 20000, true)
     local began = os.clock()
     assert.is_true((checker.check(list, map)))

@@ -19,52 +19,58 @@ local function refused(text, mode)
 end
 
 describe("a secret file", function()
-  it("has a secret in each line, comments and empty lines", function()
-    local old, new = secure.make(), secure.make()
-    assert.not_equal(old, new)
-    assert.matches("^mcs1%.%x+$", new)
-    local previous = secrets_of(old .. "\n")
-    local both = secrets_of("# since March\n" .. new .. " \r\n\n" .. old)
-    assert.is_true(both:accept(previous:token "read.grafana.1805241600"))
-    assert.is_false(
-      (previous:accept(both:token "read.grafana.1805241600")),
-      "the first secret makes tokens"
-    )
-  end)
+  it(
+    "may hold several secrets, comments and blank lines; the first secret makes tokens",
+    function()
+      local old, new = secure.make(), secure.make()
+      assert.not_equal(old, new)
+      assert.matches("^mcs1%.%x+$", new)
+      local previous = secrets_of(old .. "\n")
+      local both = secrets_of("# since March\n" .. new .. " \r\n\n" .. old)
+      assert.is_true(both:accept(previous:token "read.grafana.1805241600"))
+      assert.is_false(
+        (previous:accept(both:token "read.grafana.1805241600")),
+        "the first secret makes tokens"
+      )
+    end
+  )
 
-  it("is refused with what to do", function()
-    local secret = secure.make()
-    assert.same(
-      { "usage", "FILE is empty: `moonclave secret > FILE` makes a secret" },
-      { refused "# nothing\n" }
-    )
-    assert.same(
-      { "usage", "FILE: line 2 is not a secret: `moonclave secret` makes one" },
-      { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") }
-    )
-    assert.same(
-      { "usage", "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE" },
-      { refused(secret, "640") }
-    )
-    local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
-    assert.equal(as_root, select(2, read(secret, "440")) ~= nil)
-    assert.same(
-      { "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },
-      { refused((secret .. "\n"):rep(9)) }
-    )
-    local _, code, why = secure.read "/nowhere/secret"
-    assert.same(
-      { "unavailable", "cannot read the secret file /nowhere/secret: No such file or directory" },
-      { code, why }
-    )
-  end)
+  it(
+    "that is empty, malformed, missing or readable by others is rejected with advice",
+    function()
+      local secret = secure.make()
+      assert.same(
+        { "usage", "FILE is empty: `moonclave secret > FILE` makes a secret" },
+        { refused "# nothing\n" }
+      )
+      assert.same(
+        { "usage", "FILE: line 2 is not a secret: `moonclave secret` makes one" },
+        { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") }
+      )
+      assert.same({
+        "usage",
+        "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE",
+      }, { refused(secret, "640") })
+      local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
+      assert.equal(as_root, select(2, read(secret, "440")) ~= nil)
+      assert.same(
+        { "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },
+        { refused((secret .. "\n"):rep(9)) }
+      )
+      local _, code, why = secure.read "/nowhere/secret"
+      assert.same({
+        "unavailable",
+        "cannot read the secret file /nowhere/secret: No such file or directory",
+      }, { code, why })
+    end
+  )
 end)
 
 describe("a token", function()
   local secrets = secrets_of(secure.make())
   local token = secrets:token "write.shop.1805241600"
 
-  it("proves its identity", function()
+  it("is accepted, and yields its role, name and expiry time", function()
     assert.same({ true, "write.shop.1805241600" }, { secrets:accept(token) })
     assert.same(
       { role = "write", name = "shop", until_s = 1805241600 },
@@ -73,7 +79,7 @@ describe("a token", function()
     assert.same({ role = "admin", name = "operator", until_s = 0 }, secure.identity "operator")
   end)
 
-  it("is worth nothing once a byte of it is another", function()
+  it("is rejected if any byte is changed, removed or added", function()
     for at = 1, #token do
       local byte = token:sub(at, at)
       for _, other in ipairs { byte == "0" and "1" or "0", "a", ".", "Z" } do
@@ -97,7 +103,7 @@ describe("a token", function()
     assert.is_false((other:accept(token)))
   end)
 
-  it("has a role, a name and an end: nothing else is an identity", function()
+  it("needs a valid role, name and expiry time in its identity", function()
     for _, text in ipairs {
       "",
       "root",

@@ -1,4 +1,4 @@
--- TLS by keys of the cluster's secret, both ends in memory.
+-- TLS with pre-shared keys derived from the cluster's secret. Both ends run in memory.
 local secure = require "native.secure"
 local shell = require "support.shell"
 
@@ -10,7 +10,8 @@ local function secrets_of(...)
   return assert(secure.read(path))
 end
 
--- Carries bytes both ways until nobody has any; what each has read, or how it failed.
+-- Moves bytes in both directions until neither side has output. Returns the data that each side has
+-- read, or nil and the errors of both sides.
 local function talk(client, server, asked, answered)
   local heard, sent = "", ""
   local to_server, to_client = client:seal(asked), server:seal(answered)
@@ -34,8 +35,8 @@ local function resident() return 1024 * shell.read "/proc/self/status":match "Vm
 
 local secret, other = secure.make(), secure.make()
 
-describe("two ends with one secret", function()
-  it("prove themselves and talk", function()
+describe("two TLS ends with the same secret", function()
+  it("authenticate each other, and exchange data", function()
     local secrets = secrets_of(secret)
     local client, server = secrets:connect "operator", secrets:listen()
     local long = ("0123456789abcdef"):rep(10000)
@@ -48,7 +49,7 @@ describe("two ends with one secret", function()
     assert.is_true(server:ended())
   end)
 
-  it("take bytes as they come, one by one", function()
+  it("work when the bytes arrive one at a time", function()
     local secrets = secrets_of(secret)
     local client, server = secrets:connect "node", secrets:listen()
     local heard = ""
@@ -63,7 +64,7 @@ describe("two ends with one secret", function()
     assert.matches("^x+$", heard)
   end)
 
-  it("change their key after a million records", function()
+  it("renew their traffic key after a million records", function()
     local secrets, longer = secrets_of(secret), {}
     local client, server = secrets:connect "node", secrets:listen()
     talk(client, server, "", "")
@@ -75,7 +76,7 @@ describe("two ends with one secret", function()
     assert.same({ 1 << 20 }, longer)
   end)
 
-  it("may be in the middle of changing it", function()
+  it("can connect at every stage of a change of secret", function()
     local before, between, after =
       secrets_of(secret), secrets_of(secret, other), secrets_of(other, secret)
     assert.equal("a", (talk(before:connect "node", between:listen(), "a", "")))
@@ -84,8 +85,8 @@ describe("two ends with one secret", function()
   end)
 end)
 
-describe("another secret", function()
-  it("is refused, and both sides know why", function()
+describe("a TLS client with another secret", function()
+  it("is rejected, and both sides get an explanation", function()
     local heard, code, why, client_code, client_why = talk(
       secrets_of(other):connect "node",
       secrets_of(secret):listen(),
@@ -102,8 +103,8 @@ describe("another secret", function()
   end)
 end)
 
-describe("what was recorded", function()
-  it("says nothing again", function()
+describe("a TLS server", function()
+  it("rejects the replay of a recorded connection", function()
     local secrets = secrets_of(secret)
     local client, server = secrets:connect "operator", secrets:listen()
     local hello = client:seal()
@@ -119,7 +120,7 @@ describe("what was recorded", function()
     assert.equal("bad_request", code)
   end)
 
-  it("cannot be changed, repeated, left out or sent back on its way", function()
+  it("rejects records that are modified, repeated, omitted or reflected", function()
     local secrets = secrets_of(secret)
     local attacks = {
       function(one) return one .. one end,
@@ -142,7 +143,7 @@ describe("what was recorded", function()
     end
   end)
 
-  it("is not kept after the end of the connection, or after its failure", function()
+  it("does not buffer input after the connection has ended or failed", function()
     local secrets, much = secrets_of(secret), ("x"):rep(1 << 20)
     for _, ends in ipairs { true, false } do
       local client, server = secrets:connect "operator", secrets:listen()
@@ -157,7 +158,7 @@ describe("what was recorded", function()
     end
   end)
 
-  it("that is not TLS at all is refused", function()
+  it("rejects input that is not TLS", function()
     for _, text in ipairs {
       "GET / HTTP/1.1\r\n\r\n",
       ("\0"):rep(100),

@@ -1,4 +1,4 @@
--- The plain client in each of its hosts, on real nodes and on servers that the spec plays.
+-- The plain client in each of its hosts, on real nodes and on fake servers.
 local cluster = require "support.cluster"
 local hosts = require "lua.plain.hosts_support"
 local secret = require "moonclave.secret"
@@ -66,7 +66,7 @@ describe("the plain client #extra", function()
   local c, folder, addresses
 
   for _, host in ipairs(MISSING) do
-    it("in " .. host, function() pending(host .. " is not here") end)
+    it("works in " .. host, function() pending(host .. " is not here") end)
   end
 
   setup(function()
@@ -97,7 +97,7 @@ describe("the plain client #extra", function()
     cluster.remove(folder)
   end)
 
-  cluster.it("passes values on exactly, or raises", function()
+  cluster.it("transfers values exactly, or raises an error", function()
     in_each_host(function(host)
       local said = hosts.run(host, connected(addresses) .. [[
         local function tried(...) return (tostring(select(2, pcall(client.query, client, ...))):gsub("LL$", "")) end
@@ -136,7 +136,7 @@ describe("the plain client #extra", function()
     end)
   end)
 
-  cluster.it("returns refusals, and raises misuse at the caller's line", function()
+  cluster.it("returns rejections as errors, and raises misuse at the caller's line", function()
     in_each_host(
       function(host)
         assert.equal(
@@ -178,7 +178,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
   end)
 
   cluster.it(
-    "does a command once although answers are lost, with a new key at each start",
+    "applies a command once despite lost responses, with a new idempotency key per run",
     function()
       local keys = {}
       in_each_host(function(host)
@@ -215,7 +215,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
   )
 
   cluster.it(
-    "says whether a command may have been done, and never takes a late answer for the next one",
+    "reports unknown outcomes, and never mistakes a late response for the next one",
     function()
       in_each_host(function(host)
         local answers = {
@@ -255,12 +255,18 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
     end
   )
 
-  cluster.it("lets other work go on while it waits, in nginx, Neovim and Tarantool", function()
-    in_each_host(function(host)
-      if host:find "^lua" then return end
-      assert.equal(
-        "waiting\n1\n",
-        hosts.run(host, connected(addresses) .. ("local name = 'beside %s' "):format(host) .. [[
+  cluster.it(
+    "lets other work continue while it waits, in nginx, Neovim and Tarantool",
+    function()
+      in_each_host(function(host)
+        if host:find "^lua" then return end
+        assert.equal(
+          "waiting\n1\n",
+          hosts.run(
+            host,
+            connected(addresses)
+              .. ("local name = 'beside %s' "):format(host)
+              .. [[
         local results = client:live("get", name)
         assert(results() == moonclave.null)
         spawn(function()
@@ -270,10 +276,12 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         end)
         say((results()))
         assert(not (rawget(_G, "vim") and vim.in_fast_event()))
-      ]])
-      )
-    end)
-  end)
+      ]]
+          )
+        )
+      end)
+    end
+  )
 
   cluster.it("works in Neovim outside of coroutines, too", function()
     if not hosts.has "neovim" then return end
@@ -372,7 +380,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
   )
 
   cluster.it(
-    "goes on with commands, live queries and nginx's quota while the leader is killed",
+    "keeps commands, live queries and nginx's quota working while the leader is killed",
     function()
       local leader = c:leader()
       local order = { url(c.nodes[leader].http_port) }

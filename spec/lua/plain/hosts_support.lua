@@ -23,25 +23,21 @@ function M.has(host) return shell.has(PROGRAMS[host]) end
 -- The hosts have their own default paths, and none of the specs' modules for Lua 5.4.
 local function start(host, folder, ...)
   local libraries = (host == "nginx" or host == "tarantool") and LIBRARIES or ""
-  return cluster.process(
-    "env",
-    {
-      "-u",
-      "LUA_CPATH",
-      "-u",
-      "MOONCLAVE_TOKEN",
-      "HOME=" .. folder,
-      ("LUA_PATH=%s/lua/?.lua;%s/lua/?/init.lua;%s/share/lua/5.1/?.lua;;"):format(
-        shell.here,
-        shell.here,
-        UNPACKED
-      ),
-      "LD_LIBRARY_PATH=" .. libraries,
-      PROGRAMS[host],
-      ...,
-    },
-    { cwd = folder, log = folder .. "/output" }
-  )
+  return cluster.process("env", {
+    "-u",
+    "LUA_CPATH",
+    "-u",
+    "MOONCLAVE_TOKEN",
+    "HOME=" .. folder,
+    ("LUA_PATH=%s/lua/?.lua;%s/lua/?/init.lua;%s/share/lua/5.1/?.lua;;"):format(
+      shell.here,
+      shell.here,
+      UNPACKED
+    ),
+    "LD_LIBRARY_PATH=" .. libraries,
+    PROGRAMS[host],
+    ...,
+  }, { cwd = folder, log = folder .. "/output" })
 end
 
 -- Starts nginx as one process in a folder, with these lines in its http block.

@@ -1,6 +1,6 @@
--- Why the plain client has its own JSON, takes keys from the system, and closes a connection after
--- a timeout. The versions are those of Debian 12. If one of these fails with a later version, the
--- library has changed: see whether the client can now use it.
+-- Why the plain client has its own JSON, takes idempotency keys from the system's random numbers,
+-- and closes a connection after a timeout. The versions are those of Debian 12. If one of these
+-- fails with a later version, the library has changed: see whether the client can now use it.
 local cluster = require "support.cluster"
 local hosts = require "lua.plain.hosts_support"
 local shell = require "support.shell"
@@ -22,7 +22,7 @@ local function shows(host, name, script, output, options)
   )
 end
 
-describe("#extra", function()
+describe("a quirk that the plain client avoids: #extra", function()
   -- nginx's Lua module 0.10.23, Neovim 0.7.2, Tarantool 2.6: LuaJIT seeds its generator with a
   -- constant (lib_math.c).
   for _, host in ipairs { "nginx", "neovim", "tarantool" } do

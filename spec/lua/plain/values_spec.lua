@@ -1,5 +1,5 @@
--- The plain client's JSON against the node's, and its rock. hosts_spec.lua has the Luas without
--- integers.
+-- Compares the plain client's JSON with the node's, and checks its rock. hosts_spec.lua covers the
+-- versions of Lua that have no integers.
 local base = require "native.base"
 local http = require "native.http"
 local json = require "moonclave_client.json"
@@ -31,7 +31,7 @@ describe("the plain client's JSON", function()
     end
   end)
 
-  it("agrees with the node on what is text and what is bytes", function()
+  it("agrees with the node on which strings are text and which are bytes", function()
     local edges = {
       0,
       10,
@@ -82,7 +82,7 @@ describe("the plain client's JSON", function()
     )
   end)
 
-  it("tells a table that looks like a tag from the tag", function()
+  it("distinguishes a table that looks like a tag from the tag itself", function()
     local value = {
       { ["$bytes"] = "/w==" },
       "\255",
@@ -93,7 +93,7 @@ describe("the plain client's JSON", function()
     assert.same(value, (json.decode(http.json_from_value(base.pack(value)))))
   end)
 
-  it("refuses to write what would arrive as something else, and says where", function()
+  it("rejects a value that JSON would change, and names its path", function()
     local loop = {}
     loop[1] = loop
     for _, row in ipairs {
@@ -109,7 +109,7 @@ describe("the plain client's JSON", function()
     end
   end)
 
-  it("reads no value from a part of a text, or from something else", function()
+  it("decodes no value from truncated or invalid text", function()
     local whole = '{"a":[1.5,"b\\n",{"$bytes":"/w=="}],"c":true}'
     for size = 0, #whole - 1 do
       assert.is_nil((json.decode(whole:sub(1, size))))
@@ -121,18 +121,15 @@ describe("the plain client's JSON", function()
 end)
 
 describe("the rock moonclave-client", function()
-  it(
-    "has every file of its folder, under the name that `require` takes, and no other",
-    function()
-      local rockspec, modules = {}, {}
-      assert(loadfile("moonclave-client-scm-1.rockspec", "t", rockspec))()
-      for _, path in ipairs(shell.lines(shell.must "ls lua/moonclave_client/*.lua")) do
-        modules[path:match "^lua/(.*)%.lua$":gsub("/init$", ""):gsub("/", ".")] = path
-      end
-      assert.same(
-        { type = "none", install = { lua = modules }, copy_directories = {} },
-        rockspec.build
-      )
+  it("lists exactly the files of its folder, under their module names", function()
+    local rockspec, modules = {}, {}
+    assert(loadfile("moonclave-client-scm-1.rockspec", "t", rockspec))()
+    for _, path in ipairs(shell.lines(shell.must "ls lua/moonclave_client/*.lua")) do
+      modules[path:match "^lua/(.*)%.lua$":gsub("/init$", ""):gsub("/", ".")] = path
     end
-  )
+    assert.same(
+      { type = "none", install = { lua = modules }, copy_directories = {} },
+      rockspec.build
+    )
+  end)
 end)

@@ -1,4 +1,4 @@
--- JSON to values and back: nothing is rounded, nothing is guessed, and an error says where.
+-- Converts JSON to values and back. Nothing is rounded or guessed, and an error gives its position.
 local base = require "native.base"
 local expect = require "support.expect"
 local http = require "native.http"
@@ -14,8 +14,8 @@ local function refused(json)
   return text
 end
 
-describe("JSON", function()
-  it("comes back as it went in, compact and with its keys in order", function()
+describe("the JSON codec", function()
+  it("round-trips a text in compact form, with sorted keys", function()
     for given, expected in pairs {
       ["true"] = "true",
       ["false"] = "false",
@@ -34,7 +34,7 @@ describe("JSON", function()
     end
   end)
 
-  it("keeps integers exact, to the last of 64 bits", function()
+  it("keeps all 64 bits of an integer", function()
     for _, text in ipairs {
       "0",
       "-1",
@@ -47,50 +47,47 @@ describe("JSON", function()
     end
   end)
 
-  it(
-    "makes a float of an integer beyond 64 bits, as JavaScript writes 1e19, and of nothing else",
-    function()
-      for text, number in pairs {
-        ["10000000000000000000"] = 1e19,
-        ["9223372036854775808"] = 2.0 ^ 63,
-        ["-9223372036854775809"] = -2.0 ^ 63,
-        ["9999999999999999999"] = 1e19,
-        ["-123456789012345678901234567890"] = -1.2345678901234568e29,
-        ["18446744073709551616"] = 2.0 ^ 64,
-        [("9"):rep(300)] = 1e300,
-      } do
-        assert.equal(number, value_of(text))
-        assert.equal("float", math.type(value_of(text)), text)
-        assert.equal(number, value_of(json_of(number)), "and it is read back")
-      end
-      local text = '{"a":10000000000000000000,"b":9223372036854775807,'
-        .. '"c":"\\"10000000000000000000",'
-        .. '"d":[-1e21,12345678901234567890]}'
-      assert.same({
-        a = 1e19,
-        b = math.maxinteger,
-        c = '"10000000000000000000',
-        d = { -1e21, 12345678901234567890.0 },
-      }, value_of(text))
-      assert.equal("integer", math.type(value_of(text).b))
-      assert.truthy(
-        refused("[10000000000000000000,\n10000000000000000000, x]"):find(
-          "line 2 column 23",
-          1,
-          true
-        )
-      )
-      refused(("9"):rep(310))
-      refused "[99999999999999999999,00000000000000000001,2]"
+  it("reads an integer as a float only if it exceeds 64 bits", function()
+    for text, number in pairs {
+      ["10000000000000000000"] = 1e19,
+      ["9223372036854775808"] = 2.0 ^ 63,
+      ["-9223372036854775809"] = -2.0 ^ 63,
+      ["9999999999999999999"] = 1e19,
+      ["-123456789012345678901234567890"] = -1.2345678901234568e29,
+      ["18446744073709551616"] = 2.0 ^ 64,
+      [("9"):rep(300)] = 1e300,
+    } do
+      assert.equal(number, value_of(text))
+      assert.equal("float", math.type(value_of(text)), text)
+      assert.equal(number, value_of(json_of(number)), "and it is read back")
     end
-  )
+    local text = '{"a":10000000000000000000,"b":9223372036854775807,'
+      .. '"c":"\\"10000000000000000000",'
+      .. '"d":[-1e21,12345678901234567890]}'
+    assert.same({
+      a = 1e19,
+      b = math.maxinteger,
+      c = '"10000000000000000000',
+      d = { -1e21, 12345678901234567890.0 },
+    }, value_of(text))
+    assert.equal("integer", math.type(value_of(text).b))
+    assert.truthy(
+      refused("[10000000000000000000,\n10000000000000000000, x]"):find(
+        "line 2 column 23",
+        1,
+        true
+      )
+    )
+    refused(("9"):rep(310))
+    refused "[99999999999999999999,00000000000000000001,2]"
+  end)
 
   it("skips a byte order mark", function()
     assert.equal('{"a":1}', again '\xef\xbb\xbf{"a":1}')
     refused "\xef\xbb\xbf"
   end)
 
-  it("keeps integers and floats apart", function()
+  it("distinguishes integers from floats, and preserves floats exactly", function()
     assert.equal("1.0", again "1.0")
     assert.equal("float", math.type(value_of "1.0"))
     assert.equal("100.0", again "1e2")
@@ -140,7 +137,7 @@ describe("JSON", function()
     end
   )
 
-  it("carries NaN and the infinities both ways", function()
+  it("converts NaN and the infinities in both directions", function()
     local text = '[{"$float":"nan"},{"$float":"inf"},{"$float":"-inf"}]'
     assert.equal(text, json_of { 0 / 0, 1 / 0, -1 / 0 })
     assert.equal(text, require("moonclave.cli.printer").json { 0 / 0, 1 / 0, -1 / 0 })
@@ -149,13 +146,13 @@ describe("JSON", function()
     assert.matches("must be inf, %-inf or nan", refused '{"$float":"1.5"}')
   end)
 
-  it("null is absent in a map, nil in an array and at the top", function()
+  it("drops null from a map, and reads it as nil in an array or at the top level", function()
     assert.equal('{"b":1}', again '{"a":null,"b":1,"c":null}')
     assert.equal("[1,null,2]", again "[1,null,2]")
     assert.equal("\xc0", http.json_to_value "null")
   end)
 
-  it("carries bytes that are not UTF-8 as base64, both ways", function()
+  it("converts bytes that are not UTF-8 to and from base64", function()
     for bytes, json in pairs {
       ["\xff"] = '{"$bytes":"/w=="}',
       ["\xff\xfe"] = '{"$bytes":"//4="}',
@@ -180,7 +177,7 @@ describe("JSON", function()
     assert.equal('{"a":{"$bytes":"/w=="}}', json_of { a = "\xff" })
   end)
 
-  it("refuses base64 that is none, and leaves other maps with that key alone", function()
+  it("rejects invalid base64 in $bytes, and leaves other maps with that key alone", function()
     for _, text in ipairs {
       "/w=",
       "/w",
@@ -208,12 +205,12 @@ describe("JSON", function()
     assert.equal('{"$bytes":"x","a":1}', again '{"a":1,"$bytes":"x"}')
   end)
 
-  it("writes keys that are integers as strings, and keys that are bytes as base64", function()
+  it("writes integer keys as strings, and binary keys as base64", function()
     assert.equal('{"-1":true,"7":true,"a":true}', json_of { [-1] = true, [7] = true, a = true })
     assert.equal('{"$bytes:/w==":1}', json_of { ["\xff"] = 1 })
   end)
 
-  it("gives equal bytes for equal values, whatever the order and the white space", function()
+  it("gives equal bytes for equal values, whatever the key order and white space", function()
     local one = http.json_to_value '{"a":1,"b":{"x":[],"y":"z"}}'
     assert.equal(
       one,
@@ -230,7 +227,7 @@ describe("JSON", function()
     )
   end)
 
-  it("says line and column of what is wrong", function()
+  it("reports the line and column of a syntax error", function()
     for json, position in pairs {
       ['{"a":1,\n "b":2,\n  oops}'] = "line 3 column 6",
       ["[1,2"] = "line 1 column 4",
@@ -253,7 +250,7 @@ describe("JSON", function()
     end
   end)
 
-  it("is limited in depth, before any of it costs memory", function()
+  it("limits the depth and the number of containers before it allocates", function()
     local function nested(depth) return ("["):rep(depth) .. ("]"):rep(depth) end
     assert.equal(nested(24), again(nested(24)))
     assert.truthy(refused(nested(25)):find("line 1 column 25: nested too deep", 1, true))
@@ -264,23 +261,20 @@ describe("JSON", function()
     assert.truthy(refused("[" .. ("[],"):rep(300000) .. "1]"):find("too many arrays", 1, true))
   end)
 
-  it(
-    "counts the brackets after a string that ends in backslashes, and none after an escaped quote",
-    function()
-      local brackets = ("["):rep(30)
-      for count = 0, 5 do
-        local text = '["' .. ("\\"):rep(count) .. '",' .. brackets .. '"]'
-        if count % 2 == 1 then
-          assert.equal(text, again(text))
-        else
-          assert.truthy(refused(text):find("nested too deep", 1, true))
-        end
+  it("handles backslashes in strings correctly when it measures the depth", function()
+    local brackets = ("["):rep(30)
+    for count = 0, 5 do
+      local text = '["' .. ("\\"):rep(count) .. '",' .. brackets .. '"]'
+      if count % 2 == 1 then
+        assert.equal(text, again(text))
+      else
+        assert.truthy(refused(text):find("nested too deep", 1, true))
       end
-      assert.falsy(refused('["' .. brackets):find("nested too deep", 1, true))
     end
-  )
+    assert.falsy(refused('["' .. brackets):find("nested too deep", 1, true))
+  end)
 
-  it("is not written from bytes that are not a value", function()
+  it("rejects msgpack that is malformed, too deep or has a nil key", function()
     for _, bytes in ipairs {
       "",
       "\xc1",

@@ -1,6 +1,6 @@
--- The specs of the parser once more, with llhttp. Debian 12 has llhttp only as C source, which
--- `scripts/deps --all` unpacks. The variable LLHTTP names the folder of another release instead:
--- one with include/ and src/.
+-- Runs the specs of the HTTP parser again, with llhttp. Debian 12 has llhttp only as C source,
+-- which `scripts/deps --all` unpacks. The variable LLHTTP names the folder of another release
+-- instead: one with include/ and src/.
 local shell = require "support.shell"
 
 describe("a build against llhttp #extra", function()

@@ -1,5 +1,5 @@
--- Requests out of bytes: however the bytes are cut, the same requests come out, or the same
--- refusal.
+-- Parses HTTP requests. However the bytes are split, the result is the same requests or the same
+-- rejection.
 local http = require "native.http"
 local shell = require "support.shell"
 
@@ -50,7 +50,7 @@ local function refused(text, limits)
   return failure
 end
 
-describe("a request", function()
+describe("an HTTP request", function()
   it("has a method, a path, a query, lower-case headers and a body", function()
     local request = one(
       "PUT /kv/a%20b?x=1&y=%2F HTTP/1.1\r\nHost: here\r\nX-Thing:  two words \t\r\nEmpty:\r\n"
@@ -69,7 +69,7 @@ describe("a request", function()
     assert.is_true(request.keep_alive)
   end)
 
-  it("may name its target in any form of RFC 9112", function()
+  it("may have its target in any form of RFC 9112", function()
     local function target(text)
       local request = one("GET " .. text .. " HTTP/1.1\r\nHost: h\r\n\r\n")
       return request.path, request.query
@@ -84,9 +84,9 @@ describe("a request", function()
     assert.equal("*", (one "OPTIONS * HTTP/1.1\r\nHost: h\r\n\r\n").path)
   end)
 
-  -- curl 7.88 sends this for `?q=é`. llhttp 9.1 to 9.4 refuses it by itself (src/llhttp/url.ts,
+  -- curl 7.88 sends this for `?q=é`. llhttp 9.1 to 9.4 rejects it by itself (src/llhttp/url.ts,
   -- URL_CHAR).
-  it("may have raw UTF-8 in its path and query, however the bytes are cut", function()
+  it("may have raw UTF-8 in its path and query, however the bytes are split", function()
     local text =
       "\r\nGET http://h:80/é/€:a?q=é<ü#ß HTTP/1.1\r\nName: é\r\nContent-Length: 2\r\n\r\né"
     local request = one(text)
@@ -116,7 +116,7 @@ describe("a request", function()
     end
   end)
 
-  it("says whether the connection stays open", function()
+  it("keeps its connection alive according to its version and Connection header", function()
     local function stays(version, header)
       return one(("GET / HTTP/%s\r\nHost: h\r\n%s\r\n"):format(version, header)).keep_alive
     end
@@ -126,7 +126,7 @@ describe("a request", function()
     assert.is_true(stays("1.0", "Connection: Keep-Alive\r\n"))
   end)
 
-  it("with an offer to upgrade is served as it is, and so is the next one", function()
+  it("with an Upgrade header is parsed normally, and so is the next request", function()
     local upgrade =
       "GET /chat HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
     local requests, failure = feed_all { upgrade .. upgrade }
@@ -135,12 +135,12 @@ describe("a request", function()
     assert.equal("/chat", requests[2].path)
   end)
 
-  it("that is a HEAD says so", function()
+  it("with the method HEAD is marked as such", function()
     assert.is_true(one("HEAD / HTTP/1.1\r\nHost: h\r\n\r\n").head_only)
     assert.is_false(one("GET / HTTP/1.1\r\nHost: h\r\n\r\n").head_only)
   end)
 
-  it("in chunks has its body put together, without its trailers", function()
+  it("with a chunked body is reassembled, and its trailers are dropped", function()
     local request = one(
       "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
         .. "3\r\nabc\r\nA;ext=1\r\n0123456789\r\n0\r\nX-Trailer: t\r\n\r\n"
@@ -150,7 +150,7 @@ describe("a request", function()
   end)
 end)
 
-describe("cutting the bytes", function()
+describe("the HTTP parser", function()
   local stream = "\r\nPUT /kv/k?a=b HTTP/1.1\r\nHost: h\r\nEmpty:\r\nContent-Length: 4\r\n\r\nbody"
     .. "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n"
     .. "1\r\n!\r\n0\r\n\r\n"
@@ -158,7 +158,7 @@ describe("cutting the bytes", function()
     .. "GET http://h/last?x HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
   local whole = feed_all { stream }
 
-  it("finds four requests in one piece", function()
+  it("finds four pipelined requests in one piece of input", function()
     assert.equal(4, #whole)
     assert.same(
       { "body", "hi!", "", "" },
@@ -167,11 +167,11 @@ describe("cutting the bytes", function()
   end)
 
   it(
-    "byte by byte gives the same",
+    "gives the same requests when fed byte by byte",
     function() assert.same(whole, (feed_all(bytes_of(stream)))) end
   )
 
-  it("in two pieces at every offset gives the same", function()
+  it("gives the same requests when the input is split at any offset", function()
     for cut = 1, #stream - 1 do
       assert.same(
         whole,
@@ -181,7 +181,7 @@ describe("cutting the bytes", function()
     end
   end)
 
-  it("in three pieces at many offsets gives the same", function()
+  it("gives the same requests when the input is split in three", function()
     for first = 1, #stream - 2, 7 do
       for second = first + 1, #stream - 1, 5 do
         assert.same(whole, (feed_all {
@@ -195,7 +195,7 @@ describe("cutting the bytes", function()
 
   -- In llhttp 9.1 to 9.4, llhttp_pause has no effect in a callback (llhttp.h: "must return
   -- `HPE_PAUSED`").
-  it("leaves pipelined bytes with the caller", function()
+  it("does not consume the bytes of the next pipelined request", function()
     local connection = http.connection(LIMITS)
     local first = "GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"
     local consumed, request = connection:feed(first .. "GET /2 HTTP/1.1\r\n")
@@ -209,8 +209,8 @@ describe("cutting the bytes", function()
   end)
 end)
 
-describe("limits", function()
-  it("refuse a body by its Content-Length, before it comes", function()
+describe("the HTTP parser's limits", function()
+  it("reject a body by its Content-Length, before it arrives", function()
     local failure = refused "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n"
     assert.equal("too_large", failure.code)
     assert.equal(413, failure.status)
@@ -220,7 +220,7 @@ describe("limits", function()
     )
   end)
 
-  it("refuse a body in chunks at the chunk that is too much, before it comes", function()
+  it("reject a chunked body at the first excessive chunk, before its data arrives", function()
     local head = "PUT / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
     local body = ("1f4\r\n%s\r\n"):format(("x"):rep(500))
     assert.equal(413, refused(head .. body .. body .. "1\r\n").status)
@@ -228,7 +228,7 @@ describe("limits", function()
     assert.equal(413, refused(head .. "fffffffffffffff\r\n").status)
   end)
 
-  it("refuse a head that is too long, wherever it is long", function()
+  it("reject a head that is too long in any of its parts", function()
     for _, text in ipairs {
       "GET /" .. ("a"):rep(5000),
       "GET / HTTP/1.1\r\n" .. ("n"):rep(5000),
@@ -245,9 +245,10 @@ describe("limits", function()
 
   -- llhttp 9.1 to 9.4 has no limit of its own (Node.js counts the bytes itself), and reports none
   -- of these bytes.
-  it("refuse endless white space, extensions of chunks and trailers", function()
+  it("reject endless white space, chunk extensions and trailers", function()
     local chunked, most = "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx", 4 << 20
-    -- what comes before the bytes that count; their beginning, filling and end; the rest
+    -- Each row has the text before the counted bytes, their beginning, filler and end, and the
+    -- rest.
     for _, row in ipairs {
       { "", "", "\n", "GET / HTTP/1.1\r\n\r\n", "" },
       { "", "GET / HTTP/1.1\r\nname:", " ", "v\r\n\r\n", "" },
@@ -265,19 +266,19 @@ describe("limits", function()
     end
   end)
 
-  it("refuse more headers than anybody needs", function()
+  it("reject more than 100 headers", function()
     local head = "GET / HTTP/1.1\r\nhost: h\r\n"
     assert.equal(100, #one(head .. ("a: b\r\n"):rep(99) .. "\r\n").headers)
     assert.equal(431, refused(head .. ("a: b\r\n"):rep(100) .. "\r\n").status)
   end)
 
-  it("count per request, not per connection", function()
+  it("apply to each request, not to the connection", function()
     local request = "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 900\r\n\r\n" .. ("x"):rep(900)
     assert.equal(20, #feed_all { request:rep(20) })
   end)
 end)
 
-describe("a body packed with gzip", function()
+describe("a request body compressed with gzip", function()
   local function gzip(text)
     local path = os.tmpname()
     shell.write(path, text)
@@ -295,7 +296,7 @@ describe("a body packed with gzip", function()
     )
   end
 
-  it("comes as it was, without the headers that were about its packing", function()
+  it("is decompressed, and loses its encoding and length headers", function()
     for _, encoding in ipairs { "gzip", "GZIP", "x-gzip" } do
       local request = one(with(encoding, gzip '{"a":1}'))
       assert.equal('{"a":1}', request.body)
@@ -318,7 +319,7 @@ describe("a body packed with gzip", function()
     assert.equal(2, #feed_all { with("gzip", gzip "a") .. "GET / HTTP/1.1\r\nHost: h\r\n\r\n" })
   end)
 
-  it("is held to the limit of bodies by what it becomes", function()
+  it("is limited by its decompressed size", function()
     assert.equal(1000, #one(with("gzip", gzip(("x"):rep(1000)))).body)
     for _, size in ipairs { 1001, 200000 } do
       local failure = refused(with("gzip", gzip(("x"):rep(size))))
@@ -330,38 +331,35 @@ describe("a body packed with gzip", function()
     end
   end)
 
-  it(
-    "is refused where it is not gzip, or cut; other packings before their bytes come",
-    function()
-      local packed = gzip "something"
-      for _, body in ipairs {
-        "plain text",
-        packed:sub(1, -2),
-        packed:sub(1, 5),
-        packed .. "x",
-        packed:sub(1, -3) .. "zz",
-      } do
-        assert.equal(400, refused(with("gzip", body)).status)
-      end
-      for _, encoding in ipairs {
-        "br",
-        "zstd",
-        "deflate",
-        "gzip, gzip",
-        "gzip\r\ncontent-encoding: gzip",
-      } do
-        local failure = refused(with(encoding, ""))
-        assert.equal(415, failure.status, encoding)
-        assert.truthy(failure.message:find("gzip", 1, true))
-      end
-      assert.truthy(
-        http.error("bad_request", 415, "text"):find("\r\naccept-encoding: gzip\r\n", 1, true)
-      )
+  it("is rejected if it is invalid or truncated, as are other encodings", function()
+    local packed = gzip "something"
+    for _, body in ipairs {
+      "plain text",
+      packed:sub(1, -2),
+      packed:sub(1, 5),
+      packed .. "x",
+      packed:sub(1, -3) .. "zz",
+    } do
+      assert.equal(400, refused(with("gzip", body)).status)
     end
-  )
+    for _, encoding in ipairs {
+      "br",
+      "zstd",
+      "deflate",
+      "gzip, gzip",
+      "gzip\r\ncontent-encoding: gzip",
+    } do
+      local failure = refused(with(encoding, ""))
+      assert.equal(415, failure.status, encoding)
+      assert.truthy(failure.message:find("gzip", 1, true))
+    end
+    assert.truthy(
+      http.error("bad_request", 415, "text"):find("\r\naccept-encoding: gzip\r\n", 1, true)
+    )
+  end)
 end)
 
-describe("two readings of where a request ends", function()
+describe("an HTTP request with ambiguous framing", function()
   local function with(headers, body)
     return "POST / HTTP/1.1\r\nHost: h\r\n" .. headers .. "\r\n" .. (body or "")
   end
@@ -408,7 +406,7 @@ describe("two readings of where a request ends", function()
     ["two hosts"] = with("Host: other\r\n"),
   }
   for name, text in pairs(shapes) do
-    it("is refused: " .. name, function()
+    it("is rejected: " .. name, function()
       local failure = refused(text)
       assert.equal("bad_request", failure.code)
       assert.equal(400, failure.status)
@@ -416,7 +414,7 @@ describe("two readings of where a request ends", function()
   end
 end)
 
-describe("what is not a request", function()
+describe("malformed HTTP", function()
   local texts = {
     "\x16\x03\x01\x02\x00",
     "hello\r\n\r\n",
@@ -437,7 +435,7 @@ describe("what is not a request", function()
     "GET /a\0b HTTP/1.1\r\nHost: h\r\n\r\n",
   }
   for _, text in ipairs(texts) do
-    it(("is refused with a text: %q"):format(text):gsub("[\n\r]+", " "), function()
+    it(("is rejected with a message: %q"):format(text):gsub("[\n\r]+", " "), function()
       local failure = refused(text)
       assert.equal("bad_request", failure.code)
       assert.equal(400, failure.status)
@@ -445,7 +443,7 @@ describe("what is not a request", function()
     end)
   end
 
-  it("ends the connection: what follows is refused too", function()
+  it("makes the parser reject all later input on that connection", function()
     local connection = http.connection(LIMITS)
     local _, _, failure = connection:feed "nonsense\r\n\r\n"
     assert.equal(400, failure.status)
@@ -455,7 +453,7 @@ describe("what is not a request", function()
     assert.equal(400, again.status)
   end)
 
-  it("does not bring the parser down, whatever byte is changed", function()
+  it("does not crash the parser, whichever byte is changed", function()
     local text =
       "PUT /kv/k?a=b HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"
     local answers = { whole = 0, refused = 0, waiting = 0 }
@@ -476,7 +474,7 @@ end)
 describe("Expect: 100-continue", function()
   local head = "PUT / HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n"
 
-  it("is reported once, when the head is whole and the body is not there", function()
+  it("is reported once, when the head is complete and the body has not arrived", function()
     local connection = http.connection(LIMITS)
     connection:feed(head:sub(1, -2))
     assert.is_false(connection:expects_continue())
@@ -489,22 +487,19 @@ describe("Expect: 100-continue", function()
     assert.is_false(connection:expects_continue())
   end)
 
-  it(
-    "is needless when the body came along, when there is none, and unknown to HTTP/1.0",
-    function()
-      for _, text in ipairs {
-        head .. "h",
-        (head:gsub("Length: 5", "Length: 0")),
-        (head:gsub("HTTP/1.1", "HTTP/1.0")),
-      } do
-        local connection = http.connection(LIMITS)
-        connection:feed(text)
-        assert.is_false(connection:expects_continue())
-      end
+  it("is not reported if the body has begun, if it is empty, or in HTTP/1.0", function()
+    for _, text in ipairs {
+      head .. "h",
+      (head:gsub("Length: 5", "Length: 0")),
+      (head:gsub("HTTP/1.1", "HTTP/1.0")),
+    } do
+      local connection = http.connection(LIMITS)
+      connection:feed(text)
+      assert.is_false(connection:expects_continue())
     end
-  )
+  end)
 
-  it("does not ask for a body that is too large", function()
+  it("is not reported for a body that is too large", function()
     local connection = http.connection(LIMITS)
     local _, _, failure = connection:feed((head:gsub("Length: 5", "Length: 5000")))
     assert.equal(413, failure.status)

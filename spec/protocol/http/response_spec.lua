@@ -1,8 +1,8 @@
--- Responses as bytes: exactly one, whatever a script put into it.
+-- Writes HTTP responses. The output is exactly one response, whatever a script has put into it.
 local base = require "native.base"
 local http = require "native.http"
 
--- Status line, headers by name, and the rest.
+-- Returns the status line, the headers by name, and the body.
 local function read(bytes)
   local head, body = bytes:match "^(.-\r\n)\r\n(.*)$"
   local status, headers = head:match "^HTTP/1.1 ([^\r\n]*)\r\n", {}
@@ -13,8 +13,8 @@ local function read(bytes)
   return status, headers, body
 end
 
-describe("a response", function()
-  it("with bytes is text or binary, and never a page, unless the script says so", function()
+describe("an HTTP response", function()
+  it("with a string body is plain text or binary by default, never HTML", function()
     for bytes, expected in pairs {
       ["hello"] = "text/plain; charset=utf-8",
       ["gr\u{fc}n\r\n\t"] = "text/plain; charset=utf-8",
@@ -31,7 +31,7 @@ describe("a response", function()
     end
   end)
 
-  it("with bytes says their length", function()
+  it("with a string body has its Content-Length", function()
     local status, headers, body = read(http.response { status = 200, bytes = "a\r\n\0b" })
     assert.equal("200 OK", status)
     assert.same(
@@ -41,7 +41,7 @@ describe("a response", function()
     assert.equal("a\r\n\0b", body)
   end)
 
-  it("with a value is JSON", function()
+  it("with a value as its body is JSON", function()
     local status, headers, body =
       read(http.response { status = 409, value = base.pack { a = { 1, 2 } } })
     assert.equal("409 Conflict", status)
@@ -49,13 +49,13 @@ describe("a response", function()
     assert.equal('{"a":[1,2]}', body)
   end)
 
-  it("with nothing has length 0", function()
+  it("without a body has a Content-Length of 0", function()
     local _, headers, body = read(http.response { status = 200 })
     assert.same({ ["content-length"] = "0" }, headers)
     assert.equal("", body)
   end)
 
-  it("to a HEAD has the headers of the GET and no body", function()
+  it("to a HEAD request has the length of the GET response, and no body", function()
     for _, given in ipairs { { bytes = "hello" }, { value = base.pack "hel" } } do
       given.status, given.head_only = 200, true
       local _, headers, body = read(http.response(given))
@@ -64,7 +64,7 @@ describe("a response", function()
     end
   end)
 
-  it("of a status without a body has none, and no length", function()
+  it("with status 204 or 304 has neither a body nor a Content-Length", function()
     for _, status in ipairs { 204, 304 } do
       local _, headers, body = read(http.response { status = status, bytes = "ignored" })
       assert.is_nil(headers["content-length"])
@@ -72,12 +72,12 @@ describe("a response", function()
     end
   end)
 
-  it("says so when the connection ends", function()
+  it("has Connection: close if the connection will end", function()
     local _, headers = read(http.response { status = 200, close = true })
     assert.equal("close", headers["connection"])
   end)
 
-  it("takes the script's headers, its content type first of all", function()
+  it("includes the script's headers, whose Content-Type replaces the default", function()
     local _, headers = read(http.response {
       status = 200,
       bytes = "<p>",
@@ -92,7 +92,7 @@ describe("a response", function()
     )
   end)
 
-  it("drops headers that would be more than one line, or none", function()
+  it("drops headers with an invalid name or value", function()
     local _, headers, body = read(http.response {
       status = 200,
       bytes = "b",
@@ -106,18 +106,15 @@ describe("a response", function()
         { name = "x-ok", value = "fine" },
       },
     })
-    assert.same(
-      {
-        ["x-ok"] = "fine",
-        ["content-length"] = "1",
-        ["content-type"] = "text/plain; charset=utf-8",
-      },
-      headers
-    )
+    assert.same({
+      ["x-ok"] = "fine",
+      ["content-length"] = "1",
+      ["content-type"] = "text/plain; charset=utf-8",
+    }, headers)
     assert.equal("b", body)
   end)
 
-  it("never lets a script say where the body ends", function()
+  it("drops a script's Content-Length, Transfer-Encoding and Connection headers", function()
     local _, headers, body = read(http.response {
       status = 200,
       bytes = "b",
@@ -134,7 +131,7 @@ describe("a response", function()
     assert.equal("b", body)
   end)
 
-  it("whose value is not a value is an error, not half a response", function()
+  it("with a malformed value becomes a complete 500 response", function()
     local status, _, body = read(http.response { status = 200, value = "\x91" })
     assert.equal("500 Internal Server Error", status)
     assert.truthy(body:find('"code":"internal"', 1, true))
@@ -143,7 +140,7 @@ describe("a response", function()
     assert.equal("", body)
   end)
 
-  it("for an error has its code and message", function()
+  it("for an error has the error's code and message", function()
     local status, headers, body = read(http.error("too_large", 431, "too long", true))
     assert.equal("431 Request Header Fields Too Large", status)
     assert.equal("close", headers["connection"])

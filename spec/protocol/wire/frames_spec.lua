@@ -1,4 +1,4 @@
--- Frames between nodes: frozen bytes, and nothing but exactly those bytes is believed.
+-- The frames between nodes. Their encoding must not change, and any other bytes are rejected.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -23,50 +23,44 @@ local function entry(index, payload)
 end
 
 local function append(entries, more)
-  return merged(
-    {
-      type = "append",
-      from = "n1",
-      to = "n2",
-      term = 5,
-      prev_index = 10,
-      prev_term = 4,
-      commit = 9,
-      round = 300,
-      state_index = 64,
-      state_chain = -1,
-      clock_ms = 7,
-      entries = entries,
-    },
-    more
-  )
+  return merged({
+    type = "append",
+    from = "n1",
+    to = "n2",
+    term = 5,
+    prev_index = 10,
+    prev_term = 4,
+    commit = 9,
+    round = 300,
+    state_index = 64,
+    state_chain = -1,
+    clock_ms = 7,
+    entries = entries,
+  }, more)
 end
 
 local function install_snapshot(offset, chunk, more)
-  return merged(
-    {
-      type = "install_snapshot",
-      from = "n1",
-      to = "n2",
-      term = 9,
-      attempt = 3,
-      offset = offset,
-      chunk = chunk,
-      checksum = base.hash(chunk, offset),
-      last = offset + #chunk == 300,
-      meta = {
-        index = 1000,
-        term = 8,
-        chain = -5,
-        system_hash = 11,
-        state_hash = -12,
-        size = 300,
-        configuration_index = 7,
-        configuration = "CONFIG",
-      },
+  return merged({
+    type = "install_snapshot",
+    from = "n1",
+    to = "n2",
+    term = 9,
+    attempt = 3,
+    offset = offset,
+    chunk = chunk,
+    checksum = base.hash(chunk, offset),
+    last = offset + #chunk == 300,
+    meta = {
+      index = 1000,
+      term = 8,
+      chain = -5,
+      system_hash = 11,
+      state_hash = -12,
+      size = 300,
+      configuration_index = 7,
+      configuration = "CONFIG",
     },
-    more
-  )
+  }, more)
 end
 
 -- name, frame, bytes: size, type, 0, covered, checksum | body
@@ -401,7 +395,7 @@ local NUMBERS = {
   seen = 74,
 }
 
--- A frame around a body, by the page in wire.h.
+-- Builds a frame around a body by hand, following the layout in wire.h.
 local function framed(type, body, covered)
   local head = string.pack("<I4BBI2", #body, type, 0, covered or 0)
   local digest = base.hash(covered and body:sub(1, covered) or body)
@@ -431,17 +425,17 @@ describe("a frame", function()
     local name, frame, golden_bytes = row[1], row[2], row[3]
 
     it(
-      "is frozen: " .. name,
+      "encodes to the golden bytes: " .. name,
       function() assert.equal(hex(unhex(golden_bytes)), hex(wire.encode(frame))) end
     )
 
-    it("comes back as it went: " .. name, function()
+    it("decodes to the original: " .. name, function()
       assert.same(frame, (wire.decode(wire.encode(frame))))
       assert.same(frame, (wire.decode(wire.encode(frame), 1000)))
       assert.same(frame, (wire.decode(wire.encode(frame, "before"):sub(7))))
     end)
 
-    it("says its size as soon as its header is there: " .. name, function()
+    it("has a known size as soon as its header has arrived: " .. name, function()
       local encoded = wire.encode(frame)
       for size, prefix in bytes.prefixes(encoded) do
         assert.equal(size < 16 and 0 or #encoded, wire.frame_size(prefix, 1 << 20))
@@ -449,7 +443,7 @@ describe("a frame", function()
       assert.equal(#encoded, wire.frame_size(encoded .. encoded, #encoded))
     end)
 
-    it("cut short anywhere, or longer, is refused: " .. name, function()
+    it("is rejected if it is truncated or has an extra byte: " .. name, function()
       local encoded = wire.encode(frame)
       for size, prefix in bytes.prefixes(encoded) do
         local decoded, code, text = wire.decode(prefix)
@@ -460,7 +454,7 @@ describe("a frame", function()
       assert.is_nil((wire.decode(encoded .. "\0")))
     end)
 
-    it("with any single bit turned is refused: " .. name, function()
+    it("is rejected if any single bit is flipped: " .. name, function()
       for bit, changed in bytes.flips(wire.encode(frame)) do
         local decoded, code, text = wire.decode(changed)
         assert.is_nil(decoded, "bit " .. bit)
@@ -470,7 +464,7 @@ describe("a frame", function()
     end)
   end
 
-  it("has the bytes that the page in wire.h says", function()
+  it("follows the layout in wire.h", function()
     for _, row in ipairs(golden) do
       local encoded = wire.encode(row[2])
       local body = encoded:sub(17)
@@ -479,7 +473,7 @@ describe("a frame", function()
     end
   end)
 
-  it("has a number and a name in one table, and knows which are Raft's", function()
+  it("type has a number and a name, and the numbers below 32 are Raft's", function()
     local found = {}
     for number = 0, 255 do
       local name, is_message = wire.type_name(number)
@@ -491,7 +485,7 @@ describe("a frame", function()
     assert.same(NUMBERS, found)
   end)
 
-  it("begins a connection with a magic that no other language begins with", function()
+  it("stream begins with a magic that differs from msgpack-RPC and TLS", function()
     assert.equal("MCN1", wire.magic)
     assert.equal("node", wire.language(wire.magic:byte()))
     assert.equal("rpc", wire.language(0x93))
@@ -503,8 +497,8 @@ describe("a frame", function()
   end)
 end)
 
-describe("a frame's limits", function()
-  it("a size beyond frame_bytes_max is refused by its header alone", function()
+describe("a frame's header", function()
+  it("is rejected if its size exceeds frame_bytes_max", function()
     local head = string.pack("<I4BBI2I8", 0xffffffff, 3, 0, 0, 0)
     local text = expect.failure("too_large", wire.frame_size(head, 16777216))
     assert.equal(
@@ -515,7 +509,7 @@ describe("a frame's limits", function()
     assert.is_nil((wire.frame_size(string.pack("<I4BBI2I8", 100, 3, 0, 0, 0), 115)))
   end)
 
-  it("an unknown type is refused by its number", function()
+  it("is rejected if its type is unknown, and the message gives the number", function()
     for _, number in ipairs { 0, 5, 7, 14, 31, 63, 75, 255 } do
       local text = expect.failure(
         "version",
@@ -527,8 +521,8 @@ describe("a frame's limits", function()
   end)
 end)
 
-describe("a body", function()
-  it("with elements that a newer writer added at its end is read as before", function()
+describe("a frame's body", function()
+  it("is accepted with additional trailing elements from a newer program", function()
     for _, row in ipairs(golden) do
       local values, behind = elements(body_of(row[2]))
       table.insert(values, base.pack { x = { 1, 2 } })
@@ -543,7 +537,7 @@ describe("a body", function()
     end
   end)
 
-  it("with an element missing is refused", function()
+  it("is rejected if an element is missing", function()
     for _, row in ipairs(golden) do
       local values = elements(body_of(row[2]))
       for count = 0, #values - 1 do
@@ -562,7 +556,7 @@ describe("a body", function()
     end
   end)
 
-  it("with an element after its array instead of within is refused", function()
+  it("is rejected if its last element is outside its array", function()
     for _, row in ipairs(golden) do
       local values, behind = elements(body_of(row[2]))
       local last = values[#values] or "\0" -- an overview_request has no elements
@@ -572,7 +566,7 @@ describe("a body", function()
     end
   end)
 
-  it("with an element of another kind is refused", function()
+  it("is rejected if an element has the wrong type", function()
     for _, row in ipairs(golden) do
       local values = elements(body_of(row[2]))
       for i = 1, #values do
@@ -588,7 +582,7 @@ describe("a body", function()
     end
   end)
 
-  it("that is not an array, or hostile, is refused without a crash", function()
+  it("is rejected if it is not an array, or announces huge sizes", function()
     for _, body in ipairs {
       "",
       "\xc0",
@@ -606,7 +600,7 @@ describe("a body", function()
     end
   end)
 
-  it("that is random, but well framed, is refused or means something", function()
+  it("of random bytes is either rejected or decoded to a valid frame", function()
     for seed = 1, 3000 do
       local random = base.random(seed, 40, 256)
       local body =
@@ -619,7 +613,7 @@ describe("a body", function()
   end)
 end)
 
-describe("fields that are out of their range", function()
+describe("the frame decoder", function()
   local function refused(frame, index, value)
     local values, behind = elements(body_of(frame))
     values[index] = base.pack(value)
@@ -630,36 +624,33 @@ describe("fields that are out of their range", function()
   end
   local hello, forward, vote = golden[2][2], golden[4][2], golden[9][2]
 
-  it(
-    "of a hello: id, incarnation 0, address, format level, Lua's release, boot_id 0",
-    function()
-      refused(hello, 1, "")
-      refused(hello, 1, "a b")
-      refused(hello, 1, ("n"):rep(65))
-      refused(hello, 1, "n\0")
-      refused(hello, 2, 0)
-      refused(hello, 4, ("a"):rep(272))
-      refused(hello, 4, "a\0:1")
-      refused(hello, 5, 1 << 32)
-      refused(hello, 6, ("5"):rep(16))
-      refused(hello, 10, 0)
-    end
-  )
+  it("rejects a hello whose fields are out of range", function()
+    refused(hello, 1, "")
+    refused(hello, 1, "a b")
+    refused(hello, 1, ("n"):rep(65))
+    refused(hello, 1, "n\0")
+    refused(hello, 2, 0)
+    refused(hello, 4, ("a"):rep(272))
+    refused(hello, 4, "a\0:1")
+    refused(hello, 5, 1 << 32)
+    refused(hello, 6, ("5"):rep(16))
+    refused(hello, 10, 0)
+  end)
 
-  it("of a forwarded request: kind, consistency, timeout", function()
+  it("rejects a forwarded request with an invalid kind, consistency or timeout", function()
     refused(forward, 2, 5)
     refused(forward, 3, 3)
     refused(forward, 6, 1 << 32)
   end)
 
-  it("of a message: from, to, a negative term", function()
+  it("rejects a Raft message with an invalid id, term or flag", function()
     refused(vote, 1, "")
     refused(vote, 2, "no id")
     refused(vote, 3, -1)
     refused(vote, 4, 1)
   end)
 
-  it("a forwarded body that is not exactly one value of bearable depth", function()
+  it("rejects a forwarded body that is not exactly one value of limited depth", function()
     local head = body_of(forward):sub(1, -9)
     for _, body in ipairs {
       "",
@@ -678,24 +669,27 @@ describe("fields that are out of their range", function()
     assert.equal("", wire.decode(framed(67, "\x92\1\0")).body)
   end)
 
-  it("a state note or an overview that is not exactly one value of bearable depth", function()
-    for _, number in ipairs { NUMBERS.state_note, NUMBERS.overview_reply } do
-      local function holding(value)
-        return framed(number, "\x91\xc4" .. string.pack("s1", value))
+  it(
+    "rejects a state note or overview that is not exactly one value of limited depth",
+    function()
+      for _, number in ipairs { NUMBERS.state_note, NUMBERS.overview_reply } do
+        local function holding(value)
+          return framed(number, "\x91\xc4" .. string.pack("s1", value))
+        end
+        for _, value in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(33) .. "\1" } do
+          expect.failure("bad_request", wire.decode(holding(value)))
+        end
+        assert.is_not_nil((wire.decode(holding "\x80")))
       end
-      for _, value in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(33) .. "\1" } do
-        expect.failure("bad_request", wire.decode(holding(value)))
-      end
-      assert.is_not_nil((wire.decode(holding "\x80")))
     end
-  end)
+  )
 
-  it("an error number of a newer peer is internal to us: outcome unknown", function()
+  it("treats an unknown error number as internal, with an unknown outcome", function()
     assert.equal(22, wire.decode(framed(67, base.pack { 1, 999 } .. "\xc0")).code)
     assert.equal(22, wire.decode(framed(65, base.pack { 999, "text" })).code)
   end)
 
-  it("bytes after what has no bytes after it", function()
+  it("rejects trailing bytes in frames that have no payload", function()
     for _, row in ipairs(golden) do
       local type = row[2].type
       local behind = {
@@ -712,7 +706,7 @@ describe("fields that are out of their range", function()
   end)
 end)
 
-describe("a snapshot's chunk", function()
+describe("a frame with a snapshot chunk", function()
   local frame = frame_of "install_snapshot, the last chunk"
   local values, chunk = elements(body_of(frame))
 
@@ -721,7 +715,7 @@ describe("a snapshot's chunk", function()
     return wire.decode(framed(9, array(changed) .. (other or chunk)))
   end
 
-  it("answers for itself, after a meta that answers for itself", function()
+  it("is rejected if the checksum of the chunk or of the metadata is wrong", function()
     assert.equal("the end\0", with({}).chunk)
     local _, code, text = with({}, "the end!")
     assert.same(
@@ -740,7 +734,7 @@ describe("a snapshot's chunk", function()
     end
   end)
 
-  it("lies within the snapshot, and says truly whether it ends it", function()
+  it("is rejected if the chunk exceeds the snapshot, or its last flag is wrong", function()
     for _, changes in ipairs {
       { [5] = base.pack(293) },
       { [5] = base.pack(1 << 62) },
@@ -760,7 +754,7 @@ describe("a snapshot's chunk", function()
     )
   end)
 
-  it("may be large", function()
+  it("can carry several megabytes", function()
     local large = install_snapshot(0, ("\xff\0z"):rep(1 << 20))
     large.meta.size = #large.chunk
     large.last = true
@@ -769,7 +763,7 @@ describe("a snapshot's chunk", function()
   end)
 end)
 
-describe("an append's entries", function()
+describe("the entries of an append frame", function()
   local frame = golden[11][2]
   local body = body_of(frame)
   local covered = base.measure(body)
@@ -785,7 +779,7 @@ describe("an append's entries", function()
     return array(values)
   end
 
-  it("are the entries' own bytes, one after the other", function()
+  it("are the encoded entries, concatenated", function()
     local expected = {}
     for i, one in ipairs(frame.entries) do
       expected[i] = formats.entry_encode(one)
@@ -794,13 +788,13 @@ describe("an append's entries", function()
     assert.equal(3, #with(counted(3), entries).entries)
   end)
 
-  it("each answer for themselves: damage names the entry", function()
+  it("each have their own checksum, so that an error names the damaged entry", function()
     local _, code, text = with(counted(3), entries:sub(1, -2) .. "\0")
     assert.equal("corrupt", code)
     assert.equal("entry 13: its checksum does not match", text)
   end)
 
-  it("of a newer program are refused as such", function()
+  it("are rejected with VERSION if they have an unknown type", function()
     local newer = entry(11)
     newer.type = 10
     local _, code, text = with(counted(1), formats.entry_encode(newer))
@@ -808,7 +802,7 @@ describe("an append's entries", function()
     assert.matches("type 10 is not known", text, 1, true)
   end)
 
-  it("must stand at the indexes that follow prev_index", function()
+  it("must have the consecutive indexes that follow prev_index", function()
     for _, wrong in ipairs {
       { entry(12) },
       { entry(10) },
@@ -824,7 +818,7 @@ describe("an append's entries", function()
     end
   end)
 
-  it("must be as many as were announced", function()
+  it("must match the announced count", function()
     local decoded, code, text = with(counted(2), entries)
     assert.is_nil(decoded)
     assert.equal("bad_request", code)
@@ -834,7 +828,7 @@ describe("an append's entries", function()
     assert.is_true(code == "bad_request" or code == "corrupt")
   end)
 
-  it("announced by the billion get no memory", function()
+  it("get no memory if the announced count cannot fit in the frame", function()
     for _, count in ipairs { 4, 1000, 0xffffffff } do
       local text, capacity =
         expect.failure("bad_request", with(counted(count), entries:sub(1, 200)))
@@ -845,7 +839,7 @@ describe("an append's entries", function()
     assert.equal(3, capacity)
   end)
 
-  it("must begin where the header says, and only an append may say so", function()
+  it("must begin at the offset in the header, which other frames must leave at 0", function()
     for _, wrong in ipairs { 0, covered - 1, covered + 1, covered + 72, #body + 1 } do
       local head = string.pack("<I4BBI2", #body, 3, 0, wrong)
       local digest = string.pack("<i8", base.hash(wrong == 0 and body or body:sub(1, wrong)))
@@ -858,7 +852,7 @@ describe("an append's entries", function()
     assert.is_nil((wire.decode(framed(2, vote, #vote))))
   end)
 
-  it("many and large come back as they went", function()
+  it("round-trip when they are many or large", function()
     local many = {}
     for i = 1, 2000 do
       many[i] = entry(10 + i, ("x"):rep(i % 97))
@@ -871,7 +865,7 @@ describe("an append's entries", function()
     assert.is_nil((wire.decode(wire.encode(large):sub(1, -2) .. "z")))
   end)
 
-  it("leave no blob behind", function()
+  it("leak no blob, whether they are decoded or rejected", function()
     for _, changed in bytes.flips(wire.encode(frame)) do
       wire.decode(changed)
     end

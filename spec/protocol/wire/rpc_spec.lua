@@ -9,7 +9,7 @@ local hex, unhex = bytes.hex, bytes.unhex
 local pack = base.pack
 
 describe("msgpack-RPC messages", function()
-  it("are the bytes of the specification", function()
+  it("are encoded as the specification says", function()
     assert.equal(
       "9400ccc8a3707574" .. "9201a178",
       hex(wire.rpc_request(200, "put", pack { 1, "x" }))
@@ -60,7 +60,7 @@ describe("msgpack-RPC messages", function()
     .. wire.rpc_error(8, failure.error)
   local all = { request, notification, result, failure }
 
-  it("are found in a stream, in pieces of any size", function()
+  it("are parsed from a stream in pieces of any size", function()
     for step = 1, #stream do
       local found, left = wire.rpc_parse(stream, step)
       assert.same(all, found)
@@ -68,7 +68,7 @@ describe("msgpack-RPC messages", function()
     end
   end)
 
-  it("are waited for until they are whole", function()
+  it("are not returned until they are complete", function()
     for size, prefix in bytes.prefixes(stream) do
       local found, left = wire.rpc_parse(prefix, 1)
       assert.is_true(#found < 4)
@@ -79,27 +79,24 @@ describe("msgpack-RPC messages", function()
   end)
 
   it(
-    "may be written by anyone: longer forms of numbers, a method as bin",
+    "are accepted with non-canonical numbers, or a method encoded as bin",
     function()
-      assert.same(
+      assert.same({
         {
-          {
-            type = "request",
-            id = 5,
-            method = "put",
-            params = "\xdc\x00\x01\xc0",
-            error = "",
-            result = "",
-          },
+          type = "request",
+          id = 5,
+          method = "put",
+          params = "\xdc\x00\x01\xc0",
+          error = "",
+          result = "",
         },
-        (wire.rpc_parse(unhex "94 cc00 ce00000005 c403707574 dc0001c0", 100))
-      )
+      }, (wire.rpc_parse(unhex "94 cc00 ce00000005 c403707574 dc0001c0", 100)))
     end
   )
 end)
 
-describe("what is not msgpack-RPC", function()
-  -- what, bytes, what the log says, the code
+describe("the msgpack-RPC parser", function()
+  -- Each row has a description, the bytes, and a part of the logged message.
   local strangers = {
     { "an HTTP request", "GET / HTTP/1.1\r\n", "0x47 does not begin a msgpack-RPC message" },
     { "a map", pack { a = 1 }, "0x81 does not begin" },
@@ -119,7 +116,7 @@ describe("what is not msgpack-RPC", function()
     { "0xc1", "\x94\x00\x01\xc1", "no value begins with 0xc1" },
   }
   for _, row in ipairs(strangers) do
-    it("is refused with a text for the log: " .. row[1], function()
+    it("rejects, with a message for the log: " .. row[1], function()
       for _, step in ipairs { 1, 1000 } do
         local text, before = expect.failure(
           "bad_request",
@@ -131,7 +128,7 @@ describe("what is not msgpack-RPC", function()
     end)
   end
 
-  it("a bomb is refused when it is announced, not when it has arrived", function()
+  it("rejects an oversized message when it is announced, before it arrives", function()
     for _, bomb in ipairs {
       "\x94\x00\x01\xdb\xff\xff\xff\xff",
       "\x94\x00\x01\xa1m\xdd\xff\xff\xff\xff",
@@ -143,13 +140,13 @@ describe("what is not msgpack-RPC", function()
     end
   end)
 
-  it("values nested as deep as ours may be are let through, deeper ones are not", function()
+  it("accepts values up to the maximum depth, and rejects deeper ones", function()
     local function deep(depth) return "\x94\x00\x01\xa1m\x91" .. ("\x91"):rep(depth) .. "\x01" end
     assert.equal(1, #wire.rpc_parse(deep(24), 1))
     expect.failure("too_large", wire.rpc_parse(deep(25), 1))
   end)
 
-  it("random bytes after a good beginning never do harm", function()
+  it("survives random bytes after a valid beginning", function()
     for seed = 1, 2000 do
       local random = base.random(seed, 60, 256)
       local stream =
@@ -162,7 +159,7 @@ describe("what is not msgpack-RPC", function()
     end
   end)
 
-  it("a turned bit anywhere is read or refused, never run past", function()
+  it("never reads past the input when any bit is flipped", function()
     local stream = wire.rpc_request(200, "put", pack { "key", { a = { 1, 2.5, "\xff" } } })
     for _, changed in bytes.flips(stream) do
       local found, left = wire.rpc_parse(changed, 3)
@@ -171,10 +168,10 @@ describe("what is not msgpack-RPC", function()
   end)
 end)
 
-describe("a long message in small pieces", function()
+describe("a long msgpack-RPC message in small pieces", function()
   -- 300 000 elements one byte at a time: walked from the start each time this would be 45 billion
   -- steps.
-  it("is walked once", function()
+  it("is scanned in linear time", function()
     local big =
       wire.rpc_request(1, "m", "\xdd" .. string.pack(">I4", 300000) .. ("\1"):rep(300000))
     local found = wire.rpc_parse(big, 1)
