@@ -1,4 +1,5 @@
-/* Calls that wait for the end of the turn, and the limit on repeated log lines. See net.h. */
+/* Calls that are deferred to the end of the event loop iteration, and the rate limit on repeated
+ * log lines. See net.h. */
 #include "net/internal.h"
 
 #include "base/hash.h"

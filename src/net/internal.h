@@ -7,10 +7,10 @@
 #define NET_NAME_MAX     64
 #define NET_SCRATCH_SIZE (256 * 1024)
 
-/* How long turns take, in microseconds of the loop's clock. */
+/* The duration of event loop iterations, in microseconds of the loop's clock. */
 struct net_turn_times {
-    uint64_t end_us, slept_us; /* the end of the last turn, and the total time slept until then */
-    uint64_t window_us;        /* when the current window began */
+    uint64_t end_us, slept_us;      /* the end of the last iteration; total sleep until then */
+    uint64_t window_us;             /* when the current window began */
     uint64_t longest_us, before_us; /* in this window and the previous one */
 };
 
@@ -20,7 +20,7 @@ struct net {
     uv_prepare_t prepare;
     uv_idle_t idle;
     uv_async_t async;
-    /* streams with something to flush, in the order in which they got it */
+    /* The streams that have output to flush, in the order in which they got it. */
     TAILQ_HEAD(, net_stream) dirty;
     TAILQ_HEAD(, net_stream) finishing; /* oldest first */
     TAILQ_HEAD(, deferred) deferred;
@@ -28,7 +28,7 @@ struct net {
     struct net_turn_times turn_times;
     size_t held_bytes;               /* see net_held_bytes */
     LIST_HEAD(, net_stream) holders; /* the clients' streams that hold more than a few bytes */
-    /* its owner may have appended output since it was counted; null: none */
+    /* The stream whose owner may have appended output since its memory was counted, or null. */
     struct net_stream *appending;
     bool again;          /* net_request_turn */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
@@ -75,8 +75,8 @@ struct net_stream {
 
     struct tls *tls; /* null: not encrypted */
     bool tls_failed;
-    struct buffer plain;  /* gathered in this turn, to be encrypted into `output` */
-    struct buffer output; /* gathered in this turn */
+    struct buffer plain;  /* collected in this iteration, to be encrypted into `output` */
+    struct buffer output; /* collected in this iteration */
     struct buffer flight; /* output that the system could not take at once */
     size_t flight_start;  /* bytes at the start of `flight` that the system has taken already */
     bool writing;         /* `flight` is being written */
@@ -99,11 +99,12 @@ struct net_stream {
 };
 
 struct net_stream *stream_new(struct net *net);
-/* Once connected or accepted: names the stream, sets options, starts reading. */
+/* Names a stream that has connected or was accepted, sets its options, and starts reading. Returns
+ * 0 or a libuv error. */
 int stream_begin(struct net_stream *stream);
 void streams_flush(struct net *net);                    /* writes the output of all streams */
 int stream_descriptor(const struct net_stream *stream); /* returns -1 once the stream is closed */
-/* closes the stream, and tells its owner */
+/* Closes the stream, and calls its owner's `closed` event. */
 void stream_fail(struct net_stream *stream, const char *why);
 
 /* Moves the next part of the backlog, which must not be empty, to `out`. */
@@ -114,15 +115,15 @@ void backlog_clear(struct net_stream *stream);
 size_t backlog_share(const struct net_stream *stream);
 
 void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
-void usage_moved(struct net_stream *stream, size_t bytes); /* so many bytes were sent or received */
+void usage_moved(struct net_stream *stream, size_t bytes); /* records bytes sent or received */
 void usage_restart_stall(struct net_stream *stream);       /* the stream has made progress */
 
 /* Writes the "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);
-/* Parses a numeric host without the resolver's thread. false: the host is a name. */
+/* Parses a numeric host without the resolver's thread. Returns false if the host is a name. */
 bool net_address_numeric(const char *host, uint16_t port, struct sockaddr_storage *address);
 
-/* Asks the resolver; without `resolved` it blocks. */
+/* Resolves a name. Blocks if `resolved` is null. Returns 0 or a libuv error. */
 int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved,
                 const char *host, uint16_t port);
 

@@ -92,7 +92,7 @@ enum error_code net_listen(struct net *net, const char *host, uint16_t port, net
     struct net_addresses addresses = {.count = 1};
     if (!net_address_numeric(host, port, &addresses.items[0])) {
         uv_getaddrinfo_t request;
-        /* blocks, which is harmless at the start */
+        /* This blocks, which is harmless at startup. */
         int failure = net_resolve(net, &request, NULL, host, port);
         if (failure != 0)
             return error_set(error, ERROR_UNAVAILABLE,

@@ -30,7 +30,8 @@ struct connection {
     size_t failures;
     struct mp_scan scan;
     struct slot *slots; /* a request's id is its slot's number */
-    /* the oldest in flight, if answers come in order; start of the search for a free slot */
+    /* `first` is the oldest slot in flight, if responses come in order. The search for a free slot
+     * starts at `next`. */
     size_t first, next;
     uint32_t serial; /* requests sent on this stream */
     size_t in_flight;
@@ -47,7 +48,7 @@ struct load {
     struct random random;
     size_t key_end[LOAD_OPERATIONS]; /* the offset after the key's digits in each request */
     struct connection *connections;
-    /* the limit on requests in flight per connection: in this phase, and in any */
+    /* The limit on requests in flight per connection: `depth` in this phase, and `slots` in any. */
     size_t depth, slots;
     size_t in_flight;
     uint64_t fill_next;   /* the next key to write in FILL */
@@ -95,7 +96,7 @@ static void count_error(struct load_state *state, const char *code)
     state->errors[i].count++;
 }
 
-/* A request has ended. `failure` is null on success. */
+/* Counts a request that has ended. `failure` is null on success. */
 static void count(struct load *load, const struct slot *slot, const char *failure, uint64_t now_ns)
 {
     struct load_state *state = load->state;
@@ -119,7 +120,7 @@ static void count(struct load *load, const struct slot *slot, const char *failur
 
 /* ---- requests ---- */
 
-/* false: there is nothing to send now. */
+/* Chooses the next request. Returns false if there is nothing to send now. */
 static bool next_request(struct load *load, enum load_operation *operation, uint32_t *key)
 {
     const struct load_options *options = &load->options;
@@ -212,7 +213,7 @@ static void continue_job(struct connection *connection, struct slot *slot, struc
     if (slot->step == ACK) job->receipt(answer, out);
 }
 
-/* false: the answer matches no request. */
+/* Handles a response. Returns false if it matches no request. */
 static bool take_answer(struct connection *connection, struct load_answer *answer,
                         struct slice bytes, uint64_t now_ns)
 {

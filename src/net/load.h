@@ -1,11 +1,12 @@
 /*
  * A load generator for benchmarks: each of many connections keeps some requests in flight, and
- * sends the next one after each answer. A request that failed is sent again a moment later, so that
- * a cluster without a leader is not flooded; a connection that is lost goes to the next server.
+ * sends the next request after each response. A request that failed is sent again a moment later,
+ * so that a cluster without a leader is not flooded; a connection that is lost goes to the next
+ * server.
  *
- * The load shares the machine with what it measures, so it is cheap: one thread, and no allocation
- * per request. Requests are bytes in which only a key and an id change; the protocol's `scan` finds
- * the answers.
+ * The load shares the machine with what it measures, so it must be cheap: it uses one thread, and
+ * does not allocate per request. Requests are bytes in which only a key and an id change; the
+ * protocol's `scan` finds the answers.
  */
 #ifndef MOONCLAVE_NET_LOAD_H
 #define MOONCLAVE_NET_LOAD_H
@@ -38,8 +39,8 @@ struct load_protocol {
     /* Numbers a request. `id` is used again after its answer; `serial` counts the connection's
      * requests from 0. May be null. */
     void (*stamp)(uint8_t *request, uint32_t id, uint32_t serial);
-    /* The answer at the start of `bytes`: its size, 0 where more bytes are needed, -1 where it is
-     * not an answer. `scan` is the connection's own. */
+    /* Parses the response at the start of `bytes`. Returns its size, 0 if more bytes are needed, or
+     * -1 if it is malformed. `scan` is the connection's parser state. */
     ptrdiff_t (*scan)(struct mp_scan *scan, struct slice bytes, struct load_answer *answer);
 };
 
@@ -56,7 +57,7 @@ struct load_job {
     void (*receipt)(struct slice answer, struct buffer *out);
 };
 
-/* Everything it points to must outlive the load. */
+/* Everything that the options point to must outlive the load. */
 struct load_options {
     const struct load_protocol *protocol;
     const struct load_server *servers; /* the connections are spread over them */
@@ -97,7 +98,7 @@ struct load_state {
         uint64_t count;
     } errors[LOAD_ERRORS_MAX];
     size_t error_count;
-    /* fatal: no server accepts connections; a server does not speak the protocol */
+    /* Fatal errors: no server accepts connections, or a server does not speak the protocol. */
     bool refused, wrong_protocol;
     size_t server;          /* the server that caused either */
     char why[LOAD_WHY_MAX]; /* the last failure while connecting or filling */
@@ -105,14 +106,16 @@ struct load_state {
 
 struct load;
 
-/* `state`, all zero, is kept up to date until load_close. */
+/* Makes a load, which the caller frees with load_close. `state` must be zeroed, and is kept up to
+ * date until then. */
 struct load *load_new(const struct load_options *options, struct load_state *state);
-/* Runs a phase for at most the given time. true: the phase is over, or the load cannot continue. */
+/* Runs a phase for at most the given time. Returns true if the phase is over, or the load cannot
+ * continue. */
 bool load_run(struct load *load, enum load_phase phase, uint64_t ms);
-/* Requests still in flight count as errors. */
+/* Frees the load. Requests that are still in flight count as errors. */
 void load_close(struct load *load);
 
-/* The latency at quantile `part`; 0.5 is the median. */
+/* Returns the latency in nanoseconds at quantile `part`, where 0.5 is the median. */
 uint64_t load_quantile_ns(const struct load_stats *figures, double part);
 
 #endif

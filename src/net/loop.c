@@ -1,6 +1,7 @@
 /*
- * The end of a turn. libuv runs timers before the prepare handles, and these right before it sleeps
- * in poll: at that moment all input has been handled, and nothing has slept since.
+ * The end of an event loop iteration, and helpers for clocks and addresses. The iteration ends in a
+ * prepare handle, which libuv runs after the timers and right before it sleeps in poll. At that
+ * moment all input has been handled, and the loop has not slept since.
  */
 #include "net/internal.h"
 
@@ -13,7 +14,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
-#define WINDOW_US UINT64_C(10000000) /* the longest turn is reported for one or two of these */
+#define WINDOW_US UINT64_C(10000000) /* the longest iteration is reported for 1 or 2 windows */
 
 static void woken(uv_async_t *async)
 {
@@ -26,7 +27,7 @@ static void keep_awake(uv_idle_t *idle)
     (void)idle;
 }
 
-/* Records how long this turn took, not counting sleep. */
+/* Records how long this iteration took, not counting sleep. */
 static void measure(struct net *net)
 {
     struct net_turn_times *times = &net->turn_times;
@@ -70,7 +71,7 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     TAILQ_INIT(&net->deferred);
     TAILQ_INIT(&net->finishing);
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
-    /* costs a system call before each sleep */
+    /* Measuring the idle time costs a system call before each sleep. */
     if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME);
     uv_prepare_init(loop, &net->prepare);
     uv_idle_init(loop, &net->idle);
@@ -88,7 +89,7 @@ void net_close(struct net *net)
     uv_close((uv_handle_t *)&net->async, NULL);
 }
 
-/* Streams that finish may still have output, which is flushed here: the prepare handle is
+/* Finishing streams may still have output. It is flushed here, because the prepare handle is
  * closed. */
 void net_drain(struct net *net)
 {

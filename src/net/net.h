@@ -1,13 +1,14 @@
 /*
- * Sockets on one libuv loop: streams that collect their output and send it once per turn,
- * listeners, and outgoing connections that reconnect by themselves.
+ * Sockets on one libuv loop: streams that collect their output and send it once per event loop
+ * iteration, listeners, and outgoing connections that reconnect by themselves.
  *
- * In a turn of the loop, all sockets with input are read, timers run, then `turn` is called once,
- * then every stream with output makes one write call. So many small messages to one peer become one
- * packet, and nothing waits longer than the turn: there is no timer.
+ * In one iteration of the event loop, all sockets with input are read, timers run, the
+ * `iteration_end` hook is called once, and then every stream with output makes one write call. Many
+ * small messages to one peer therefore become one packet, without a timer and without waiting
+ * beyond the end of the iteration.
  *
- * Bytes come in and go out in one function each (stream.c: stream_received, streams_flush), where
- * TLS is, too.
+ * All input passes through stream_received and all output through streams_flush (stream.c). TLS is
+ * applied in these two functions.
  *
  * A stream belongs to the code that received it, until net_stream_close or its `closed` event,
  * whichever comes first; its memory is freed later. Only net_wake may be called from other threads.
@@ -34,12 +35,12 @@ struct net_peer;
 
 struct net_hooks {
     void *context;
-    /* The end of each turn, before the streams are flushed. true: call again at once, without
-     * sleeping. */
+    /* Called at the end of each iteration, before the streams are flushed. If it returns true, the
+     * next iteration follows without sleeping. */
     bool (*turn)(void *context);
-    /* net_wake was called, once or many times, by any thread. May be null. */
+    /* Called after any thread has called net_wake, once or many times. May be null. */
     void (*woken)(void *context);
-    bool lean; /* for a load generator: how long turns take is not measured */
+    bool lean; /* do not measure the duration of iterations (for the load generator) */
 };
 
 struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks);
@@ -51,16 +52,17 @@ void net_close(struct net *net);
 void net_drain(struct net *net);
 void net_free(struct net *net);
 
-/* How many files and sockets this process may open. Raises the soft limit to the hard one. */
+/* Raises the soft limit on open files to the hard limit, and returns how many files and sockets
+ * this process may open. */
 size_t net_descriptors(void);
 void net_free_data(uv_handle_t *handle);     /* for uv_close: frees the memory at handle->data */
 void net_wake(void *net);                    /* any thread may call it, to have `woken` called */
-void net_request_turn(struct net *net);      /* the next turn follows without sleeping */
-uint64_t net_now_us(void);                   /* monotonic, always fresh */
+void net_request_turn(struct net *net);      /* the next iteration follows without sleeping */
+uint64_t net_now_us(void);                   /* reads the monotonic clock */
 uint64_t net_wall_ms(void);                  /* since 1970, never 0 */
-uint64_t net_turn_ms(const struct net *net); /* monotonic, as of the start of this turn: cheap */
+uint64_t net_turn_ms(const struct net *net); /* monotonic, cached for this iteration */
 
-/* A call that waits for the end of the turn. It is embedded in its owner. */
+/* A call that is deferred to the end of the iteration. The struct is embedded in its owner. */
 struct deferred {
     TAILQ_ENTRY(deferred) link;
     void (*run)(void *context);
@@ -68,33 +70,33 @@ struct deferred {
     bool listed;
 };
 
-/* does nothing if the call is listed already */
+/* Schedules the call. Does nothing if it is already scheduled. */
 void net_defer(struct net *net, struct deferred *deferred);
-/* call it before the owner is freed */
+/* Unschedules the call. This must happen before its owner is freed. */
 void net_cancel_deferred(struct net *net, struct deferred *deferred);
 bool net_has_deferred(const struct net *net);
-/* For the `turn` hook. Runs the calls that are listed now, but not those that they add. False:
- * there were none. */
+/* Runs the calls that are scheduled now, but not the calls that those schedule. Returns false if
+ * there were none. Call it from the `iteration_end` hook. */
 bool net_run_deferred(struct net *net);
 
-/* Limits a log line that any client can trigger. Initially zero. */
+/* Rate-limits a log line that any client can trigger. Zero-initialise it. */
 struct log_gate {
     uint64_t next_ms;
     unsigned held_back;
     uint64_t last_hash, last_ms; /* of the last text that was written */
 };
 
-/* May the line be written now? Allows one a second. If `text` is not null, the same text is allowed
- * once a minute, unless another one came in between. */
+/* Returns true if the line may be written now, which is at most once a second. If `text` is not
+ * null, the same text is allowed once a minute, unless another one came in between. */
 bool net_may_log(const struct net *net, struct log_gate *gate, const char *text);
 
 /* Counters since the start. */
 struct net_counters {
-    uint64_t turns;       /* ends of turns */
-    uint64_t turn_us_max; /* the longest of the last ten to twenty seconds, without its sleep */
+    uint64_t turns;       /* event loop iterations */
+    uint64_t turn_us_max; /* the longest iteration of the last 10 to 20 seconds, without sleep */
     uint64_t reads, read_bytes;   /* read events that brought bytes */
     uint64_t writes, write_bytes; /* write calls */
-    uint64_t writes_per_turn_max; /* the most write calls that one stream made within one turn */
+    uint64_t writes_per_turn_max; /* the most write calls that one stream made in one iteration */
     uint64_t streams;             /* open now */
     uint64_t accepts_failed;      /* mostly for lack of descriptors */
 };
@@ -106,18 +108,19 @@ struct net_stream_events {
     /* Bytes have arrived. Read them with net_stream_input; remove complete messages with
      * net_stream_consume. */
     void (*received)(void *context);
-    /* The other side will send no more, but may still listen. Null: the stream is closed, as if by
-     * `closed`. */
+    /* The other side will send no more, but may still receive. If this is null, the stream is
+     * closed and `closed` is called instead. */
     void (*ended)(void *context);
-    /* Everything queued has gone to the system: once after each net_stream_want_drained. May be
-     * null. */
+    /* All queued output has been passed to the kernel. Called once after each
+     * net_stream_want_drained. May be null. */
     void (*drained)(void *context);
     /* The connection broke. The stream no longer belongs to the owner. Never called after
      * net_stream_close. */
     void (*closed)(void *context, const char *why);
 };
 
-/* takes one end of a socket pair; bind it now */
+/* Makes a stream of one end of a socket pair, and takes ownership of the descriptor. The caller
+ * must call net_stream_bind before the loop continues. */
 struct net_stream *net_stream_open(struct net *net, int socket);
 void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events,
                      void *context);
@@ -125,43 +128,45 @@ void net_stream_bind(struct net_stream *stream, const struct net_stream_events *
 /* Switches the stream to TLS, including input that is not yet consumed. Takes ownership of `tls`.
  * If the other side fails to authenticate, `closed` says why. */
 void net_stream_secure(struct net_stream *stream, struct tls *tls);
-/* The credential that the other side authenticated with; null: none. */
+/* Returns the credential that the other side authenticated with, or null. */
 const struct credential *net_stream_credential(const struct net_stream *stream);
-/* TLS has failed: the other side has a different secret, or speaks a different protocol. */
+/* Returns true if TLS has failed, because the other side has a different secret, or speaks a
+ * different protocol. */
 bool net_stream_tls_failed(const struct net_stream *stream);
 
-/* Unconsumed input; valid until it is consumed or the loop continues. */
+/* Returns the unconsumed input, which is valid until it is consumed or the loop continues. */
 struct slice net_stream_input(const struct net_stream *stream);
 void net_stream_consume(struct net_stream *stream, size_t size);
 /* Stops reading, which slows the sender down. */
 void net_stream_pause(struct net_stream *stream);
-/* Both are idempotent. Resuming does not call `received` for input that has already arrived. */
+/* Resumes reading. Pausing and resuming are idempotent. Resuming does not call `received` for input
+ * that has already arrived. */
 void net_stream_resume(struct net_stream *stream);
 
-/* Returns the buffer to append output to. It is sent at the end of the turn. Do not keep the
+/* Returns the buffer to append output to. It is sent at the end of the iteration. Do not keep the
  * pointer. */
 struct buffer *net_stream_output(struct net_stream *stream);
 void net_stream_want_drained(struct net_stream *stream);   /* asks for one `drained` event */
-size_t net_stream_queued(const struct net_stream *stream); /* bytes not yet given to the system */
+size_t net_stream_queued(const struct net_stream *stream); /* bytes not yet passed to the kernel */
 /* Returns the net_turn_ms at which bytes were last sent or received. */
 uint64_t net_stream_active_ms(const struct net_stream *stream);
 /* Returns the address of the other side, such as "127.0.0.1:41234". */
 const char *net_stream_name(const struct net_stream *stream);
 
-/* Has the other side closed both directions? Detectable on a unix socket; over TCP only after a
- * reset. For streams that are `ended`. Makes a system call. */
+/* Returns true if the other side of an `ended` stream has closed both directions. This is
+ * detectable on a unix socket, but over TCP only after a reset. Makes a system call. */
 bool net_stream_hung_up(const struct net_stream *stream);
 
-/* Data that the other side does not acknowledge for this long breaks the stream, instead of waiting
- * for the system's many minutes: after a healed partition a new connection is faster than an old
- * one's retransmissions. */
+/* Makes the stream fail if the other side does not acknowledge data for `ms`, instead of after the
+ * kernel's default of many minutes. After a partition has healed, a new connection is faster than
+ * the retransmissions of an old one. */
 void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms);
 
 /* Closes at once and drops unsent output; null is allowed. */
 void net_stream_close(struct net_stream *stream);
 /* Sends what is queued, then closes. The owner gets no more events. */
 void net_stream_finish(struct net_stream *stream);
-/* closes the stream that has been finishing for the longest time, if any */
+/* Closes the stream that has been finishing for the longest time, if there is one. */
 void net_shed(struct net *net);
 
 /* ---- output that many streams share ---- */
@@ -214,8 +219,9 @@ size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max);
 /* The callee owns the stream and must bind it now. */
 typedef void (*net_accept)(void *context, struct net_stream *stream);
 
-/* If `host` is a name, listens on all its addresses that this machine has. UNAVAILABLE with a text
- * (in use, not local, no such host). */
+/* Listens on a TCP port. If `host` is a name, listens on all its addresses that this machine has.
+ * Returns UNAVAILABLE, with a message, if the port is in use, the address is not local or the name
+ * is unknown. */
 enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept,
                            void *context, struct net_listener **listener, struct error *error);
 /* Listens on a unix socket at `path`, which only its owner may use (mode 0600). Replaces an
@@ -241,19 +247,20 @@ struct net_peer_events {
     void (*refused)(void *context);
 };
 
-/* Keeps trying, with exponential backoff and jitter; the name is resolved again at every attempt,
- * and each of its addresses tried. */
+/* Begins to connect to a peer, and keeps trying with exponential backoff and jitter. Every attempt
+ * resolves the name again and tries each of its addresses. Free the result with net_peer_close. */
 struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, uint64_t seed,
                               const struct net_peer_events *events, void *context);
-/* The stream is gone: reconnects, with growing backoff. */
+/* Reports that the stream is gone, and reconnects with growing backoff. */
 void net_peer_lost(struct net_peer *peer);
-/* The connection worked: resets the backoff, and the next attempt starts with this address. */
+/* Reports that the connection works. This resets the backoff, and the next attempt starts with this
+ * address. */
 void net_peer_confirm(struct net_peer *peer);
-/* The peer is known to be up: tries now instead of after the backoff. */
+/* Tries to connect now instead of after the backoff. Call it when the peer is known to be up. */
 void net_peer_retry_now(struct net_peer *peer);
-/* The peer has opened a connection from `ip`. If the peer is known by a name, `ip` is tried after
- * the addresses of the name, until an attempt fails: a resolver may remember an old address for
- * long. Other texts than IPs are ignored. */
+/* Reports that the peer has opened a connection from `ip`. If the peer is known by a name, `ip` is
+ * tried after the addresses of the name, until an attempt fails, because a resolver may cache an
+ * old address for a long time. Does nothing if `ip` is not an IP address. */
 void net_peer_seen(struct net_peer *peer, const char *ip);
 /* Stops connecting, and frees the peer; null is allowed. A connected stream stays with its
  * owner. */

@@ -1,18 +1,18 @@
 /*
- * Outgoing connections that reconnect: resolve, connect, give the stream to the owner; when it is
- * lost, wait and begin again.
+ * Outgoing connections that reconnect. A peer resolves its name, connects, and gives the stream to
+ * its owner. When the stream is lost, the peer waits and begins again.
  *
- * The wait doubles from 20 ms to 1 s and is shortened by a random part of its half, so that nodes
- * that lost each other at the same time do not reconnect at the same time. An address that does not
- * answer within 2 s is given up; the system would wait for minutes. After a connection that has
- * worked for a while, the first attempt is made at once: a refusal tells the owner that the process
- * has ended.
+ * The wait doubles from 20 ms to 1 s and is shortened by a random amount of up to half, so that
+ * nodes that lost each other at the same time do not reconnect at the same time. An address that
+ * does not answer within 2 s is given up; the system would wait for minutes. After a connection
+ * that has worked for a while, the first attempt is made at once, because a refused connection
+ * tells the owner that the process has ended.
  *
  * A name may have several addresses, some of them dead (::1 and 127.0.0.1, an old line in the hosts
  * file). They are tried in the resolver's order, the next one after a quarter of a second (RFC 8305
  * §5) or as soon as the last one has failed; the first to connect is used. The next attempt begins
  * with the address that worked or, if that was not a node, with the one after it. The address from
- * which the peer has connected is one more.
+ * which the peer has connected to this node is tried as well (net_peer_seen).
  */
 #include "net/internal.h"
 
@@ -33,16 +33,17 @@ enum peer_state { PEER_WAITING, PEER_RESOLVING, PEER_CONNECTING, PEER_UP, PEER_C
 
 struct net_peer {
     struct net *net;
-    /* waiting: the backoff; connecting: the next address, or the end; up: until net_peer_confirm */
+    /* While waiting, the backoff. While connecting, the delay before the next address or the
+     * timeout. While up, the time limit for net_peer_confirm. */
     uv_timer_t timer;
     uv_getaddrinfo_t resolving;
-    bool resolver_busy; /* its callback is still to come: the memory must stay */
+    bool resolver_busy; /* its callback is pending, so the peer must not be freed */
     bool timer_closed;
     bool confirmed;                 /* net_peer_confirm was called for the current connection */
     uint64_t up_ms;                 /* when that connection was made */
     bool refused;                   /* an address has refused the current attempt */
     struct net_addresses addresses; /* of the current attempt */
-    /* one for each address while it is tried, else null */
+    /* The stream of each address that is being tried, or null. */
     struct net_stream *streams[NET_ADDRESSES_MAX];
     size_t tried;                 /* addresses tried so far, starting at `first` */
     size_t first;                 /* where the next attempt begins */
@@ -140,7 +141,7 @@ static bool is_connecting(const struct net_peer *peer)
     return false;
 }
 
-/* Connects to the next address. `status`: why the last one could not be reached. */
+/* Connects to the next address. `status` says why the previous address could not be reached. */
 static void connect_next(struct net_peer *peer, int status)
 {
     const struct net_addresses *addresses = &peer->addresses;
@@ -277,7 +278,7 @@ void net_peer_seen(struct net_peer *peer, const char *ip)
     if (!net_address_numeric(ip, peer->port, &source)) return;
     peer->seen = source;
     if (peer->state != PEER_CONNECTING || !add_seen(peer)) return;
-    /* an old address may never answer, so the attempt begins again, with the new one */
+    /* An old address may never answer, so the attempt begins again with the new address. */
     close_streams(peer);
     peer->first = peer->addresses.count - 1;
     peer->tried = 0;

@@ -1,9 +1,9 @@
 /*
- * Output that many streams send, but that exists once. See net.h.
+ * Output that many streams send, but that is stored only once. See net.h.
  *
- * A stream's backlog is what follows its output buffer: pieces of shared bytes, each with the
- * stream's own bytes that come after it. The stream copies a small part of the first piece whenever
- * it has sent all else, so the same code serves streams with and without TLS.
+ * A stream's backlog is the data that follows its output buffer: pieces of shared bytes, each with
+ * the stream's own bytes that come after it. The stream copies a small part of the first piece
+ * whenever it has sent everything before it, so the same code serves streams with and without TLS.
  */
 #include "net/internal.h"
 

@@ -1,11 +1,13 @@
 /*
- * Streams: bytes in, bytes out, one write call per turn.
+ * Streams: buffered input and output on a socket, with one write call per event loop iteration.
  *
- * In: a stream without unread input reads into the scratch memory of the loop and shows its owner
- * that memory; only what the owner leaves is copied to `rest`. So idle connections hold no input
- * memory, and complete messages are never copied. Out: owners append to `output`, which
- * streams_flush writes at the end of the turn. What the system does not take moves to `flight`,
- * which libuv sends when it can; meanwhile `output` collects again.
+ * A stream without unconsumed input reads into the loop's scratch memory, and shows that memory to
+ * its owner. Only the bytes that the owner does not consume are copied to `rest`. Idle connections
+ * therefore hold no input memory, and complete messages are never copied.
+ *
+ * Owners append to `output`, which streams_flush writes at the end of the iteration. If the kernel
+ * does not accept all of it, the buffer becomes `flight`, which libuv sends when it can. Meanwhile
+ * `output` collects new data.
  */
 #include "net/internal.h"
 
@@ -145,7 +147,7 @@ void net_stream_finish(struct net_stream *stream)
 /*
  * Closing a socket with unread input makes the system send a reset, which can overtake the last
  * answer: a client that is still sending a request that is too large would never read why it was
- * refused. So the stream says that it sends no more, and reads on for a moment.
+ * rejected. So the stream shuts down its sending side, and keeps reading for a moment.
  */
 static void all_sent(struct net_stream *stream)
 {
@@ -174,7 +176,7 @@ static void trim(const struct net_stream *stream, struct buffer *buffer)
         buffer_clear(buffer);
 }
 
-/* ---- in ---- */
+/* ---- input ---- */
 
 struct slice net_stream_input(const struct net_stream *stream)
 {
@@ -238,7 +240,7 @@ static void alloc_input(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
     }
 }
 
-/* Copies what the owner left in the scratch memory. */
+/* Copies the input that the owner left in the scratch memory. */
 static void keep_rest(struct net_stream *stream)
 {
     struct slice left = stream->fresh;
@@ -259,8 +261,8 @@ static void fail_tls(struct net_stream *stream, const char *why)
     events->closed(context, why);
 }
 
-/* Decrypts into the loop's buffer, or appends to the stream's unconsumed input. true: there is new
- * input. */
+/* Decrypts into the loop's buffer, or appends to the stream's unconsumed input. Returns true if
+ * there is new input. */
 static bool decrypt(struct net_stream *stream, struct slice received)
 {
     struct net *net = stream->net;
@@ -338,7 +340,7 @@ bool net_stream_hung_up(const struct net_stream *stream)
     return poll(&check, 1, 0) == 1 && (check.revents & (POLLHUP | POLLERR | POLLNVAL)) != 0;
 }
 
-/* ---- beginning ---- */
+/* ---- opening a stream ---- */
 
 struct net_stream *stream_new(struct net *net)
 {
@@ -382,7 +384,7 @@ void net_stream_bind(struct net_stream *stream, const struct net_stream_events *
     stream->context = context;
 }
 
-/* ---- out ---- */
+/* ---- output ---- */
 
 struct buffer *net_stream_output(struct net_stream *stream)
 {
@@ -446,7 +448,7 @@ static void written(uv_write_t *write, int status)
     trim(stream, &stream->flight);
     usage_count(stream);
     if (net_stream_queued(stream) > 0 || stream->finishing)
-        net_stream_output(stream); /* sends the rest at the end of this turn */
+        net_stream_output(stream); /* sends the rest at the end of this iteration */
     else
         notify_drained(stream);
 }
