@@ -15,7 +15,7 @@ void net_defer(struct net *net, struct deferred *deferred)
     if (deferred->listed) return;
     deferred->listed = true;
     TAILQ_INSERT_TAIL(&net->deferred, deferred, link);
-    net_request_turn(net);
+    net_request_iteration(net);
 }
 
 void net_cancel_deferred(struct net *net, struct deferred *deferred)
@@ -45,7 +45,7 @@ bool net_run_deferred(struct net *net)
 
 bool net_may_log(const struct net *net, struct log_gate *gate, const char *text)
 {
-    uint64_t now = net_turn_ms(net), hash = text != NULL ? hash_bytes(text, strlen(text)) : 0;
+    uint64_t now = net_loop_ms(net), hash = text != NULL ? hash_bytes(text, strlen(text)) : 0;
     if (text != NULL && gate->last_hash == hash && now < gate->last_ms + LOG_AGAIN_MS) return false;
     if (now < gate->next_ms) {
         gate->held_back++;

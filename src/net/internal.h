@@ -8,7 +8,7 @@
 #define NET_SCRATCH_SIZE (256 * 1024)
 
 /* The duration of event loop iterations, in microseconds of the loop's clock. */
-struct net_turn_times {
+struct net_iteration_times {
     uint64_t end_us, slept_us;      /* the end of the last iteration; total sleep until then */
     uint64_t window_us;             /* when the current window began */
     uint64_t longest_us, before_us; /* in this window and the previous one */
@@ -25,12 +25,12 @@ struct net {
     TAILQ_HEAD(, net_stream) finishing; /* oldest first */
     TAILQ_HEAD(, deferred) deferred;
     struct net_counters counters;
-    struct net_turn_times turn_times;
+    struct net_iteration_times iteration_times;
     size_t held_bytes;               /* see net_held_bytes */
     LIST_HEAD(, net_stream) holders; /* the clients' streams that hold more than a few bytes */
     /* The stream whose owner may have appended output since its memory was counted, or null. */
     struct net_stream *appending;
-    bool again;          /* net_request_turn */
+    bool again;          /* net_request_iteration */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
     uint8_t *scratch;    /* input memory for all streams that have no unconsumed input */
 };
@@ -52,7 +52,7 @@ struct stream_usage {
     bool awaits_input;
     bool holds; /* it is in net->holders */
     LIST_ENTRY(net_stream) link;
-    uint64_t progress_ms; /* the net_turn_ms of its last progress */
+    uint64_t progress_ms; /* the net_loop_ms of its last progress */
     size_t moved;         /* bytes sent or received since then */
     size_t flight_left;   /* unsent bytes of `flight` when they were last looked at */
 };
@@ -93,8 +93,8 @@ struct net_stream {
     bool closing;
 
     uint64_t active_ms;
-    uint64_t written_turn; /* for writes_per_turn_max */
-    uint64_t written_in_turn;
+    uint64_t written_iteration; /* for writes_per_turn_max */
+    uint64_t writes_in_iteration;
     char name[NET_NAME_MAX];
 };
 

@@ -338,7 +338,7 @@ bool load_run(struct load *load, enum load_phase phase, uint64_t ms)
     return is_over(load);
 }
 
-static bool turn_ends(void *context)
+static bool iteration_ends(void *context)
 {
     struct load *load = context;
     if (is_over(load)) uv_stop(&load->loop);
@@ -376,8 +376,9 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     random_init(&load->random, uv_hrtime());
     int status = uv_loop_init(&load->loop);
     assert(status == 0);
-    load->net =
-        net_new(&load->loop, &(struct net_hooks){.context = load, .turn = turn_ends, .lean = true});
+    load->net = net_new(
+        &load->loop,
+        &(struct net_hooks){.context = load, .iteration_end = iteration_ends, .lean = true});
     uv_timer_init(&load->loop, &load->timer);
     uv_timer_init(&load->loop, &load->retry);
     load->timer.data = load->retry.data = load;

@@ -30,7 +30,7 @@ static void keep_awake(uv_idle_t *idle)
 /* Records how long this iteration took, not counting sleep. */
 static void measure(struct net *net)
 {
-    struct net_turn_times *times = &net->turn_times;
+    struct net_iteration_times *times = &net->iteration_times;
     uint64_t now_us = net_now_us(), slept_us = uv_metrics_idle_time(net->loop) / 1000;
     uint64_t whole_us = now_us - times->end_us, sleep_us = slept_us - times->slept_us;
     /* the two clocks are rounded separately */
@@ -47,12 +47,13 @@ static void measure(struct net *net)
     if (!first && busy_us > times->longest_us) times->longest_us = busy_us;
 }
 
-static void turn_ends(uv_prepare_t *prepare)
+static void iteration_ends(uv_prepare_t *prepare)
 {
     struct net *net = prepare->data;
     net->counters.turns++;
     net->again = false;
-    if (net->hooks.turn != NULL && net->hooks.turn(net->hooks.context)) net->again = true;
+    if (net->hooks.iteration_end != NULL && net->hooks.iteration_end(net->hooks.context))
+        net->again = true;
     streams_flush(net);
     /* An active idle handle keeps poll from sleeping; poll's timeout is computed after this. */
     if (net->again)
@@ -78,7 +79,7 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     int status = uv_async_init(loop, &net->async, woken);
     assert(status == 0);
     net->prepare.data = net->idle.data = net->async.data = net;
-    uv_prepare_start(&net->prepare, turn_ends);
+    uv_prepare_start(&net->prepare, iteration_ends);
     return net;
 }
 
@@ -117,7 +118,7 @@ void net_wake(void *net)
     uv_async_send(&((struct net *)net)->async);
 }
 
-void net_request_turn(struct net *net)
+void net_request_iteration(struct net *net)
 {
     net->again = true;
 }
@@ -145,7 +146,7 @@ uint64_t net_wall_ms(void)
     return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
 }
 
-uint64_t net_turn_ms(const struct net *net)
+uint64_t net_loop_ms(const struct net *net)
 {
     return uv_now(net->loop);
 }
@@ -153,7 +154,7 @@ uint64_t net_turn_ms(const struct net *net)
 struct net_counters net_counters(const struct net *net)
 {
     struct net_counters counters = net->counters;
-    const struct net_turn_times *times = &net->turn_times;
+    const struct net_iteration_times *times = &net->iteration_times;
     counters.turn_us_max =
         times->longest_us > times->before_us ? times->longest_us : times->before_us;
     return counters;

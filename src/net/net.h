@@ -37,7 +37,7 @@ struct net_hooks {
     void *context;
     /* Called at the end of each iteration, before the streams are flushed. If it returns true, the
      * next iteration follows without sleeping. */
-    bool (*turn)(void *context);
+    bool (*iteration_end)(void *context);
     /* Called after any thread has called net_wake, once or many times. May be null. */
     void (*woken)(void *context);
     bool lean; /* do not measure the duration of iterations (for the load generator) */
@@ -57,10 +57,10 @@ void net_free(struct net *net);
 size_t net_descriptors(void);
 void net_free_data(uv_handle_t *handle);     /* for uv_close: frees the memory at handle->data */
 void net_wake(void *net);                    /* any thread may call it, to have `woken` called */
-void net_request_turn(struct net *net);      /* the next iteration follows without sleeping */
+void net_request_iteration(struct net *net); /* the next iteration follows without sleeping */
 uint64_t net_now_us(void);                   /* reads the monotonic clock */
 uint64_t net_wall_ms(void);                  /* since 1970, never 0 */
-uint64_t net_turn_ms(const struct net *net); /* monotonic, cached for this iteration */
+uint64_t net_loop_ms(const struct net *net); /* monotonic, cached for this iteration */
 
 /* A call that is deferred to the end of the iteration. The struct is embedded in its owner. */
 struct deferred {
@@ -148,7 +148,7 @@ void net_stream_resume(struct net_stream *stream);
 struct buffer *net_stream_output(struct net_stream *stream);
 void net_stream_want_drained(struct net_stream *stream);   /* asks for one `drained` event */
 size_t net_stream_queued(const struct net_stream *stream); /* bytes not yet passed to the kernel */
-/* Returns the net_turn_ms at which bytes were last sent or received. */
+/* Returns the net_loop_ms at which bytes were last sent or received. */
 uint64_t net_stream_active_ms(const struct net_stream *stream);
 /* Returns the address of the other side, such as "127.0.0.1:41234". */
 const char *net_stream_name(const struct net_stream *stream);

@@ -299,7 +299,7 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
     }
     net->counters.reads++;
     net->counters.read_bytes += (uint64_t)count;
-    stream->active_ms = net_turn_ms(net);
+    stream->active_ms = net_loop_ms(net);
     usage_moved(stream, (size_t)count);
     if (stream->tls != NULL) {
         if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
@@ -346,7 +346,7 @@ struct net_stream *stream_new(struct net *net)
 {
     struct net_stream *stream = memory_zero(1, sizeof *stream);
     stream->net = net;
-    stream->active_ms = net_turn_ms(net);
+    stream->active_ms = net_loop_ms(net);
     int status = uv_tcp_init(net->loop, &stream->tcp);
     assert(status == 0);
     stream->tcp.data = stream->write.data = stream->connect.data = stream->shutdown.data = stream;
@@ -418,12 +418,12 @@ static void count_write(struct net_stream *stream, size_t size)
     struct net_counters *counters = &stream->net->counters;
     counters->writes++;
     counters->write_bytes += size;
-    if (size > 0) stream->active_ms = net_turn_ms(stream->net);
+    if (size > 0) stream->active_ms = net_loop_ms(stream->net);
     usage_moved(stream, size);
-    if (stream->written_turn != counters->turns) stream->written_in_turn = 0;
-    stream->written_turn = counters->turns;
-    if (++stream->written_in_turn > counters->writes_per_turn_max)
-        counters->writes_per_turn_max = stream->written_in_turn;
+    if (stream->written_iteration != counters->turns) stream->writes_in_iteration = 0;
+    stream->written_iteration = counters->turns;
+    if (++stream->writes_in_iteration > counters->writes_per_turn_max)
+        counters->writes_per_turn_max = stream->writes_in_iteration;
 }
 
 static void notify_drained(struct net_stream *stream)
@@ -444,7 +444,7 @@ static void written(uv_write_t *write, int status)
     }
     stream->net->counters.write_bytes += stream->flight.size - stream->flight_start;
     stream->flight_start = 0;
-    stream->active_ms = net_turn_ms(stream->net);
+    stream->active_ms = net_loop_ms(stream->net);
     trim(stream, &stream->flight);
     usage_count(stream);
     if (net_stream_queued(stream) > 0 || stream->finishing)

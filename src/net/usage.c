@@ -22,7 +22,7 @@
 
 void usage_restart_stall(struct net_stream *stream)
 {
-    stream->usage.progress_ms = net_turn_ms(stream->net);
+    stream->usage.progress_ms = net_loop_ms(stream->net);
     stream->usage.moved = 0;
 }
 
@@ -136,7 +136,7 @@ static bool has_stalled(struct net_stream *stream, uint64_t stalled_ms)
     if (left < usage->flight_left) usage_moved(stream, usage->flight_left - left);
     usage->flight_left = left;
     return (stream->writing || usage->awaits_input) &&
-           net_turn_ms(stream->net) - usage->progress_ms >= stalled_ms;
+           net_loop_ms(stream->net) - usage->progress_ms >= stalled_ms;
 }
 
 /* The streams are collected first, because a `closed` event may change the list of holders. */

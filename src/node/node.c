@@ -123,7 +123,7 @@ static bool turn(void *context)
         node_stop(node, "the cluster can do without this node");
     log_thread_set_committed(node->log_thread, host_committed(node->host));
     if (server_app(node->server)->load_due) app_load(node);
-    workers_turn(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
+    workers_poll(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
     server_turn(node->server, node->leader_commit);
     log_thread_flush(node->log_thread);
     return more || net_has_deferred(node->net);
@@ -166,7 +166,7 @@ static void node_stop(struct node *node, const char *why)
     snapshot_thread_unthrottle(node->snapshot_thread);
     host_stop(node->host);
     uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
-    net_request_turn(node->net);
+    net_request_iteration(node->net);
 }
 
 static void signalled(uv_signal_t *handle, int number)
@@ -181,7 +181,7 @@ static void signalled(uv_signal_t *handle, int number)
               "told to stop: serves for another %" PRIu64 " ms (stop_delay_ms)", delay_ms);
     server_leave(node->server);
     host_leave(node->host);
-    net_request_turn(node->net);
+    net_request_iteration(node->net);
 }
 
 static void alloc_stdin(uv_handle_t *handle, size_t wanted, uv_buf_t *memory)
@@ -316,7 +316,7 @@ static void close_all(struct node *node)
 static enum exit_status serve(struct node *node, struct slice bundle)
 {
     struct error error;
-    node->started_ms = net_turn_ms(node->net);
+    node->started_ms = net_loop_ms(node->net);
     node->monitor_vm = monitor_vm_new();
     overview_open(node);
     trim_open(node);
@@ -341,7 +341,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
             log_write(LOG_LEVEL_WARN, "node", "%s is on %s: put the data folder on a disk",
                       options->data, node->volatile_data);
         host_start(node->host, store_durable(node->store));
-        net_request_turn(node->net);
+        net_request_iteration(node->net);
         while (!node->stopped)
             uv_run(&node->loop, UV_RUN_ONCE);
         workers_wait(node->workers);
@@ -357,7 +357,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
 
 static enum exit_status run(struct node *node, struct slice bundle)
 {
-    const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken};
+    const struct net_hooks hooks = {.context = node, .iteration_end = turn, .woken = woken};
     if (uv_loop_init(&node->loop) != 0)
         return print_error(
             &(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});

@@ -115,7 +115,7 @@ static void loaded(void *context, struct slice bundle, struct slice config)
 {
     struct node *node = context;
     server_set_app(node->server, bundle, config);
-    net_request_turn(node->net);
+    net_request_iteration(node->net);
 }
 
 static enum error_code check_selects(void *context, struct slice bundle, struct error *error)
@@ -128,7 +128,7 @@ void ports_stopped(void *context)
     struct node *node = context;
     node->stopped = true;
     workers_stop(node->workers);
-    net_request_turn(node->net);
+    net_request_iteration(node->net);
 }
 
 static void set_settings(void *context, const struct settings *settings)

@@ -25,7 +25,7 @@ static bool reuses_pages(struct node *node)
     uint64_t before = node->trim_read_bytes;
     node->trim_read_bytes = net_counters(node->net).read_bytes;
     return node->trim_read_bytes - before > FLOW_BYTES &&
-           net_turn_ms(node->net) - node->trimmed_ms < PAUSE_MAX_MS;
+           net_loop_ms(node->net) - node->trimmed_ms < PAUSE_MAX_MS;
 }
 
 static void trim(uv_timer_t *timer)
@@ -43,7 +43,7 @@ static void trim(uv_timer_t *timer)
         uint64_t began_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
         peers_trim(node);
         memory_trim();
-        node->trimmed_ms = net_turn_ms(node->net);
+        node->trimmed_ms = net_loop_ms(node->net);
         pause_ms = PAUSE_MIN_MS +
                    (budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns) * PAUSE_FACTOR / 1000000;
     }

@@ -30,7 +30,7 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
     struct shared_answer *oldest = &memory->answers[0];
     for (struct shared_answer *at = memory->answers; at < memory->answers + SHARED_ANSWERS; at++) {
         if (matches(at, format, value)) {
-            at->used_ms = net_turn_ms(server->net);
+            at->used_ms = net_loop_ms(server->net);
             return at->encoded;
         }
         if (at->used_ms < oldest->used_ms) oldest = at;
@@ -49,7 +49,7 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
         return NULL;
     }
     oldest->format = format;
-    oldest->used_ms = net_turn_ms(server->net);
+    oldest->used_ms = net_loop_ms(server->net);
     return oldest->encoded = net_shared_new(server->net, &encoded);
 }
 

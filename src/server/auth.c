@@ -78,7 +78,7 @@ bool auth_reload(struct server *server)
 {
     struct auth *auth = &server->auth;
     const struct server_options *options = &server->options;
-    uint64_t now_ms = net_turn_ms(server->net);
+    uint64_t now_ms = net_loop_ms(server->net);
     struct error error = {.code = ERROR_OK};
     bool changed = has_changed(options->secret_file, &auth->secrets_seen) &&
                    read_secrets(server, &error) == ERROR_OK;
@@ -128,7 +128,7 @@ static void make_anonymous(const struct server *server, struct principal *princi
     principal->access =
         (struct access){ROLE_ANYBODY, .user_until_ms = principal->access.user_until_ms};
     principal->credential = (struct credential){0};
-    principal->invalid_since_ms = net_turn_ms(server->net);
+    principal->invalid_since_ms = net_loop_ms(server->net);
 }
 
 bool auth_recheck(const struct server *server, struct principal *principal)
@@ -146,7 +146,7 @@ bool auth_grace_has_ended(const struct server *server, struct principal *princip
         !auth_accepts(server, &principal->credential))
         make_anonymous(server, principal);
     if (auth_recheck(server, principal) ||
-        net_turn_ms(server->net) - principal->invalid_since_ms < GRACE_MS)
+        net_loop_ms(server->net) - principal->invalid_since_ms < GRACE_MS)
         return false;
     principal->invalid_since_ms = 0;
     return true;

@@ -140,7 +140,7 @@ void client_memory_poll(struct server *server)
 {
     struct client_memory *memory = &server->client_memory;
     const struct settings *settings = server->settings;
-    uint64_t now_ms = net_turn_ms(server->net);
+    uint64_t now_ms = net_loop_ms(server->net);
     bool remembers = answers_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
     memory->turn_bytes = 0;
     memory->is_near =

@@ -61,7 +61,7 @@ static struct connection *longest_idle(const struct server *server, bool without
 /* Closes an idle connection that is not reserved. Returns false if none may be closed. */
 static bool evict_idle(struct server *server)
 {
-    uint64_t now_ms = net_turn_ms(server->net);
+    uint64_t now_ms = net_loop_ms(server->net);
     struct connection *victim = auth_required(server) ? longest_idle(server, true) : NULL;
     if (victim == NULL && now_ms >= server->connections.next_evict_ms) {
         /* The time is kept, so that a burst of new clients does not cost one search each. */

@@ -40,7 +40,7 @@ void events_audit(struct server *server, enum event_type type, const char *ident
                   struct slice asked, const char *address)
 {
     struct buffer data = {0};
-    if (type == EVENT_DENIED && is_flood(&server->events, net_turn_ms(server->net))) return;
+    if (type == EVENT_DENIED && is_flood(&server->events, net_loop_ms(server->net))) return;
     /* without bytes that could forge a line or control a terminal */
     char shown[ASKED_MAX + 1] = "";
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)

@@ -101,7 +101,7 @@ static void submit(void *context)
     request.kind = REQUEST_LIVE;
     request.body = buffer_slice(&server->scratch);
     live->waits = true;
-    live->asked_ms = net_turn_ms(server->net);
+    live->asked_ms = net_loop_ms(server->net);
     if (live->request_id == 0) add_pending(live);
     host_submit(server->host, live->request_id, &request);
 }
@@ -188,7 +188,7 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
     const struct server *server = live->connection->server;
     struct net_stream *stream = live->connection->stream;
     bool waited = (reply->code == ERROR_UNAVAILABLE || reply->code == ERROR_TIMEOUT) &&
-                  !server->stopping && net_turn_ms(server->net) > live->asked_ms;
+                  !server->stopping && net_loop_ms(server->net) > live->asked_ms;
     bool alone =
         live->how.position > 0 && !is_transient(reply->code) && reply->code != ERROR_UNAUTHORIZED;
     if (alone) write_id(live, "");

@@ -19,7 +19,7 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->net = options->net;
     server->fsm = options->fsm;
     server->settings = options->settings;
-    server->started_ms = net_turn_ms(server->net);
+    server->started_ms = net_loop_ms(server->net);
     server->connections.files_max = files > 2 * SPARE_FILES ? files - SPARE_FILES : files / 4;
     server->connections.spare_max = files > 2 * SPARE_FILES ? SPARE_FILES / 2 : files / 4;
     uv_timer_init(options->loop, &server->auth_timer);
@@ -42,7 +42,7 @@ static void auth_tick(uv_timer_t *timer)
 {
     struct server *server = timer->data;
     connections_recheck(server, auth_reload(server));
-    users_forget(server, net_turn_ms(server->net));
+    users_forget(server, net_loop_ms(server->net));
 }
 
 enum error_code server_start(struct server *server, struct host *host, struct error *error)

@@ -176,7 +176,7 @@ static void timer_fired(uv_timer_t *timer)
 static void serve_all(void *context)
 {
     struct server *server = context;
-    uint64_t now_ms = net_turn_ms(server->net);
+    uint64_t now_ms = net_loop_ms(server->net);
     struct error error;
     serve_api(server);
     for (struct subscriber *at = LIST_FIRST(&server->events.subscribers), *next; at != NULL;
@@ -313,7 +313,7 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     struct subscriber *subscriber = memory_alloc(sizeof *subscriber);
     *subscriber =
         (struct subscriber){.connection = connection, .cursor = cursor, .restarted = restarted};
-    subscriber->due_ms = net_turn_ms(server->net) + cursor.wait_ms;
+    subscriber->due_ms = net_loop_ms(server->net) + cursor.wait_ms;
     LIST_INSERT_HEAD(&events->subscribers, subscriber, link);
     events->subscriber_count++;
     events_wake(server);

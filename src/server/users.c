@@ -100,7 +100,7 @@ bool users_recall(struct server *server, struct principal *principal,
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
     const struct answer *answer = slot_of(server->users, hash);
-    if (answer->hash != hash || answer->until_ms <= net_turn_ms(server->net) ||
+    if (answer->hash != hash || answer->until_ms <= net_loop_ms(server->net) ||
         !slice_equal(credentials, slice_of(answer->credentials->data, answer->credentials->size)))
         return false;
     return answer->user == NULL ||
@@ -119,7 +119,7 @@ static void remember(struct server *server, const struct http_request *http, str
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
     struct answer *answer = slot_of(users, hash);
     forget(users, answer);
-    uint64_t until_ms = net_turn_ms(server->net) + REMEMBER_MS;
+    uint64_t until_ms = net_loop_ms(server->net) + REMEMBER_MS;
     *answer = (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size),
                               blob_ref(user)};
     users->bytes += credentials.size + (user != NULL ? user->size : 0);

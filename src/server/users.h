@@ -19,7 +19,7 @@
 void users_open(struct server *server);
 /* These two do nothing unless users_open was called. */
 void users_close(struct server *server);
-/* drops the answers that end by this net_turn_ms */
+/* drops the answers that end by this net_loop_ms */
 void users_forget(struct server *server, uint64_t until_ms);
 
 /* Sets the anonymous client's user from a remembered answer. Returns false if there is none. */

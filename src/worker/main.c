@@ -36,7 +36,7 @@ static struct {
     uv_loop_t loop;
     uv_poll_t socket, luv;
     uv_timer_t alarm; /* ends the loop's sleep */
-    uv_prepare_t turn;
+    uv_prepare_t iteration_end;
     struct link_page *page;
     struct api *api;
     /* batch: messages that are being served; `in` may grow meanwhile */
@@ -441,7 +441,7 @@ static void alarm_fired(uv_timer_t *timer)
 }
 
 /* luv has a loop of its own, so that a script may also call uv.run(). This loop sleeps for both. */
-static void turn(uv_prepare_t *prepare)
+static void end_iteration(uv_prepare_t *prepare)
 {
     (void)prepare;
     int wait_ms = -1, descriptor = -1;
@@ -481,8 +481,8 @@ void worker_run(void)
     fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
     uv_poll_start(&self.socket, UV_READABLE, readable);
     uv_timer_init(&self.loop, &self.alarm);
-    uv_prepare_init(&self.loop, &self.turn);
-    uv_prepare_start(&self.turn, turn);
+    uv_prepare_init(&self.loop, &self.iteration_end);
+    uv_prepare_start(&self.iteration_end, end_iteration);
     for (;;)
         uv_run(&self.loop, UV_RUN_DEFAULT);
 }

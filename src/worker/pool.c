@@ -75,7 +75,7 @@ static void pause_over(uv_timer_t *timer)
  * to `id`. */
 static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SIZE])
 {
-    uint64_t now_ms = net_turn_ms(pool->net);
+    uint64_t now_ms = net_loop_ms(pool->net);
     if (now_ms - pool->fault_ms > FAULT_MS) pool->faults_in_a_row = 0;
     uint64_t pause_ms =
         pool->faults_in_a_row > 0 ? (uint64_t)PAUSE_MS << (pool->faults_in_a_row - 1) : 0;
@@ -426,7 +426,7 @@ struct workers *workers_new(const struct workers_options *options)
     return pool;
 }
 
-void workers_turn(struct workers *pool, uint64_t term)
+void workers_poll(struct workers *pool, uint64_t term)
 {
     tasks_set_term(pool, pool->app->api_loading ? 0 : term, oldest(pool, WORKER_SERVING));
 }
@@ -484,7 +484,7 @@ void workers_limits(const struct workers *pool, struct limits *limits)
 void workers_write_status(const struct workers *pool, struct mp_map *status)
 {
     const struct workers_report report = workers_report(pool);
-    bool fault_is_recent = pool->faults > 0 && net_turn_ms(pool->net) - pool->fault_ms <= FAULT_MS;
+    bool fault_is_recent = pool->faults > 0 && net_loop_ms(pool->net) - pool->fault_ms <= FAULT_MS;
     if (pool->tasks.state.size > 0)
         mp_write_raw(mp_put(status, "tasks"), buffer_slice(&pool->tasks.state));
     else

@@ -26,7 +26,7 @@ struct workers *workers_new(const struct workers_options *options);
 void workers_load(struct workers *pool, struct slice names);
 /* Starts or cancels api.tasks. Call it after each event loop iteration. `term` is the term in which
  * this node is the leader and is ready, or 0 if the tasks must not run. */
-void workers_turn(struct workers *pool, uint64_t term);
+void workers_poll(struct workers *pool, uint64_t term);
 /* Call it when the host has stopped answering requests. The workers get a second to finish their
  * handlers, and are then stopped. */
 void workers_stop(struct workers *pool);

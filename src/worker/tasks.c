@@ -36,7 +36,7 @@ bool tasks_ended(const struct worker *worker)
     struct workers *pool = worker->pool;
     if (pool->tasks.worker != worker || pool->tasks.term != 0) return false;
     pool->tasks.worker = NULL;
-    net_request_turn(pool->net);
+    net_request_iteration(pool->net);
     return true;
 }
 

@@ -54,7 +54,7 @@ struct backup {
 static void set_stage(struct backup *backup, enum stage stage)
 {
     backup->stage = stage;
-    backup->idle_since_ms = net_turn_ms(backup->node->net);
+    backup->idle_since_ms = net_loop_ms(backup->node->net);
     if (backup->copy != 0)
         host_tables_hold(backup->node->host, backup->copy, stage < DONE ? 0 : -1);
     if (stage >= DONE) backup->copy = 0;
@@ -65,7 +65,7 @@ static void set_stage(struct backup *backup, enum stage stage)
 
 static bool can_open_another(struct node *node)
 {
-    uint64_t now_ms = net_turn_ms(node->net);
+    uint64_t now_ms = net_loop_ms(node->net);
     size_t count = 0;
     for (struct backup *at = LIST_FIRST(&node->backups); at != NULL; at = LIST_NEXT(at, link)) {
         if (at->stage == READY && now_ms - at->idle_since_ms > IDLE_MS) set_stage(at, FAILED);

@@ -195,7 +195,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
 static void report_slow_link(struct incoming *incoming)
 {
     struct node *node = incoming->node;
-    uint64_t now_ms = net_turn_ms(node->net);
+    uint64_t now_ms = net_loop_ms(node->net);
     bool within_data = incoming->frames.partial != NULL ||
                        net_stream_input(incoming->stream).size > 0 || incoming->after_large;
     if (!incoming->accepted || !within_data) {

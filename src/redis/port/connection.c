@@ -126,7 +126,7 @@ static uint64_t timeout_ends_ms(struct slice result, uint64_t now_ms)
 static bool block(struct redis_client *client, struct slice result)
 {
     struct redis_wait before = {
-        .until_ms = timeout_ends_ms(result, net_turn_ms(client->redis->server->net))};
+        .until_ms = timeout_ends_ms(result, net_loop_ms(client->redis->server->net))};
     struct slice value;
     if (client->wait != NULL) {
         client->wait->answered = true;
@@ -170,7 +170,7 @@ static void time_out(struct redis_client *client)
 static void blocked_query_answered(struct redis_client *client, struct reply reply)
 {
     struct redis_wait *wait = client->wait;
-    uint64_t now_ms = net_turn_ms(client->redis->server->net);
+    uint64_t now_ms = net_loop_ms(client->redis->server->net);
     struct slice result;
     bool ready = false;
     if (reply.code == ERROR_OK) (void)mp_get_text(reply.body, "tag", wait->tag, sizeof wait->tag);
@@ -217,7 +217,7 @@ static void submit_wait(struct redis_client *client)
 {
     struct server *server = client->redis->server;
     struct redis_wait *wait = client->wait;
-    uint64_t now_ms = wait->asked_ms = net_turn_ms(server->net);
+    uint64_t now_ms = wait->asked_ms = net_loop_ms(server->net);
     uint64_t left_ms = wait->until_ms > now_ms ? wait->until_ms - now_ms : 0;
     struct request request = {.kind = REQUEST_LIVE, .prompt = true};
     struct slice name;
@@ -448,7 +448,7 @@ static void accept_client(void *context, struct net_stream *stream)
     if (client == NULL) return;
     client->redis = redis;
     client->id = ++redis->last_id;
-    client->began_ms = net_turn_ms(redis->server->net);
+    client->began_ms = net_loop_ms(redis->server->net);
     redis->clients++;
 }
 

@@ -8,7 +8,7 @@
 
 static void describe_client(const struct redis_client *client, struct buffer *out)
 {
-    uint64_t now_ms = net_turn_ms(client->redis->server->net);
+    uint64_t now_ms = net_loop_ms(client->redis->server->net);
     buffer_append_format(
         out,
         "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
@@ -189,7 +189,7 @@ void info_server(struct redis_call *call)
                  "\r\nredis_mode:standalone\r\nmoonclave_version:" MOONCLAVE_VERSION
                  "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
                  server->options.id, (int)uv_os_getpid(),
-                 (net_turn_ms(server->net) - server->started_ms) / 1000);
+                 (net_loop_ms(server->net) - server->started_ms) / 1000);
     info_section(call, &text, "Clients",
                  "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
                  redis->clients, server_clients_max(server), redis->blocked);

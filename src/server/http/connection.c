@@ -96,7 +96,7 @@ static void sweep(uv_timer_t *timer)
         next = LIST_NEXT(at, link);
         if (at->type != &web_type) continue;
         any = true;
-        if (is_overdue((struct web_connection *)at, net_turn_ms(server->net))) {
+        if (is_overdue((struct web_connection *)at, net_loop_ms(server->net))) {
             web_close(at);
         } else if (must_ask_again((struct web_connection *)at)) {
             /* client.js knows this line */
@@ -261,7 +261,7 @@ void web_accept(struct server *server, struct net_stream *stream, web_handler *h
     if (connection == NULL) return;
     connection->parser = http_connection_new(&limits);
     connection->handler = handler;
-    connection->quiet_since_ms = net_turn_ms(server->net);
+    connection->quiet_since_ms = net_loop_ms(server->net);
     if (server->options.app_only) return; /* the tests of an app must not depend on real time */
     if (uv_is_active((uv_handle_t *)&server->sweep_timer)) return;
     uint64_t every_ms = server->settings->http_idle_ms / 8;
@@ -296,7 +296,7 @@ static void answered(struct web_connection *connection)
     connection->busy = connection->live = false;
     connection->source = (struct web_source){0};
     if (connection->base.principal.streams != NULL) users_end_streams(&connection->base.principal);
-    connection->quiet_since_ms = net_turn_ms(connection->base.server->net);
+    connection->quiet_since_ms = net_loop_ms(connection->base.server->net);
     if (!keeps_alive(connection)) {
         connection_finish(&connection->base);
     } else if (!connection->pumping &&
