@@ -47,7 +47,7 @@ struct raft_sending {
     uint64_t acked;      /* bytes that have arrived */
     uint64_t next;       /* the next byte to be read and sent */
     uint64_t read_token; /* of its outstanding CHUNK_READ; 0: none */
-    uint64_t heard_us;   /* the last answer, or the offer */
+    uint64_t heard_us;   /* the last response, or the offer */
     uint64_t timeout_us; /* how long silence may last before a new attempt */
 };
 
@@ -70,7 +70,7 @@ struct raft_peer {
     uint64_t round;         /* the newest heartbeat round that it has echoed */
     uint64_t answered_us;   /* when it last answered in this term; 0: never */
     uint64_t contact_us;    /* answered_us, or a later sign of life (slow_link.c) */
-    bool declines;          /* its last answer said that it would not take over leadership */
+    bool declines;          /* its last response said that it would not take over leadership */
     uint64_t ignored_us;    /* when it last failed to take over leadership in this term; 0: never */
     raft_index commit_sent; /* the newest commit index it was told */
     bool eager;             /* it wants to hear of commits at once */
@@ -146,9 +146,9 @@ struct raft_early_election {
 /* What a follower tracks about its leader, in the present term only. */
 struct raft_following {
     raft_index verified;   /* the leader's log and this one agree up to here */
-    bool ack_due;          /* some entries are not durable yet: the answer waits for PERSISTED */
-    raft_index prev_index; /* of the newest append; answers echo it */
-    uint64_t round;        /* the newest heartbeat round heard; answers echo it */
+    bool ack_due;          /* some entries are not durable yet: the response waits for PERSISTED */
+    raft_index prev_index; /* of the newest append; responses echo it */
+    uint64_t round;        /* the newest heartbeat round heard; responses echo it */
     uint64_t message_us;   /* when the last complete message of the leader arrived */
 };
 
@@ -188,7 +188,7 @@ struct raft_arena {
 /* What the last effects reported to the owner. */
 struct raft_emitted {
     bool role_emitted;
-    struct raft_role_state part;
+    struct raft_role_state role_state;
     uint64_t configuration_changes;
     raft_index applied;   /* APPLY was emitted up to here */
     uint64_t deadline_us; /* 0 if there is none, or it has passed */
@@ -301,7 +301,7 @@ enum error_code raft_contradicted(const struct raft *raft, raft_index index, raf
 /* ---- leader.c ---- */
 raft_event_handler raft_propose, raft_log_was_read, raft_unreachable;
 raft_message_handler raft_receive_append_result;
-/* null: none */
+/* Returns the peer with this id, or null. */
 struct raft_peer *raft_peers_find(const struct raft_peers *peers, const struct raft_id *id);
 /* Finds a peer that counts in quorums. Returns null for a server that has lost acknowledged
  * entries. */

@@ -281,7 +281,7 @@ bool raft_may_campaign(const struct raft *raft)
     return index > raft->commit_index && votes_in(raft, raft_log_configuration_before(&raft->log));
 }
 
-static void ask(struct raft *raft, const struct raft_peer *peer)
+static void send_vote_request(struct raft *raft, const struct raft_peer *peer)
 {
     bool pre = raft->role == RAFT_PRE_CANDIDATE;
     struct raft_message message = raft_message_to(raft, RAFT_REQUEST_VOTE, &peer->id);
@@ -303,7 +303,7 @@ static void ask_for_votes(struct raft *raft)
         raft->now_us + (is_early(raft) ? early_step_us(raft) : raft->settings.heartbeat_us);
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->voter && (!peer->granted || is_early(raft))) ask(raft, peer);
+        if (peer->voter && (!peer->granted || is_early(raft))) send_vote_request(raft, peer);
     }
 }
 
@@ -486,7 +486,7 @@ static void yield_to_candidate(struct raft *raft)
     raft->early.campaign_us = raft_max(raft->early.campaign_us, deferred_us);
 }
 
-static void grant(struct raft *raft, const struct raft_message *message)
+static void grant_vote(struct raft *raft, const struct raft_message *message)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, message->term, NULL);
     assert(message->term == raft->hard_state.term);
@@ -496,7 +496,7 @@ static void grant(struct raft *raft, const struct raft_message *message)
     raft_restart_election_timeout(raft);
 }
 
-static void answer(struct raft *raft, const struct raft_message *request, bool granted)
+static void send_vote(struct raft *raft, const struct raft_message *request, bool granted)
 {
     struct raft_message message = raft_message_to(raft, RAFT_VOTE, &request->from);
     const struct raft_position end = {request->request_vote.last_term,
@@ -517,7 +517,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
 
     /* 1. A candidate of an older term is rejected. A pre-candidate must learn the newer term. */
     if (message->term < raft->hard_state.term) {
-        answer(raft, message, false);
+        send_vote(raft, message, false);
         return ERROR_OK;
     }
     if (ignores_candidate(raft, message)) return ERROR_OK;
@@ -527,7 +527,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
         bool free = message->term > raft->hard_state.term || free_to_vote(raft, &message->from);
         bool could_win = free && up_to_date(raft, request) && !goes_first(raft, message);
         if (could_win && is_early(raft)) yield_to_candidate(raft);
-        answer(raft, message, could_win);
+        send_vote(raft, message, could_win);
         return ERROR_OK;
     }
 
@@ -535,7 +535,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
     if (message->term > raft->hard_state.term) raft_become_follower(raft, message->term, NULL);
     raft->early = (struct raft_early_election){0}; /* an election is under way */
     bool granted = free_to_vote(raft, &message->from) && up_to_date(raft, request);
-    if (granted) grant(raft, message);
-    answer(raft, message, granted);
+    if (granted) grant_vote(raft, message);
+    send_vote(raft, message, granted);
     return ERROR_OK;
 }

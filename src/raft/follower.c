@@ -65,7 +65,7 @@ enum error_code raft_contradicted(const struct raft *raft, raft_index index, raf
         (unsigned long long)raft->log.last_index);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 /* While entries are being written, the response names the last of them. A probing leader would
  * otherwise take the response to each heartbeat as a sign that the entries were lost, and send them
@@ -212,7 +212,7 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     const struct raft_append *append = &message->append;
     struct raft_following *following = &raft->following;
 
-    /* 1. A stale leader is rejected: the answer tells it the newer term. */
+    /* 1. A stale leader is rejected: the response tells it the newer term. */
     if (message->term < raft->hard_state.term) {
         answer_failure(raft, message);
         return ERROR_OK;

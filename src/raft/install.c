@@ -11,10 +11,10 @@
  *   offset from which it wants the rest: an earlier attempt, leader or process may have left a part
  *   on its disk.
  * - Chunks follow each other without waiting, as many as the window holds. A lost chunk shows up as
- *   an answer without progress, or as silence. Then a new attempt begins, with a new offer, and
- *   answers to the old one are ignored. A slow disk or network must not be mistaken for silence, or
- *   no answer would ever count: the leader measures how long answers take, and waits longer after
- *   each failed attempt.
+ *   a response without progress, or as silence. Then a new attempt begins, with a new offer, and
+ *   responses to the old one are ignored. A slow disk or network must not be mistaken for silence,
+ *   or no response would ever count. The leader therefore measures how long responses take, and
+ *   waits longer after each failed attempt.
  * - A follower that has every entry that the snapshot covers says so and installs nothing. So an
  *   install always replaces a log that lacks the snapshot's last entry, or has another one there.
  *   Nothing of that log may remain: no entry, and no configuration. Where the other entry was
@@ -27,7 +27,7 @@
 
 #include <assert.h>
 
-#define ANSWER_HEARTBEATS   2 /* heartbeats without an answer after which an attempt has failed */
+#define ANSWER_HEARTBEATS   2 /* heartbeats without a response after which an attempt has failed */
 #define ANSWER_TIMEOUTS_MAX 2 /* election timeouts: the upper limit of that time */
 /* election timeouts of silence after which the follower counts as gone */
 #define GIVEN_UP_TIMEOUTS 10
@@ -82,7 +82,7 @@ static void send_chunk(struct raft *raft, const struct raft_peer *peer,
 
 /* Begins a new attempt: with the same snapshot if part of it has arrived or it is held, otherwise
  * with the newest. */
-static void offer(struct raft *raft, struct raft_peer *peer)
+static void send_offer(struct raft *raft, struct raft_peer *peer)
 {
     static const struct raft_payload nothing = {0};
     struct raft_sending *sending = &peer->sending;
@@ -131,7 +131,7 @@ static void begin_sending(struct raft *raft, struct raft_peer *peer)
     };
 }
 
-static void drive(struct raft *raft, struct raft_peer *peer)
+static void continue_sending(struct raft *raft, struct raft_peer *peer)
 {
     struct raft_sending *sending = &peer->sending;
     const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, sending->index);
@@ -142,7 +142,7 @@ static void drive(struct raft *raft, struct raft_peer *peer)
         sending->timeout_us = raft_min(2 * sending->timeout_us, max_us);
     }
     if (sending->offer_due || quiet) {
-        offer(raft, peer);
+        send_offer(raft, peer);
     } else if (!sending->offered && sending->read_token == 0 && sending->next < meta->size) {
         read_next(raft, peer);
     }
@@ -159,7 +159,7 @@ void raft_send_snapshot(struct raft *raft, struct raft_peer *peer)
         peer->paused = true; /* until the follower answers (leader.c) */
         return;
     }
-    drive(raft, peer);
+    continue_sending(raft, peer);
 }
 
 static struct raft_peer *reader_of(struct raft *raft, uint64_t token)
@@ -190,9 +190,9 @@ enum error_code raft_chunk_was_read(struct raft *raft, const struct raft_event *
     return ERROR_OK;
 }
 
-/* ---- the follower's answers ---- */
+/* ---- the follower's responses ---- */
 
-/* The timeout becomes twice as long as the last answer took, but shrinks by an eighth at most. */
+/* The timeout becomes twice as long as the last response took, but shrinks by an eighth at most. */
 static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
 {
     uint64_t twice_us = 2 * (raft->now_us - sending->heard_us);
@@ -202,9 +202,9 @@ static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
     sending->timeout_us = raft_min(raft_max(raft_max(twice_us, min_us), less_us), max_us);
 }
 
-/* Each chunk moves the offset forward. Any other answer means a gap or a duplicate, and needs a new
- * offer. */
-static void wanted(struct raft_sending *sending, uint64_t offset)
+/* Each chunk moves the offset forward. Any other response means a gap or a duplicate, and needs a
+ * new offer. */
+static void on_bytes_wanted(struct raft_sending *sending, uint64_t offset)
 {
     if (sending->offered) {
         sending->offered = false;
@@ -217,7 +217,7 @@ static void wanted(struct raft_sending *sending, uint64_t offset)
     }
 }
 
-static void installed(struct raft *raft, struct raft_peer *peer, raft_index match)
+static void on_peer_installed(struct raft *raft, struct raft_peer *peer, raft_index match)
 {
     if (peer->progress != RAFT_SNAPSHOT) return;
     raft_matched(raft, peer, match);
@@ -235,7 +235,7 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
     if (!peer || result->match > raft->log.last_index) return ERROR_OK;
     peer->contact_us = peer->answered_us = raft->now_us;
     if (result->status == RAFT_SNAPSHOT_INSTALLED) {
-        installed(raft, peer, result->match);
+        on_peer_installed(raft, peer, result->match);
         return ERROR_OK;
     }
     struct raft_sending *sending = &peer->sending;
@@ -249,7 +249,7 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
     } else {
         adapt_timeout(raft, sending);
         sending->heard_us = raft->now_us;
-        wanted(sending, result->offset);
+        on_bytes_wanted(sending, result->offset);
     }
     return ERROR_OK;
 }
@@ -379,7 +379,7 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
     const struct raft_snapshot_meta *meta = &install->meta;
     struct raft_incoming *incoming = &raft->incoming;
 
-    /* A stale leader is rejected: the answer tells it the newer term. */
+    /* A stale leader is rejected: the response tells it the newer term. */
     if (message->term < raft->hard_state.term) {
         answer(raft, &message->from, meta,
                (struct raft_snapshot_result){.attempt = install->attempt,
@@ -419,7 +419,7 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
 /* Called when all bytes are written. A server that has begun to campaign in the meantime must not
  * lose its log; a leader, if there is one, will offer the snapshot again. A delayed append may also
  * have brought the snapshot's last entry. */
-static void written(struct raft *raft)
+static void on_all_chunks_written(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;
     if (raft->role != RAFT_FOLLOWER) {
@@ -447,7 +447,7 @@ enum error_code raft_chunk_was_written(struct raft *raft, const struct raft_even
     if (offset < incoming->meta.size) {
         answer_progress(raft, RAFT_SNAPSHOT_WANTED, offset);
     } else {
-        written(raft);
+        on_all_chunks_written(raft);
     }
     return ERROR_OK;
 }

@@ -159,7 +159,7 @@ raft_index raft_durable_at(void *context, const struct raft_id *id)
 
 /* Proposals count against the limit until they are committed *and* durable here: until then they
  * are kept in memory, and this disk may be slower than a quorum of others. */
-static void settle(struct raft *raft)
+static void release_settled_bytes(struct raft *raft)
 {
     raft_index settled = raft_min(raft->commit_index, raft->gate.durable.index);
     raft_index on_disk_only = raft_min(settled, raft_log_tail_first(&raft->log) - 1);
@@ -199,7 +199,7 @@ void raft_advance_commit(struct raft *raft)
                 raft->now_us + raft->settings.heartbeat_us / COMMIT_PUSH_FRACTION;
         if (raft_reads_wait(raft)) raft_advance_reads(raft);
     }
-    settle(raft);
+    release_settled_bytes(raft);
 }
 
 /* ---- sending, at the end of a step ---- */
@@ -249,7 +249,7 @@ static bool sendable(const struct raft *raft, const struct raft_peer *peer, raft
 
 /* Asks the disk for entries that are no longer in memory. Each follower has one such request at a
  * time. */
-static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
+static void request_log_read(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     peer->log_read_token = ++raft->log_read_token;
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_READ_LOG);
@@ -266,7 +266,7 @@ static void send_entries(struct raft *raft, struct raft_peer *peer, raft_index l
         /* A peer that needs an earlier entry is being sent a snapshot, or is paused. */
         assert(peer->next > raft->log.base.index);
         if (peer->next < raft_log_tail_first(&raft->log)) {
-            ask_disk(raft, peer, last);
+            request_log_read(raft, peer, last);
             return;
         }
         size_t count;
@@ -351,7 +351,7 @@ enum error_code raft_unreachable(struct raft *raft, const struct raft_event *eve
  * others rely on its having it. A leader without a quorum steps down an election timeout later
  * (which leaves time to send), and the next term begins with the entries that are really on the
  * disks. */
-static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
+static void record_loss(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     if (!peer->forgot) {
         struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_FORGOT);
@@ -379,7 +379,7 @@ static void notice_loss(struct raft *raft, struct raft_peer *peer,
 {
     if (peer->departed || result->last_index >= peer->match) return;
     if (result->round > peer->match_round) {
-        lost(raft, peer, result->last_index);
+        record_loss(raft, peer, result->last_index);
     } else if (raft->reads.round == peer->match_round) {
         raft_begin_round(raft);
         peer->send_heartbeat = true;
@@ -400,8 +400,8 @@ void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match)
 /* Probing ends once an entry that was sent is durable at the follower, or there is nothing to send.
  * A follower that accepts no entries (its disk is full) gets one append per heartbeat that it
  * answers, not a window of them. */
-static void succeeded(struct raft *raft, struct raft_peer *peer,
-                      const struct raft_append_result *result)
+static void on_append_accepted(struct raft *raft, struct raft_peer *peer,
+                               const struct raft_append_result *result)
 {
     raft_matched(raft, peer, result->match);
     peer->eager = result->eager;
@@ -428,8 +428,8 @@ static void succeeded(struct raft *raft, struct raft_peer *peer,
  * A probe that makes no progress waits for the next heartbeat. Otherwise a follower that asks again
  * for what it has acknowledged would be answered in an endless loop. If the leader's log begins
  * after the new nextIndex, the follower needs a snapshot. */
-static void refused(struct raft *raft, struct raft_peer *peer,
-                    const struct raft_append_result *result)
+static void on_append_rejected(struct raft *raft, struct raft_peer *peer,
+                               const struct raft_append_result *result)
 {
     if (peer->progress == RAFT_SNAPSHOT) return;
     bool probing = peer->progress == RAFT_PROBE;
@@ -458,10 +458,10 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     peer->round = raft_max(peer->round, result->round);
     if (result->promise_us != 0) raft_lease_answered(raft, peer, result);
     if (result->success) {
-        succeeded(raft, peer, result);
+        on_append_accepted(raft, peer, result);
         raft_advance_commit(raft);
     } else {
-        refused(raft, peer, result);
+        on_append_rejected(raft, peer, result);
     }
     /* A follower that needs a snapshot can be sent one, now that it has responded. */
     if (peer->next <= raft->log.base.index) peer->paused = false;
@@ -576,7 +576,7 @@ void raft_leader_timer(struct raft *raft)
     if (raft->commit_push_us != 0 && raft->now_us >= raft->commit_push_us) push_commit(raft);
 
     /* Heartbeats keep the others from campaigning (§5.2). With leases each one is a round of its
-     * own, so an answer shows when the heartbeat that it answers was sent. */
+     * own, so a response shows when the heartbeat that it answers was sent. */
     if (raft->now_us < raft->heartbeat_due_us) return;
     raft->heartbeat_due_us = raft->now_us + raft->settings.heartbeat_us;
     if (raft->settings.leases) raft_begin_round(raft);

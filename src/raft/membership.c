@@ -262,7 +262,7 @@ static void add_peer(struct raft *raft, const struct raft_peers *before, const s
         known->flights = NULL;
     } else {
         peer->id = *id;
-        peer->send_heartbeat = true; /* its answer shows where its log ends */
+        peer->send_heartbeat = true; /* its response shows where its log ends */
         raft_peer_restart(peer, RAFT_PROBE, raft->log.last_index + 1);
     }
     peer->voter = raft_configuration_is_voter(raft_effective(raft), id);

@@ -3,8 +3,8 @@
  * consequences.
  *
  * Figure 2's rules for all servers are here:
- * - A higher term, in a request or in an answer, makes a server a follower (§5.1): see raises and
- *   follow_term.
+ * - A higher term, in a request or in a response, makes a server a follower (§5.1): see raises_term
+ *   and follow_term.
  * - Committed entries are applied, in order: see emit_apply.
  *
  * Continue with election.c, leader.c and follower.c (AppendEntries), reads.c, membership.c,
@@ -20,7 +20,7 @@
 static raft_event_handler on_start, on_timer, on_receive, on_persisted, on_persist_refused,
     on_applied;
 static void finish(struct raft *raft);
-static void reset(struct raft_arena *arena);
+static void arena_reset(struct raft_arena *arena);
 
 struct raft *raft_new(const char *id, const struct raft_settings *settings)
 {
@@ -47,7 +47,7 @@ void raft_adjust(struct raft *raft, const struct raft_settings *settings)
 
 void raft_free(struct raft *raft)
 {
-    reset(&raft->arena);
+    arena_reset(&raft->arena);
     memory_free(raft->arena.effects);
     memory_free(raft->arena.entries);
     raft_reads_deinit(raft);
@@ -89,7 +89,7 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event,
     assert(event->now_us >= raft->now_us);
     raft->now_us = event->now_us;
     raft->error = error;
-    reset(&raft->arena);
+    arena_reset(&raft->arena);
     enum error_code code = handlers[event->type](raft, event);
     raft->error = NULL;
     /* After CORRUPT or VERSION the node stops, so no further effects are emitted. */
@@ -196,14 +196,14 @@ struct message_row {
 
 /* Returns true if the message raises this server's term. A granted pre-vote does not, because it
  * carries a term that no server has entered. */
-static bool raises(const struct raft *raft, const struct message_row *row,
-                   const struct raft_message *message)
+static bool raises_term(const struct raft *raft, const struct message_row *row,
+                        const struct raft_message *message)
 {
     if (message->term <= raft->hard_state.term || !row->raises) return false;
     return message->type != RAFT_VOTE || !(message->vote.pre && message->vote.granted);
 }
 
-/* Answers from outside the configuration are ignored, whatever their term: such servers were
+/* Responses from outside the configuration are ignored, whatever their term: such servers were
  * removed. */
 static bool from_nonmember(const struct raft *raft, const struct raft_message *message)
 {
@@ -242,7 +242,7 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
         return ERROR_OK;
     if (!raft_is_self(raft, &message->to) || raft_is_self(raft, &message->from)) return ERROR_OK;
     const struct message_row *row = &rows[message->type];
-    if (raises(raft, row, message)) {
+    if (raises_term(raft, row, message)) {
         if (from_nonmember(raft, message)) return ERROR_OK;
         follow_term(raft, message);
     }
@@ -260,14 +260,14 @@ static void emit_role(struct raft *raft)
         effect->configuration.configuration =
             raft_log_configuration(&raft->log, &effect->configuration.index);
     }
-    const struct raft_role_state part = {raft->role, raft->hard_state.term, raft->leader},
-                                 *last = &emitted->part;
-    bool same = last->role == part.role && last->term == part.term &&
-                raft_id_equal(&last->leader, &part.leader);
+    const struct raft_role_state role_state = {raft->role, raft->hard_state.term, raft->leader},
+                                 *last = &emitted->role_state;
+    bool same = last->role == role_state.role && last->term == role_state.term &&
+                raft_id_equal(&last->leader, &role_state.leader);
     if (emitted->role_emitted && same) return;
     emitted->role_emitted = true;
-    emitted->part = part;
-    raft_emit(raft, RAFT_EFFECT_ROLE)->role = part;
+    emitted->role_state = role_state;
+    raft_emit(raft, RAFT_EFFECT_ROLE)->role = role_state;
 }
 
 /* A committed entry is applied once it is durable here as well, so that a restart finds it (the
@@ -302,7 +302,7 @@ static void emit_deadline(struct raft *raft)
 }
 
 /* Asserts the invariants after every step. */
-static void check(const struct raft *raft)
+static void check_invariants(const struct raft *raft)
 {
     assert(raft->commit_index >= raft->log.base.index);
     assert(raft->commit_index <= raft->log.last_index);
@@ -356,12 +356,12 @@ static void finish(struct raft *raft)
     emit_apply(raft);
     if (raft->incoming.complete) raft_install(raft);
     emit_deadline(raft);
-    check(raft);
+    check_invariants(raft);
 }
 
 /* ---- effects, and what they point to: arrays that are emptied, not freed, after each step ---- */
 
-static void reset(struct raft_arena *arena)
+static void arena_reset(struct raft_arena *arena)
 {
     for (size_t i = 0; i < arena->entry_count; i++)
         raft_entry_drop(&arena->entries[i]);

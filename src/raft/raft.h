@@ -339,7 +339,7 @@ struct raft_peer_status {
     const char *progress; /* "probe", "replicate", "snapshot" */
     raft_index match, next;
     size_t in_flight;
-    uint64_t contact_us; /* its last answer or sign of life; 0: never in this term */
+    uint64_t contact_us; /* its last response or sign of life; 0: never in this term */
     /* Catching up in rounds (Ongaro §4.2.1), in this leader's term. */
     uint64_t rounds;   /* completed rounds */
     uint64_t round_us; /* how long the last one took */

@@ -16,7 +16,7 @@
  * The lease saves the round (§6.4.1). After hearing its leader, a follower supports no other
  * candidate for a while (election.c). So when a quorum has answered a heartbeat, no other server
  * can lead for that long after the heartbeat *was sent*. The paper uses the leader's own election
- * timeout; here each answer says how long the follower's promise lasts, because settings differ
+ * timeout; here each response says how long the follower's promise lasts, because settings differ
  * during a rolling restart. Clocks need only run at nearly the same rate: the lease is shortened by
  * the configured bound, clock_drift_ppm.
  *
@@ -29,7 +29,7 @@
 
 #define MILLION 1000000
 
-static void push(struct raft_contexts *contexts, uint64_t number, const struct raft_id *from)
+static void push_read(struct raft_contexts *contexts, uint64_t number, const struct raft_id *from)
 {
     contexts->contexts = memory_grow(contexts->contexts, contexts->count, &contexts->capacity,
                                      sizeof *contexts->contexts);
@@ -38,7 +38,7 @@ static void push(struct raft_contexts *contexts, uint64_t number, const struct r
     if (from) context->from = *from;
 }
 
-static void ready(struct raft *raft, const struct raft_context *context, raft_index index)
+static void complete_read(struct raft *raft, const struct raft_context *context, raft_index index)
 {
     if (raft_id_none(&context->from)) {
         struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_READ_READY);
@@ -54,7 +54,7 @@ static void ready(struct raft *raft, const struct raft_context *context, raft_in
 
 /* Fails the owner's reads. Other servers are not told: they notice that the leader is silent, or
  * has been replaced. */
-static void fail(struct raft *raft, struct raft_contexts *contexts)
+static void fail_reads(struct raft *raft, struct raft_contexts *contexts)
 {
     for (size_t i = 0; i < contexts->count; i++) {
         if (!raft_id_none(&contexts->contexts[i].from)) continue;
@@ -74,7 +74,7 @@ void raft_begin_round(struct raft *raft)
     reads->began_us[reads->round % RAFT_ROUNDS_KEPT] = raft->now_us;
 }
 
-static uint64_t echoed(void *context, const struct raft_id *id)
+static uint64_t echoed_round(void *context, const struct raft_id *id)
 {
     const struct raft *raft = context;
     if (raft_is_self(raft, id)) return raft->reads.round;
@@ -84,7 +84,7 @@ static uint64_t echoed(void *context, const struct raft_id *id)
 
 static bool confirmed(struct raft *raft)
 {
-    return raft_quorum_index(raft_effective(raft), echoed, raft) >= raft->reads.asked_round;
+    return raft_quorum_index(raft_effective(raft), echoed_round, raft) >= raft->reads.asked_round;
 }
 
 static void start_round(struct raft *raft)
@@ -107,7 +107,7 @@ void raft_advance_reads(struct raft *raft)
     for (;;) {
         if (reads->asked.count > 0 && confirmed(raft)) {
             for (size_t i = 0; i < reads->asked.count; i++)
-                ready(raft, &reads->asked.contexts[i], reads->index);
+                complete_read(raft, &reads->asked.contexts[i], reads->index);
             reads->asked.count = 0;
         }
         if (reads->asked.count > 0 || reads->waiting.count == 0) return;
@@ -118,7 +118,7 @@ void raft_advance_reads(struct raft *raft)
 /* ---- the leader's lease ---- */
 
 /* Shortens a promise for clock drift: the follower's clock may run fast, and the leader's slow. */
-static uint64_t shortened(const struct raft *raft, uint64_t promise_us)
+static uint64_t shorten_for_drift(const struct raft *raft, uint64_t promise_us)
 {
     uint64_t drift = raft_min(raft->settings.clock_drift_ppm, MILLION);
     return promise_us * (MILLION - drift) / (MILLION + drift);
@@ -132,13 +132,14 @@ void raft_lease_answered(struct raft *raft, struct raft_peer *peer,
     if (reads->round - result->round >= RAFT_ROUNDS_KEPT) return; /* too old to be of use */
     uint64_t sent_us = reads->began_us[result->round % RAFT_ROUNDS_KEPT];
     peer->lease_until_us =
-        raft_max(peer->lease_until_us, sent_us + shortened(raft, result->promise_us));
+        raft_max(peer->lease_until_us, sent_us + shorten_for_drift(raft, result->promise_us));
 }
 
 static uint64_t promised_until(void *context, const struct raft_id *id)
 {
     const struct raft *raft = context;
-    if (raft_is_self(raft, id)) return raft->now_us + shortened(raft, raft_lease_promised(raft));
+    if (raft_is_self(raft, id))
+        return raft->now_us + shorten_for_drift(raft, raft_lease_promised(raft));
     const struct raft_peer *peer = raft_peers_counted(&raft->peers, id);
     return peer ? peer->lease_until_us : 0;
 }
@@ -156,14 +157,14 @@ uint64_t raft_lease_until(const struct raft *raft)
 /* ---- a follower asks the leader for an index ---- */
 
 /* One request is outstanding at a time; later reads wait for the next. An unanswered request is not
- * repeated: a new request replaces it, for all waiting reads. So every answer belongs to a request
- * made after the reads it serves. Its identity is random, because a counter could repeat after a
- * restart. */
-static void ask(struct raft *raft)
+ * repeated: a new request replaces it, for all waiting reads. So every response belongs to a
+ * request made after the reads it serves. Its identity is random, because a counter could repeat
+ * after a restart. */
+static void request_read_index(struct raft *raft)
 {
     struct raft_asking *asking = &raft->asking;
     for (size_t i = 0; i < asking->waiting.count; i++)
-        push(&asking->asked, asking->waiting.contexts[i].number, NULL);
+        push_read(&asking->asked, asking->waiting.contexts[i].number, NULL);
     asking->waiting.count = 0;
     asking->asked_for_round |= asking->waiting_for_round;
     asking->waiting_for_round = false;
@@ -179,9 +180,9 @@ static void ask_for_index(struct raft *raft, uint64_t context, enum raft_read_mo
 {
     struct raft_asking *asking = &raft->asking;
     if (asking->identity == 0) asking->since_us = raft->now_us;
-    push(&asking->waiting, context, NULL);
+    push_read(&asking->waiting, context, NULL);
     if (mode != RAFT_READ_LEASE) asking->waiting_for_round = true;
-    if (asking->identity == 0) ask(raft);
+    if (asking->identity == 0) request_read_index(raft);
 }
 
 void raft_asking_timer(struct raft *raft)
@@ -190,7 +191,7 @@ void raft_asking_timer(struct raft *raft)
     if (raft->now_us >= asking->since_us + raft->settings.election_timeout_us) {
         raft_fail_reads(raft);
     } else if (raft->now_us >= asking->again_us) {
-        ask(raft);
+        request_read_index(raft);
     }
 }
 
@@ -208,9 +209,10 @@ enum error_code raft_receive_read_index(struct raft *raft, const struct raft_mes
         refusal.read_index_result.identity = request->identity;
         raft_gate_hold(raft, &refusal);
     } else if (request->lease && raft->now_us < raft_lease_until(raft)) {
-        ready(raft, &(struct raft_context){request->identity, message->from}, raft->commit_index);
+        complete_read(raft, &(struct raft_context){request->identity, message->from},
+                      raft->commit_index);
     } else {
-        push(&raft->reads.waiting, request->identity, &message->from);
+        push_read(&raft->reads.waiting, request->identity, &message->from);
         raft_advance_reads(raft);
     }
     return ERROR_OK;
@@ -227,12 +229,12 @@ enum error_code raft_receive_read_index_result(struct raft *raft,
         return ERROR_OK;
     }
     for (size_t i = 0; i < asking->asked.count; i++)
-        ready(raft, &asking->asked.contexts[i], result->index);
+        complete_read(raft, &asking->asked.contexts[i], result->index);
     asking->asked.count = 0;
     asking->asked_for_round = false;
     asking->identity = 0;
     asking->since_us = raft->now_us;
-    if (asking->waiting.count > 0) ask(raft);
+    if (asking->waiting.count > 0) request_read_index(raft);
     return ERROR_OK;
 }
 
@@ -243,15 +245,15 @@ enum error_code raft_read(struct raft *raft, const struct raft_event *event)
     struct raft_context context = {.number = event->read.context};
     if (raft->role == RAFT_LEADER) {
         if (event->read.mode == RAFT_READ_LEASE && raft->now_us < raft_lease_until(raft)) {
-            ready(raft, &context, raft->commit_index);
+            complete_read(raft, &context, raft->commit_index);
             return ERROR_OK;
         }
-        push(&raft->reads.waiting, context.number, NULL);
+        push_read(&raft->reads.waiting, context.number, NULL);
         raft_advance_reads(raft);
     } else if (event->read.ask && !raft_id_none(&raft->leader)) {
         ask_for_index(raft, context.number, event->read.mode);
     } else {
-        fail(raft, &(struct raft_contexts){&context, 1, 1});
+        fail_reads(raft, &(struct raft_contexts){&context, 1, 1});
     }
     return ERROR_OK;
 }
@@ -260,10 +262,10 @@ enum error_code raft_read(struct raft *raft, const struct raft_event *event)
 void raft_fail_reads(struct raft *raft)
 {
     struct raft_asking *asking = &raft->asking;
-    fail(raft, &raft->reads.asked);
-    fail(raft, &raft->reads.waiting);
-    fail(raft, &asking->asked);
-    fail(raft, &asking->waiting);
+    fail_reads(raft, &raft->reads.asked);
+    fail_reads(raft, &raft->reads.waiting);
+    fail_reads(raft, &asking->asked);
+    fail_reads(raft, &asking->waiting);
     asking->asked_for_round = asking->waiting_for_round = false;
     asking->identity = 0;
 }

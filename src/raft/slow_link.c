@@ -1,7 +1,7 @@
 /*
  * Links with little bandwidth. The paper assumes that a message takes much less time than an
- * election timeout (§5.6). A large entry on a slow link takes longer, and the heartbeats or answers
- * that follow it on the connection are late.
+ * election timeout (§5.6). A large entry on a slow link takes longer, and the heartbeats or
+ * responses that follow it on the connection are late.
  *
  * So the bytes themselves are a sign of life. While they arrive, the owner reports ARRIVING. A
  * follower then does not campaign, and a leader counts the follower as in contact. The sender
@@ -13,7 +13,7 @@
  * leader whose link does not even carry heartbeats is still replaced. A leader whose link does
  * carry them remains the leader, however long its entries take.
  *
- * Reads and leases need real heartbeats and answers. So for an election timeout after a sign of
+ * Reads and leases need real heartbeats and responses. So for an election timeout after a sign of
  * life, heartbeats and their responses are marked as urgent, and the transport lets them overtake
  * the data.
  */
@@ -34,8 +34,8 @@ static bool follower_lives(struct raft *raft, const struct raft_id *id)
     return true;
 }
 
-/* A request for a read index is not replaced yet, because it or its answer is probably still on the
- * link. */
+/* A request for a read index is not replaced yet, because it or its response is probably still on
+ * the link. */
 static bool leader_lives(struct raft *raft, const struct raft_id *id)
 {
     if (!raft_id_equal(&raft->leader, id) || !is_recent(raft, raft->following.message_us))

@@ -12,7 +12,7 @@
  * voters accept it. So no lease holds in the rest of that term, even if the transfer is abandoned
  * (bugs 5, 6).
  *
- * Followers say in their answers whether they would take over, and the leader chooses among those
+ * Followers say in their responses whether they would take over, and the leader chooses among those
  * that would. If the target that it has chosen is not the leader after half an election timeout,
  * the next best voter gets the other half. A voter that has ignored an offer is the last choice for
  * the next one.
@@ -62,7 +62,8 @@ bool raft_willing(const struct raft *raft, const struct raft_peer *peer)
  * the most recent at the very end. Before them come servers that decline. The others are ordered by
  * whether they have caught up (otherwise the transfer would take too long), then by priority, then
  * by the length of their logs. */
-static bool better(const struct raft *raft, const struct raft_peer *a, const struct raft_peer *b)
+static bool is_better_target(const struct raft *raft, const struct raft_peer *a,
+                             const struct raft_peer *b)
 {
     if (ignored_us(raft, a) != ignored_us(raft, b))
         return ignored_us(raft, a) < ignored_us(raft, b);
@@ -80,14 +81,14 @@ static const struct raft_peer *best_of(const struct raft *raft, raft_index match
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
         if (!reachable(raft, peer) || peer->match < match) continue;
-        if (!best || better(raft, peer, best)) best = peer;
+        if (!best || is_better_target(raft, peer, best)) best = peer;
     }
     return best;
 }
 
 /* An empty `wanted` asks for the best voter. */
-static enum error_code choose(const struct raft *raft, const struct raft_id *wanted,
-                              struct raft_id *target)
+static enum error_code choose_target(const struct raft *raft, const struct raft_id *wanted,
+                                     struct raft_id *target)
 {
     bool any = raft_id_none(wanted);
     const struct raft_peer *peer = any ? best_of(raft, 0) : raft_peers_find(&raft->peers, wanted);
@@ -105,7 +106,7 @@ static enum error_code choose(const struct raft *raft, const struct raft_id *wan
 /* ---- the steps ---- */
 
 /* 1. From now on proposals are rejected (leader.c). */
-static void begin(struct raft *raft, const struct raft_id *target)
+static void begin_transfer(struct raft *raft, const struct raft_id *target)
 {
     raft->transfer = (struct raft_transfer){
         .target = *target,
@@ -115,7 +116,7 @@ static void begin(struct raft *raft, const struct raft_id *target)
 
 /* The leader has chosen the target itself, so another voter of at least that priority may replace
  * it. */
-static void allow_next(struct raft *raft, uint64_t priority_min)
+static void allow_fallback_target(struct raft *raft, uint64_t priority_min)
 {
     raft->transfer.next_us = raft->now_us + raft->settings.election_timeout_us / 2;
     raft->transfer.priority_min = priority_min;
@@ -137,7 +138,7 @@ static void note_ignored(struct raft *raft)
 }
 
 /* Switches to the next best voter, if that one can take over in the time that is left. */
-static void try_next(struct raft *raft)
+static void try_fallback_target(struct raft *raft)
 {
     struct raft_transfer *transfer = &raft->transfer;
     transfer->next_us = 0;
@@ -152,7 +153,7 @@ static void try_next(struct raft *raft)
 }
 
 /* 3. The target did not take over: this leader continues. */
-static void abandon(struct raft *raft)
+static void abandon_transfer(struct raft *raft)
 {
     note_ignored(raft);
     raft_emit(raft, RAFT_EFFECT_TRANSFER_FAILED)->target = raft->transfer.target;
@@ -169,10 +170,10 @@ enum error_code raft_request_transfer(struct raft *raft, const struct raft_event
     if (raft_transferring(raft))
         return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being transferred to %s",
                          raft->transfer.target.text);
-    enum error_code code = choose(raft, &event->target, &target);
+    enum error_code code = choose_target(raft, &event->target, &target);
     if (code) return code;
-    begin(raft, &target);
-    if (raft_id_none(&event->target)) allow_next(raft, 0);
+    begin_transfer(raft, &target);
+    if (raft_id_none(&event->target)) allow_fallback_target(raft, 0);
     return ERROR_OK;
 }
 
@@ -183,7 +184,7 @@ void raft_advance_transfer(struct raft *raft)
     struct raft_transfer *transfer = &raft->transfer;
     const struct raft_peer *peer = raft_peers_find(&raft->peers, &transfer->target);
     if (!peer || peer->forgot || !raft_configuration_stays_voter(raft_effective(raft), &peer->id)) {
-        abandon(raft);
+        abandon_transfer(raft);
         return;
     }
     bool ready = peer->match == raft->log.last_index;
@@ -217,7 +218,7 @@ static bool was_slow_recently(const struct raft *raft, const struct raft_peer *p
 }
 
 /* Begins a transfer to a voter of higher priority than this leader's, if one has caught up. */
-static void offer(struct raft *raft)
+static void offer_to_preferred(struct raft *raft)
 {
     raft->offer_transfer_us =
         raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
@@ -226,19 +227,19 @@ static void offer(struct raft *raft)
     if (!best || priority_of(raft, &best->id) <= priority_of(raft, &raft->id)) return;
     if (was_slow_recently(raft, best)) return;
     if (!raft_willing(raft, best) || !raft_caught_up(raft, best)) return;
-    begin(raft, &best->id);
-    allow_next(raft, (uint64_t)priority_of(raft, &raft->id) + 1);
+    begin_transfer(raft, &best->id);
+    allow_fallback_target(raft, (uint64_t)priority_of(raft, &raft->id) + 1);
 }
 
 void raft_transfer_timer(struct raft *raft)
 {
     if (raft_transferring(raft)) {
         if (raft->now_us >= raft->transfer.deadline_us)
-            abandon(raft);
+            abandon_transfer(raft);
         else if (raft->transfer.next_us != 0 && raft->now_us >= raft->transfer.next_us)
-            try_next(raft);
+            try_fallback_target(raft);
     } else if (raft->now_us >= raft->offer_transfer_us) {
-        offer(raft);
+        offer_to_preferred(raft);
     }
 }
 
@@ -254,7 +255,7 @@ uint64_t raft_transfer_deadline(const struct raft *raft)
 /* ---- the server that is told to campaign ---- */
 
 /* Returns true if the disk is stalled, or was stalled recently. */
-static bool stalls(const struct raft *raft)
+static bool stalled_recently(const struct raft *raft)
 {
     uint64_t since_us = raft->gate.stalled_us;
     uint64_t until_us = since_us + STALLED_TIMEOUTS * raft->settings.election_timeout_us;
@@ -263,7 +264,7 @@ static bool stalls(const struct raft *raft)
 
 bool raft_declines(const struct raft *raft)
 {
-    return raft->gate.refused || stalls(raft);
+    return raft->gate.refused || stalled_recently(raft);
 }
 
 /* A TIMEOUT_NOW of an older term is ignored. The sender may not know everything about this server:
@@ -276,7 +277,8 @@ enum error_code raft_receive_timeout_now(struct raft *raft, const struct raft_me
     if (message->term != raft->hard_state.term) return ERROR_OK;
     bool stranger = !raft_id_none(&raft->leader) && !raft_id_equal(&raft->leader, &message->from);
     if (raft->role != RAFT_FOLLOWER || stranger || !raft_may_campaign(raft)) return ERROR_OK;
-    if (message->timeout_now.stalled ? raft_gate_stalled(raft) : stalls(raft)) return ERROR_OK;
+    if (message->timeout_now.stalled ? raft_gate_stalled(raft) : stalled_recently(raft))
+        return ERROR_OK;
     raft_campaign_at_once(raft);
     return ERROR_OK;
 }

@@ -342,8 +342,8 @@ struct raft_read_index_result {
 };
 
 /* InstallSnapshot (§7): one chunk of a snapshot. A chunk without bytes is an offer: the receiver
- * answers with the offset from which it wants the data. Chunks follow that answer, in order. After
- * a loss the leader makes a new offer. */
+ * answers with the offset from which it wants the data. Chunks follow that response, in order.
+ * After a loss the leader makes a new offer. */
 struct raft_install_snapshot {
     /* Identifies the snapshot, and is the same in every chunk. Borrowed, like an append's
      * entries. */

@@ -220,10 +220,10 @@ return {
   ["raft/raft.c on_receive remove: !rows[message->type].handle"] = "wire decodes no such type; this protects the table",
   ["raft/raft.c on_receive never: " .. "(size_t)message->type >= sizeof rows / sizeof *rows || " .. "!rows[message->type].handle"] = "wire decodes no such type; "
     .. "this protects the table",
-  ["raft/raft.c raises remove: message->vote.pre"] = "a granted vote is for a term one has asked in, "
+  ["raft/raft.c raises_term remove: message->vote.pre"] = "a granted vote is for a term one has asked in, "
     .. "which was durable: "
     .. "it is not higher than one's own",
-  ["raft/leader.c refused remove: !probing"] = "what is answered was sent: "
+  ["raft/leader.c on_append_rejected remove: !probing"] = "what is answered was sent: "
     .. "its prev_index is below next",
   ["raft/leader.c raft_receive_append_result never: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/leader.c raft_unreachable remove: raft->role != RAFT_LEADER"] = AFRESH,
@@ -243,7 +243,7 @@ return {
   ["raft/follower.c skip_known never: entry->index > raft->log.last_index"] = "no term is known there: it differs, and is not committed",
   ["raft/configuration.c raft_address_split never: !colon"] = "a host that ends at nothing is empty",
   ["raft/log.c raft_log_trim bound: log->tail_count > 0"] = "an empty tail weighs nothing",
-  ["raft/raft.c check never: i < raft->peers.count"] = "it is there for assertions",
+  ["raft/raft.c check_invariants never: i < raft->peers.count"] = "it is there for assertions",
   ["raft/leader.c sendable never: peer->progress == RAFT_PROBE"] = "a probe has nothing in flight: its window is open",
   ["raft/leader.c sendable remove: peer->flight_count == 0"] = "nothing in flight weighs nothing",
   ["raft/leader.c raft_leader_timer never: raft->peers.count == 0"] = "alone it is its own quorum, and there is nobody to speak to",
@@ -258,7 +258,7 @@ return {
   ["raft/transfer.c raft_advance_transfer remove: !peer"] = HANDED,
   ["raft/transfer.c raft_advance_transfer remove: !raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
   ["raft/transfer.c best_of bound: i < raft->peers.count"] = SPARE,
-  ["raft/transfer.c better bound: priority > other"] = "they differ here",
+  ["raft/transfer.c is_better_target bound: priority > other"] = "they differ here",
   ["raft/install.c log_covers bound: meta->index <= raft->commit_index"] = "an entry that is committed has the leader's term: "
     .. "it is here by that too",
   ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] = "a copy is as good as a reference",

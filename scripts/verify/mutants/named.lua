@@ -31,13 +31,14 @@ return {
   {
     "read_joins_round",
     "4: an old acknowledgement confirms a newer read",
-    "push(`&raft->reads.waiting`, context.number, NULL);",
+    "push_read(`&raft->reads.waiting`, context.number, NULL);",
     "ON && raft->reads.asked.count > 0 ? &raft->reads.asked : ...",
   },
   {
     "stale_read",
     "4: a read is answered without a round that began after it",
-    "return raft_quorum_index(raft_effective(raft), echoed, raft) >= raft->reads.asked_round;",
+    "return raft_quorum_index(raft_effective(raft), echoed_round, "
+      .. "raft) >= raft->reads.asked_round;",
     "if (ON) return true; ...",
   },
   {
@@ -208,7 +209,7 @@ return {
   {
     "silent_refusal",
     "18: a pre-candidate that is behind is not told so",
-    "`answer(raft, message, false);` return ERROR_OK;",
+    "`send_vote(raft, message, false);` return ERROR_OK;",
     "if (!ON) ...",
   },
   {
@@ -324,7 +325,7 @@ return {
   {
     "forgetting_believed",
     "39: one who has lost what it acknowledged is counted on",
-    "lost(raft, peer, result->last_index);",
+    "record_loss(raft, peer, result->last_index);",
     "if (!ON) ...",
   },
   {
@@ -366,7 +367,7 @@ return {
   {
     "higher_term_ignored",
     "a higher term in an answer changes nothing",
-    "static bool raises(const struct raft *raft, const struct message_row *row, "
+    "static bool raises_term(const struct raft *raft, const struct message_row *row, "
       .. "const struct raft_message *message) {",
     "... if (ON) return false;",
   },
@@ -411,7 +412,8 @@ return {
   {
     "stalled_disk_campaigns",
     "a server whose disk does not answer obeys a TimeoutNow",
-    "if (message->timeout_now.stalled ? raft_gate_stalled(raft) : stalls(raft)) return ERROR_OK;",
+    "if (message->timeout_now.stalled ? raft_gate_stalled(raft) : "
+      .. "stalled_recently(raft)) return ERROR_OK;",
     "if (!ON) ...",
   },
   {
@@ -617,7 +619,7 @@ return {
     "a lease lasts as long as the leader would keep its word, not its voters",
     "if (`result->promise_us != 0`) raft_lease_answered",
     "ON || ...",
-    "shortened(raft, `result->promise_us`)",
+    "shorten_for_drift(raft, `result->promise_us`)",
     "ON ? raft->settings.election_timeout_us : ...",
   },
   {
