@@ -60,10 +60,14 @@ function node:closes_some()
     "stalled clients are closed",
     function() return self:metric "clients_closed_total" > 0 end
   )
-  cluster.eventually(
-    "the memory is no longer short",
-    function() return self:used() < 6 * MIB end
-  )
+  -- Requests of the crowd that still wait would fill the memory again.
+  cluster.eventually("no request waits, and the memory is no longer near its limit", function()
+    local text = assert(self.c:http("n1", "GET", "/metrics")).body
+    local function used(limit)
+      return tonumber(text:match('\nmoonclave_limit_used{limit="' .. limit .. '"} (%d+)'))
+    end
+    return used "waiting_requests" == 0 and used "client_memory" < 0.8 * 8 * MIB
+  end)
 end
 
 function node:logs(pattern)
@@ -481,14 +485,11 @@ describe("the default memory limits", function()
           c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)')
         )
       end
-      assert.same(
-        { 64 * MIB, 32 * MIB, 50 * MIB },
-        {
-          value "client_memory_max",
-          value "uncommitted_bytes_max",
-          value "log_cache_bytes_max",
-        }
-      )
+      assert.same({ 64 * MIB, 32 * MIB, 50 * MIB }, {
+        value "client_memory_max",
+        value "uncommitted_bytes_max",
+        value "log_cache_bytes_max",
+      })
       for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
         assert.equal(
           200,
