@@ -1018,7 +1018,7 @@ return {
     "!ON && ...",
     "`if (host->halted)` { skip_refuse(host, waiter); } else if",
     "if (ON && host->halted) continue; ...",
-    killed_by = "leaves a halted leader that refuses at once whatever",
+    killed_by = "leaves a halted leader that at once rejects",
   },
   {
     "restore_never_expires",

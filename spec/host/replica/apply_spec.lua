@@ -1,5 +1,5 @@
--- The app enters the cluster, and committed entries reach it: in slices, from memory or disk, alike
--- on every node.
+-- Tests how the app is installed in a cluster and how committed entries are applied to it: in time
+-- slices, from memory or from the disk, and identically on every node.
 local base = require "native.base"
 local formats = require "native.formats"
 local world = require "host.world"
@@ -14,7 +14,7 @@ local function commands(w, count)
   w:advance(150)
 end
 
--- Turns and writes until the log is being read.
+-- Runs the node and completes its writes until it reads the log. Returns that read.
 local function until_reading(node)
   for _ = 1, 10 do
     node:turn()
@@ -32,7 +32,7 @@ local function same_everywhere(w)
 end
 
 describe("the app", function()
-  it("comes with the first leader's INIT, to everybody at the same index", function()
+  it("is installed on all nodes at the same index by the first leader's INIT entry", function()
     local w <close> = world.new { nodes = 3 }
     for i, node in ipairs(w.nodes) do
       node.options.bundle = "BUNDLE of n" .. i
@@ -61,7 +61,7 @@ describe("the app", function()
     same_everywhere(w)
   end)
 
-  it("is proposed once: no later leader brings it again", function()
+  it("is proposed only once, and not again by a later leader", function()
     local w <close> = world.elected()
     commands(w, 1)
     w:elect "n2"
@@ -74,7 +74,7 @@ describe("the app", function()
     assert.are.equal(1, w.n3.machine.load_count)
   end)
 
-  it("counts as the first INIT brought it, where a second one was committed too", function()
+  it("of the first INIT entry stays in place if a second one is committed", function()
     local w <close> = world.lone()
     w.n1:crash()
     local init = formats.entry_decode(w.n1.disk.entries[2])
@@ -89,7 +89,7 @@ describe("the app", function()
     assert.are.equal("after", w.n1.machine.commands[1].body)
   end)
 
-  it("brings the cluster's settings: a node's own do not count", function()
+  it("brings the cluster's replicated settings, which override a node's own", function()
     local w <close> = world.new { nodes = 2 }
     w.n1.options.settings = { command_steps_max = 12345 }
     w.n2.options.settings = { command_steps_max = 99999, entry_bytes_max = 4096 }
@@ -105,7 +105,7 @@ describe("the app", function()
     assert.are.equal(12345, w.n2.machine.settings.command_steps_max)
   end)
 
-  it("that does not load leaves the nodes up: they say why, all alike", function()
+  it("that does not load leaves all nodes running, and all report the same error", function()
     local w <close> = world.new { nodes = 3 }
     for _, node in ipairs(w.nodes) do
       node.options.bundle = "BROKEN"
@@ -130,13 +130,13 @@ describe("the app", function()
     same_everywhere(w)
   end)
 
-  it("is waited for: commands before it are suspended, and done when it is there", function()
+  it("is awaited by earlier commands, which are applied once it is installed", function()
     local w <close> = world.new { nodes = 3 }
     for i, node in ipairs(w.nodes) do
       node.options.bundle = i == 2 and "BUNDLE" or ""
     end
     w:bootstrap()
-    w:elect "n1" -- which has no app to give
+    w:elect "n1" -- n1 has no app to install.
     w:advance(150)
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     local u = w.n3:submit("y", { timeout_ms = 60000 })
@@ -153,7 +153,7 @@ describe("the app", function()
 end)
 
 describe("committed entries", function()
-  it("give every node the same state and the same chain", function()
+  it("give every node the same state and the same chain hash", function()
     local w <close> = world.elected()
     for round = 1, 5 do
       commands(w, round)
@@ -167,26 +167,22 @@ describe("committed entries", function()
     assert.are_not.equal(chain, select(2, w.n1.host:applied()))
   end)
 
-  it(
-    "are chained with their results: another answer gives another chain, "
-      .. "though the state is the same",
-    function()
-      local w <close> = world.elected()
-      w.n3.on_apply = function(_, body)
-        if body == "c3" then return "another answer" end
-      end
-      commands(w, 2)
-      same_everywhere(w)
-      commands(w, 3)
-      local _, chain, hash = w.n1.host:applied()
-      assert.are.same({ chain, hash }, { select(2, w.n2.host:applied()) })
-      local _, other_chain, other_hash = w.n3.host:applied()
-      assert.are.equal(hash, other_hash)
-      assert.are_not.equal(chain, other_chain)
+  it("give a different chain hash if a reply differs, even with the same state", function()
+    local w <close> = world.elected()
+    w.n3.on_apply = function(_, body)
+      if body == "c3" then return "another answer" end
     end
-  )
+    commands(w, 2)
+    same_everywhere(w)
+    commands(w, 3)
+    local _, chain, hash = w.n1.host:applied()
+    assert.are.same({ chain, hash }, { select(2, w.n2.host:applied()) })
+    local _, other_chain, other_hash = w.n3.host:applied()
+    assert.are.equal(hash, other_hash)
+    assert.are_not.equal(chain, other_chain)
+  end)
 
-  it("see a clock that does not go back, whatever their stamps", function()
+  it("see a clock that never goes back, whatever their timestamps", function()
     local w <close> = world.lone()
     w.n1:crash()
     for i, ms in ipairs { 5000, 3000, 6000 } do
@@ -201,7 +197,7 @@ describe("committed entries", function()
     assert.are.same({ 5000, 5000, 6000 }, seen)
   end)
 
-  it("are applied in slices of a turn", function()
+  it("are applied in time slices, across event loop iterations", function()
     local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
     local request_ids = {}
@@ -211,13 +207,13 @@ describe("committed entries", function()
     w.n1.host:turn()
     w.n1:flush()
     assert.is_true(w.n1.host:turn())
-    assert.are.equal(0, #w.n1.machine.commands) -- messages and writes leave first
+    assert.are.equal(0, #w.n1.machine.commands) -- Messages and writes are sent first.
     assert.is_true(w.n1.host:turn())
     assert.are.equal(4, #w.n1.machine.commands) -- 120 us
     assert.are.equal("ok done 4 c4", w.n1:answer(request_ids[4]))
     assert.is_nil(w.n1:answer(request_ids[5]))
     assert.is_true(w.n1.host:turn())
-    assert.are.equal(4, #w.n1.machine.commands) -- each further slice waits in the same way
+    assert.are.equal(4, #w.n1.machine.commands) -- Each further slice waits in the same way.
     assert.is_true(w.n1.host:turn())
     assert.are.equal(8, #w.n1.machine.commands)
     assert.is_true(w.n1.host:turn())
@@ -226,7 +222,7 @@ describe("committed entries", function()
     assert.are.equal(w.n1.host:status().commit_index, w.n1.host:status().applied_index)
   end)
 
-  it("come from the disk after a restart, and make the same state again", function()
+  it("are read from the disk after a restart, and produce the same state", function()
     local w <close> = world.elected()
     commands(w, 20)
     local before = { w.n2.host:applied() }
@@ -242,7 +238,7 @@ describe("committed entries", function()
     same_everywhere(w)
   end)
 
-  it("are asked of the disk again when it gave only some", function()
+  it("are requested from the disk again if it returned only some of them", function()
     local w <close> = world.lone()
     commands(w, 30)
     local before = { w.n1.host:applied() }
@@ -262,7 +258,7 @@ describe("committed entries", function()
     assert.are.equal(before[3], select(3, w.n1.host:applied()))
   end)
 
-  it("that the disk does not have stop the node", function()
+  it("stop the node if the disk does not have them", function()
     local w <close> = world.lone()
     commands(w, 5)
     w.n1:restart()
@@ -273,7 +269,7 @@ describe("committed entries", function()
     assert.is_false(w.n1.host:turn())
   end)
 
-  it("that the disk has otherwise stop the node", function()
+  it("stop the node if the disk returns a different entry", function()
     local w <close> = world.lone()
     commands(w, 5)
     w.n1:restart()
@@ -282,7 +278,7 @@ describe("committed entries", function()
     assert.are.equal("corrupt", w.n1.fatal.code)
   end)
 
-  it("that cannot be read for a failing disk stop the node", function()
+  it("stop the node if reading them fails with an I/O error", function()
     local w <close> = world.lone()
     w.n1:restart()
     w.n1.host:log_read(until_reading(w.n1).token, {}, "io_error", "it clicks")
@@ -290,8 +286,8 @@ describe("committed entries", function()
   end)
 end)
 
-describe("a machine that gets no memory", function()
-  -- What this node would answer the others may not: it ends, and nobody is told anything.
+describe("a state machine that runs out of memory", function()
+  -- Other nodes might not fail, so this node must stop without answering any request.
   local function ends(ask)
     local w <close> = world.lone()
     commands(w, 2)
@@ -313,17 +309,18 @@ describe("a machine that gets no memory", function()
     assert.is_false(w.n1.host:turn())
   end
 
-  it("for a command stops the node, and there is no result", function()
+  it("in a command stops the node without a reply", function()
     ends(function(node) return node:submit "exhaust" end)
   end)
 
-  it("for a query stops the node, and there is no answer", function()
+  it("in a query stops the node without a reply", function()
     ends(function(node) return node:query "exhaust" end)
   end)
 end)
 
-describe("after an entry that took long", function()
-  -- Are the writes of a new command transferred a turn before the committed one is applied?
+describe("after an entry that was slow to apply,", function()
+  -- Returns true if a new command's write is issued one event loop iteration before the committed
+  -- command is applied.
   local function writes_first(apply_us)
     local w <close> = world.lone { apply_slice_us = 1000 }
     w.n1.on_apply = function() w.now = w.now + apply_us end
@@ -341,7 +338,7 @@ describe("after an entry that took long", function()
   end
 
   it(
-    "the next one is applied while the disk works",
+    "new writes are issued before the next entry is applied",
     function() assert.same({ false, true }, { writes_first(10), writes_first(500) }) end
   )
 end)
@@ -362,7 +359,7 @@ describe("small entries that are slow to apply", function()
   end
 
   it(
-    "make a snapshot due, so that a start does not repeat them",
+    "cause a snapshot, so that a restart does not have to repeat them",
     function()
       assert.same(
         { "0001111222", "0000011111", "0000000000" },
@@ -372,7 +369,7 @@ describe("small entries that are slow to apply", function()
   )
 end)
 
-describe("an entry that this program cannot apply", function()
+describe("a node stops with an error", function()
   -- Starts a lone voter whose log holds, from `index` on, one entry of this type and payload.
   local function start_with(index, type, payload)
     local w <close> = world.lone()
@@ -387,24 +384,24 @@ describe("an entry that this program cannot apply", function()
     return w.n1.fatal or {}
   end
 
-  it("stops the node, with a message: a type of a later program", function()
+  it("at a deploy entry in a newer program's format", function()
     local fatal = start_with(3, 3, "new")
     assert.are.equal("version", fatal.code)
     assert.is_truthy(fatal.text:find("deploy", 1, true))
   end)
 
-  it("stops the node: a deploy that is put otherwise", function()
-    local sound = "\x82\xA6bundle\xA1B\xA8replaces"
+  it("at a deploy entry that is malformed", function()
+    local valid = "\x82\xA6bundle\xA1B\xA8replaces"
     for _, tail in ipairs { "\xC0", "\x01", "\xD3\xF1\x23\x45\x67\x89\xAB\xCD\xEF" } do
-      assert.is_nil(start_with(3, 3, sound .. tail).code)
+      assert.is_nil(start_with(3, 3, valid .. tail).code)
     end
     for _, bad in ipairs {
       "",
       "\xC0",
       "\x80",
-      sound,
-      sound .. "\xA1a",
-      sound .. "\xC0\xC0",
+      valid,
+      valid .. "\xA1a",
+      valid .. "\xC0\xC0",
       "\x82\xA6bundle\x01\xA8replaces\xC0",
       "\x81\xA6bundle\xA1B",
       "\x81\xA8replaces\xC0",
@@ -416,12 +413,12 @@ describe("an entry that this program cannot apply", function()
   local settings = "\xA8settings\x80"
   local tail = "\xA6bundle\xA1B\xA6config\xC0\xACformat_level"
 
-  it("stops the node: an INIT of a higher format level", function()
+  it("at an INIT entry of a higher format level", function()
     assert.is_nil(start_with(2, 2, "\x84" .. tail .. "\x01" .. settings).code)
     assert.are.equal("version", start_with(2, 2, "\x84" .. tail .. "\x02" .. settings).code)
   end)
 
-  it("stops the node: an INIT with a setting not known here, or of another scope", function()
+  it("at an INIT entry with a setting that is unknown or not replicated", function()
     assert.are.equal(
       "version",
       start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xA3odd\x01").code
@@ -432,7 +429,7 @@ describe("an entry that this program cannot apply", function()
     )
   end)
 
-  it("stops the node: an INIT that is none", function()
+  it("at an INIT entry that is corrupt", function()
     for _, bad in ipairs {
       "",
       "\xC0",
@@ -446,8 +443,8 @@ describe("an entry that this program cannot apply", function()
   end)
 end)
 
-describe("INIT", function()
-  it("has these bytes", function()
+describe("an INIT entry", function()
+  it("has a frozen format", function()
     local w <close> = world.new { nodes = 1 }
     w.n1.options.bundle, w.n1.options.config = "BUNDLE", "\x81\xA1a\x01"
     w.n1:start()
@@ -473,12 +470,12 @@ describe("INIT", function()
     )
   end)
 
-  it("of an app without a config says nil", function()
+  it("has nil as its config if the app has none", function()
     local w <close> = lone { config = "" }
     assert.equal("\xC0", w.n1.loaded[1].config)
   end)
 
-  it("that lacks a part, or has it otherwise than it is to be, ends the node", function()
+  it("stops the node if a field is missing or invalid", function()
     local parts = { bundle = "\xA1B", config = "\xC0", format_level = "\1", settings = "\x80" }
     local function fatal(change, tail)
       local w <close> = lone()
@@ -519,7 +516,7 @@ describe("INIT", function()
     assert.equal("corrupt", fatal({}, "and more"))
   end)
 
-  it("with a setting whose name is too long to be one is of another program", function()
+  it("with an overlong setting name stops the node with a version error", function()
     for _, size in ipairs { 63, 64, 65, 200 } do
       local w <close> = lone()
       w.n1:crash()
@@ -539,39 +536,36 @@ describe("INIT", function()
 end)
 
 describe("a node", function()
-  it(
-    "is ready when it has applied what was committed as it learned of leader and app",
-    function()
-      local w <close> = world.elected()
-      commands(w, 10)
-      w:kill "n2"
-      w.n2:start { apply_slice_us = 1 }
-      w.n2.on_apply = function() w.now = w.now + 10 end
-      w:connect_all()
-      assert.is_false(w.n2.host:ready())
-      local ready_at
-      for _ = 1, 400 do
-        w.now = w.now + 10000
-        for _, node in ipairs(w.nodes) do
-          if node.timer > 0 and node.timer <= w.now then
-            node.timer = 0
-            node.host:timer()
-          end
-          node.host:turn()
-          node:flush()
-          node:read_log()
-          node.host:turn()
+  it("is ready once it has applied what was committed when it found leader and app", function()
+    local w <close> = world.elected()
+    commands(w, 10)
+    w:kill "n2"
+    w.n2:start { apply_slice_us = 1 }
+    w.n2.on_apply = function() w.now = w.now + 10 end
+    w:connect_all()
+    assert.is_false(w.n2.host:ready())
+    local ready_at
+    for _ = 1, 400 do
+      w.now = w.now + 10000
+      for _, node in ipairs(w.nodes) do
+        if node.timer > 0 and node.timer <= w.now then
+          node.timer = 0
+          node.host:timer()
         end
-        w:deliver_all()
-        if w.n2.host:ready() then
-          ready_at = ready_at or #w.n2.machine.commands
-        else
-          assert.is_nil(ready_at, "ready once, it does not become unready again")
-        end
+        node.host:turn()
+        node:flush()
+        node:read_log()
+        node.host:turn()
       end
-      assert.are.equal(10, ready_at)
+      w:deliver_all()
+      if w.n2.host:ready() then
+        ready_at = ready_at or #w.n2.machine.commands
+      else
+        assert.is_nil(ready_at, "ready once, it does not become unready again")
+      end
     end
-  )
+    assert.are.equal(10, ready_at)
+  end)
 
   it("is not ready without a leader", function()
     local w <close> = world.elected()
@@ -586,8 +580,8 @@ describe("a node", function()
   end)
 end)
 
-describe("a slice of applying", function()
-  it("ends at the microsecond, and the turn that applies the last one is the last", function()
+describe("a time slice", function()
+  it("for entries ends exactly on time, and the last slice reports no more work", function()
     local w <close> = lone { apply_slice_us = 10 }
     w.n1.on_apply = function() w.now = w.now + 10 end
     for i = 1, 3 do
@@ -600,7 +594,7 @@ describe("a slice of applying", function()
     assert.same({ false, 3 }, { w.n1.host:turn(), #w.n1.machine.commands })
   end)
 
-  it("without a limit is all there is", function()
+  it("without a limit applies all committed entries", function()
     local w <close> = lone()
     w.n1.on_apply = function() w.now = w.now + 1000000 end
     for i = 1, 50 do
@@ -611,7 +605,7 @@ describe("a slice of applying", function()
     assert.same({ false, 50 }, { w.n1.host:turn(), #w.n1.machine.commands })
   end)
 
-  it("of queries ends the same way", function()
+  it("for queries also ends exactly on time", function()
     local w <close> = lone { apply_slice_us = 10 }
     local asked = 0
     w.n1.on_query = function()
@@ -627,8 +621,8 @@ describe("a slice of applying", function()
   end)
 end)
 
-describe("entries on the disk only", function()
-  it("are all applied where the leader has committed just those", function()
+describe("entries that are only on the disk", function()
+  it("are all applied even if the leader has committed nothing newer", function()
     local w <close> = cluster()
     for i = 1, 3 do
       w.n1:submit("c" .. i)
@@ -644,7 +638,7 @@ describe("entries on the disk only", function()
     assert.same({ "n1", 3 }, { w.n2.leader, #w.n2.machine.commands })
   end)
 
-  it("that the core is given otherwise than they were written end the node", function()
+  it("stop the node if the disk returns the wrong ones to the Raft core", function()
     local w <close> = cluster()
     w:isolate "n3"
     for i = 1, 5 do
@@ -675,7 +669,7 @@ describe("entries on the disk only", function()
       end
       for i = #w.n1.log_reads, 1, -1 do
         local read = w.n1.log_reads[i]
-        if read.token < 0 then -- the host's own
+        if read.token < 0 then -- a read by the host, not by the Raft core
           table.remove(w.n1.log_reads, i)
           w.n1.host:log_read(
             read.token,
@@ -693,7 +687,7 @@ describe("entries on the disk only", function()
     assert.equal("corrupt", w.n1.fatal.code)
   end)
 
-  it("are read one by one where the disk gives one at a time, to the last", function()
+  it("are all read if the disk returns only one at a time", function()
     local w <close> = restarted(3)
     while w.n1:read_log(1) do
       w.n1:turn()
@@ -701,10 +695,10 @@ describe("entries on the disk only", function()
     assert.equal(3, #w.n1.machine.commands)
   end)
 
-  it("are read once, and what memory holds is not read", function()
+  it("are read once, and entries in memory are not read at all", function()
     local w <close> = restarted(20)
     w.n1:flush()
-    w.n1:turn() -- the entry of its own term is committed too
+    w.n1:turn() -- The entry of the node's own term is now committed too.
     local reads, last = 0, 0
     while #w.n1.log_reads > 0 do
       assert(w.n1.log_reads[1].first > last, "read again")
@@ -718,7 +712,7 @@ describe("entries on the disk only", function()
     assert.same({ 0, 21 }, { #w.n1.log_reads, #w.n1.machine.commands })
   end)
 
-  it("are read ahead, but not without measure", function()
+  it("are read ahead only up to a byte limit", function()
     local w <close> = restarted(8, ("x"):rep(300000))
     w.n1.host:log_read(w.n1.log_reads[1].token, table.move(w.n1.disk.entries, 1, 6, 1, {}))
     w.n1.log_reads = {}
@@ -729,12 +723,12 @@ describe("entries on the disk only", function()
       end
     end
     w.n1.host:turn()
-    -- while more than half of what may be held is
+    -- No read may start while the buffer is more than half full.
     assert.is_nil(early, "the next piece is asked for too soon")
     assert.equal(1, #w.n1.log_reads)
   end)
 
-  it("of another term than was committed stop the node", function()
+  it("stop the node if their term is not the committed one", function()
     local w <close> = restarted(3)
     local read = w.n1.log_reads[1]
     local entry = formats.entry_decode(w.n1.disk.entries[read.first])
@@ -744,8 +738,8 @@ describe("entries on the disk only", function()
   end)
 end)
 
-describe("the machine", function()
-  it("sees no command on a node where the app does not load", function()
+describe("the state machine", function()
+  it("gets no commands on a node where the app does not load", function()
     local w <close> = world.new { nodes = 3 }
     w.n2.on_load = function() return "it does not load here" end
     w:bootstrap()
@@ -760,7 +754,7 @@ describe("the machine", function()
     assert.equal("0000000000000000", w.n2.host:status().state_hash)
   end)
 
-  it("has its state in the chain: another one shows, though it answers the same", function()
+  it("affects the chain hash with its state, even if its replies are the same", function()
     local w <close> = cluster()
     w.n3.on_apply = function() w.n3.machine.hash_value = w.n3.machine.hash_value + 1 end
     w.n1:submit "x"
@@ -772,7 +766,7 @@ describe("the machine", function()
     assert.equal(("%016x"):format(w.n3.machine.hash_value), other.state_hash)
   end)
 
-  it("is not asked for more once the node has given up", function()
+  it("gets no more entries after a fatal error", function()
     local w <close> = lone()
     w.n1:crash()
     local first = formats.entry_decode(w.n1.disk.entries[2])
@@ -794,19 +788,22 @@ describe("the machine", function()
     assert.same({ steps, "untouched" }, { w.n1:counters().steps, w.n1.timer })
   end)
 
-  it("has no app of one's own to differ from where there is none", function()
-    local w <close> = world.new { nodes = 2 }
-    w.n2.options.bundle = ""
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
-    assert.is_true(w.n2.host:status().app.loaded)
-    assert.equal(0, w.n2:logged "differs")
-  end)
+  it(
+    "causes no warning about a different app on a node that was started without one",
+    function()
+      local w <close> = world.new { nodes = 2 }
+      w.n2.options.bundle = ""
+      w:bootstrap()
+      w:elect "n1"
+      w:advance(150)
+      assert.is_true(w.n2.host:status().app.loaded)
+      assert.equal(0, w.n2:logged "differs")
+    end
+  )
 end)
 
-describe("an app's name", function()
-  it("is the hash that its bundle says it has; of all its bytes where it says none", function()
+describe("an app's hash", function()
+  it("is taken from its bundle, or computed from all bytes if the bundle has none", function()
     local function name_of(bundle)
       local w <close> = lone { bundle = bundle }
       return w.n1.host:status().app.hash
@@ -815,9 +812,10 @@ describe("an app's name", function()
     local plain = name_of "BUNDLE"
     assert.not_equal(plain, name_of "BUNDLE2")
     for _, odd in ipairs { "\x82\xA5files\x80\xA4hash\xA15", "\x82\xA5files\x80\xA4hash\xC0" } do
-      -- no number
+      -- The hash is not a number.
       assert.equal(("%016x"):format(base.hash(odd)), name_of(odd))
     end
-    assert.not_equal("0000000000000005", name_of "\x83\xA5files\x80\xA4hash\x05") -- cut off
+    -- The bundle is truncated.
+    assert.not_equal("0000000000000005", name_of "\x83\xA5files\x80\xA4hash\x05")
   end)
 end)

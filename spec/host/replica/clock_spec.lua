@@ -1,5 +1,5 @@
--- The replicated time while wall clocks are wrong: it runs at the speed of real time, the clocks of
--- a majority correct it, and the leader reports clocks that are off.
+-- Tests the replicated time while wall clocks are wrong. It advances at the speed of real time, the
+-- clocks of a majority correct it, and the leader reports clocks that are off.
 local base = require "native.base"
 local formats = require "native.formats"
 local policy = require "host.policy_support"
@@ -11,7 +11,7 @@ local DAY_MS, YEAR_MS = 86400000, 31557600000
 local PATIENCE_MS = 60 * 1000 -- 60 election timeouts
 local HOUR_MS = 3600000
 
-local function stamped(node) -- the time that a command gets now
+local function stamped(node) -- Submits a command, and returns its timestamp.
   node:submit "x"
   node.world:settle()
   local commands = node.machine.commands
@@ -37,7 +37,7 @@ local function kill(w, id)
   end
 end
 
--- All processes end; `away_ms` later they start again.
+-- Ends all processes, and starts them again `away_ms` later.
 local function restart(w, away_ms)
   for _, node in ipairs(w.nodes) do
     node:crash()
@@ -62,8 +62,8 @@ local function campaign(w, id)
   assert(w[id].host:is_leader())
 end
 
--- Three voters and the learner n4. n2 has just taken over, with a clock that is `off_ms` ahead, and
--- hears no answers.
+-- Returns a cluster of three voters and the learner n4. n2 has just become the leader, its clock is
+-- `off_ms` ahead, and append results are not delivered.
 local function new_leader(off_ms)
   local w = world.new { nodes = 4 }:bootstrap()
   campaign(w, "n1")
@@ -82,7 +82,7 @@ local function new_leader(off_ms)
   return w
 end
 
--- n2 gets an answer from `id`, whose clock is `off_ms` ahead.
+-- Gives n2 an append result from `id`, whose clock is `off_ms` ahead.
 local function hear(w, id, off_ms, changes)
   local frame, from = wire.decode(w[id].result), w[id]:identity()
   frame.clock_ms = w:time() + off_ms
@@ -93,7 +93,7 @@ local function hear(w, id, off_ms, changes)
   assert(w.n2.host:receive(from, wire.encode(frame)))
 end
 
--- How far the stamp of a new command is ahead of the right time.
+-- Returns how far the timestamp of a new command is ahead of the true time, in milliseconds.
 local function ahead_ms(node)
   node:submit "x"
   node.world:settle()
@@ -101,47 +101,43 @@ local function ahead_ms(node)
 end
 
 describe("the replicated time", function()
-  it(
-    "goes on while the leader's wall clock is ahead and after it is right again, "
-      .. "and sessions expire",
-    function()
-      local w <close> = world.cluster {
-        settings = {
-          session_timeout_ms = 5000,
-          idempotency_min_ms = 20000,
-          idempotency_max_ms = 20000,
-        },
-      }
-      for _, jump_ms in ipairs { DAY_MS, 20 * YEAR_MS, -DAY_MS } do
-        w.n1.clock_ms = jump_ms
+  it("is unaffected by jumps of the leader's wall clock, and sessions still expire", function()
+    local w <close> = world.cluster {
+      settings = {
+        session_timeout_ms = 5000,
+        idempotency_min_ms = 20000,
+        idempotency_max_ms = 20000,
+      },
+    }
+    for _, jump_ms in ipairs { DAY_MS, 20 * YEAR_MS, -DAY_MS } do
+      w.n1.clock_ms = jump_ms
+      w:advance(1000)
+      near(w:time(), stamped(w.n1))
+      w.n1.clock_ms = 0
+      w:advance(1000)
+      local before, then_ms = stamped(w.n1), w:time()
+      local opened = w.n1:submit(sessions.body "open", { kind = "session" })
+      local session, sequence = sessions.key("key" .. jump_ms)
+      w.n1:submit("k", { kind = "keyed", session = session, sequence = sequence })
+      w:settle()
+      assert.equal("ok", w.n1.replies[opened].code)
+      assert.same(
+        { 1, 1 },
+        { w.n1.host:status().sessions.open, w.n1.host:status().sessions.keys }
+      )
+      for _ = 1, 24 do
         w:advance(1000)
-        near(w:time(), stamped(w.n1))
-        w.n1.clock_ms = 0
-        w:advance(1000)
-        local before, then_ms = stamped(w.n1), w:time()
-        local opened = w.n1:submit(sessions.body "open", { kind = "session" })
-        local session, sequence = sessions.key("key" .. jump_ms)
-        w.n1:submit("k", { kind = "keyed", session = session, sequence = sequence })
-        w:settle()
-        assert.equal("ok", w.n1.replies[opened].code)
-        assert.same(
-          { 1, 1 },
-          { w.n1.host:status().sessions.open, w.n1.host:status().sessions.keys }
-        )
-        for _ = 1, 24 do
-          w:advance(1000)
-          stamped(w.n1)
-        end
-        near(before + w:time() - then_ms, stamped(w.n1))
-        assert.same(
-          { 0, 0 },
-          { w.n1.host:status().sessions.open, w.n1.host:status().sessions.keys }
-        )
+        stamped(w.n1)
       end
+      near(before + w:time() - then_ms, stamped(w.n1))
+      assert.same(
+        { 0, 0 },
+        { w.n1.host:status().sessions.open, w.n1.host:status().sessions.keys }
+      )
     end
-  )
+  end)
 
-  it("is not what the clock of a new leader shows where a majority's contradict it", function()
+  it("ignores a new leader's clock if the clocks of a majority contradict it", function()
     local w <close> = world.cluster()
     w.n2.clock_ms = 20 * YEAR_MS
     w:elect "n2"
@@ -153,33 +149,27 @@ describe("the replicated time", function()
     near(w:time(), stamped(w.n2))
   end)
 
-  it(
-    "is not that of two clocks where only the third server's is right, and it is away",
-    function()
-      local w <close> = world.cluster()
-      kill(w, "n3")
-      w.n2.clock_ms = DAY_MS
-      w:advance(2 * PATIENCE_MS)
-      near(w:time(), stamped(w.n1)) -- n1 and n2 differ: neither is a majority
-    end
-  )
+  it("does not follow a follower's wrong clock while the third server is down", function()
+    local w <close> = world.cluster()
+    kill(w, "n3")
+    w.n2.clock_ms = DAY_MS
+    w:advance(2 * PATIENCE_MS)
+    near(w:time(), stamped(w.n1)) -- n1 and n2 disagree, so no clock has a majority.
+  end)
 
-  it(
-    "is real time at the first command after a week in which the whole cluster was stopped",
-    function()
-      local w <close> = world.cluster()
-      stamped(w.n1)
-      restart(w, 7 * DAY_MS)
-      local early = w.n1:submit("early", { timeout_ms = 60000 })
-      w.n1.clock_ms = YEAR_MS
-      w:elect "n1"
-      w:advance(10)
-      assert.equal("ok done 2 early", w.n1:answer(early))
-      near(w:time(), w.n1.machine.commands[2].entry.time_ms)
-    end
-  )
+  it("is correct at the first command after the cluster was stopped for a week", function()
+    local w <close> = world.cluster()
+    stamped(w.n1)
+    restart(w, 7 * DAY_MS)
+    local early = w.n1:submit("early", { timeout_ms = 60000 })
+    w.n1.clock_ms = YEAR_MS
+    w:elect "n1"
+    w:advance(10)
+    assert.equal("ok done 2 early", w.n1:answer(early))
+    near(w:time(), w.n1.machine.commands[2].entry.time_ms)
+  end)
 
-  it("is so though the leader's own clock has stood still meanwhile", function()
+  it("is correct after a week's stop, even if the leader's clock stood still", function()
     local w <close> = world.cluster()
     stamped(w.n1)
     restart(w, 7 * DAY_MS)
@@ -188,7 +178,7 @@ describe("the replicated time", function()
     near(w:time(), stamped(w.n1))
   end)
 
-  it("follows clocks that jump only once they have stayed there for a while", function()
+  it("follows a jump of the clocks only after it has lasted for a while", function()
     local w <close> = world.lone()
     w:elect "n1"
     for _ = 1, 3 do
@@ -213,35 +203,32 @@ describe("the replicated time", function()
     )
   end)
 
-  it(
-    "moves on at full speed from a time that is years ahead, through restarts and new leaders",
-    function()
-      local w <close> = world.cluster()
-      for _, node in ipairs(w.nodes) do
-        node.clock_ms = 20 * YEAR_MS
-      end
-      restart(w, 1000)
-      w:elect "n1"
-      near(w:time() + 20 * YEAR_MS, stamped(w.n1))
-      for _, node in ipairs(w.nodes) do
-        node.clock_ms = 0
-      end
-      for _, leader in ipairs { "n1", "n2", "n3" } do
-        w:elect(leader)
-        local before, then_ms = stamped(w[leader]), w:time()
-        w:advance(10000)
-        near(before + w:time() - then_ms, stamped(w[leader]), 1)
-      end
-      restart(w, 1000)
-      w:elect "n2"
-      local before, then_ms = stamped(w.n2), w:time()
-      near(w:time() + 20 * YEAR_MS, before, 5000)
-      w:advance(10000)
-      near(before + w:time() - then_ms, stamped(w.n2), 1)
+  it("advances at full speed when it is years ahead, across restarts and elections", function()
+    local w <close> = world.cluster()
+    for _, node in ipairs(w.nodes) do
+      node.clock_ms = 20 * YEAR_MS
     end
-  )
+    restart(w, 1000)
+    w:elect "n1"
+    near(w:time() + 20 * YEAR_MS, stamped(w.n1))
+    for _, node in ipairs(w.nodes) do
+      node.clock_ms = 0
+    end
+    for _, leader in ipairs { "n1", "n2", "n3" } do
+      w:elect(leader)
+      local before, then_ms = stamped(w[leader]), w:time()
+      w:advance(10000)
+      near(before + w:time() - then_ms, stamped(w[leader]), 1)
+    end
+    restart(w, 1000)
+    w:elect "n2"
+    local before, then_ms = stamped(w.n2), w:time()
+    near(w:time() + 20 * YEAR_MS, before, 5000)
+    w:advance(10000)
+    near(before + w:time() - then_ms, stamped(w.n2), 1)
+  end)
 
-  it("does so while the leader has not applied all of its log yet", function()
+  it("keeps advancing while the leader has not yet applied its whole log", function()
     local w <close> = world.lone()
     w.n1.clock_ms = 20 * YEAR_MS
     w:elect "n1"
@@ -250,7 +237,7 @@ describe("the replicated time", function()
     w.n1:crash()
     w.n1.clock_ms = 0
     w.n1:start()
-    while #w.n1.jobs > 0 or not w.n1.host:is_leader() do -- and no entry is read from the disk
+    while #w.n1.jobs > 0 or not w.n1.host:is_leader() do -- No entry is read from the disk.
       w.n1:work()
       w.n1:fire_timer()
       w.n1:turn()
@@ -268,41 +255,35 @@ describe("the replicated time", function()
     end
   end)
 
-  it(
-    "makes up a small difference by a hundredth of the time that passes, in both directions",
-    function()
-      local w <close> = world.cluster()
-      for _, off_ms in ipairs { 1000, -1000 } do
-        for _, node in ipairs(w.nodes) do
-          node.clock_ms = off_ms
-        end
-        w:advance(10000) -- until no older reading counts
-        local before, then_ms = stamped(w.n1), w:time()
-        w:advance(20000)
-        near(before + (w:time() - then_ms) * (off_ms > 0 and 1.01 or 0.99), stamped(w.n1), 5)
-        w:advance(300000)
-        near(w:time() + off_ms, stamped(w.n1), 200)
+  it("corrects a small offset at 1% of the elapsed time, in both directions", function()
+    local w <close> = world.cluster()
+    for _, off_ms in ipairs { 1000, -1000 } do
+      for _, node in ipairs(w.nodes) do
+        node.clock_ms = off_ms
       end
+      w:advance(10000) -- Wait until the older readings have expired.
+      local before, then_ms = stamped(w.n1), w:time()
+      w:advance(20000)
+      near(before + (w:time() - then_ms) * (off_ms > 0 and 1.01 or 0.99), stamped(w.n1), 5)
+      w:advance(300000)
+      near(w:time() + off_ms, stamped(w.n1), 200)
     end
-  )
+  end)
 
-  it(
-    "begins at what machines without a clock of their own show, and is right once they are",
-    function()
-      local w <close> = world.new { nodes = 3 }
-      for _, node in ipairs(w.nodes) do
-        node.clock_ms = -w.wall + 1
-      end -- 1970
-      w:bootstrap()
-      w:elect "n1"
-      assert(stamped(w.n1) < DAY_MS)
-      for _, node in ipairs(w.nodes) do
-        node.clock_ms = 0
-      end
-      w:advance(PATIENCE_MS + 10000)
-      near(w:time(), stamped(w.n1))
+  it("starts in 1970 on machines without a set clock, and follows once they are set", function()
+    local w <close> = world.new { nodes = 3 }
+    for _, node in ipairs(w.nodes) do
+      node.clock_ms = -w.wall + 1
+    end -- 1970
+    w:bootstrap()
+    w:elect "n1"
+    assert(stamped(w.n1) < DAY_MS)
+    for _, node in ipairs(w.nodes) do
+      node.clock_ms = 0
     end
-  )
+    w:advance(PATIENCE_MS + 10000)
+    near(w:time(), stamped(w.n1))
+  end)
 
   it("does not include the machine's uptime", function()
     local w <close> = world.new()
@@ -311,7 +292,8 @@ describe("the replicated time", function()
     assert.equal(0, ahead_ms(w.n1))
   end)
 
-  for _, case in ipairs { -- the jump of the wall clock, ms that pass, the correction
+  -- the jump of the wall clock, the elapsed time, and the expected correction
+  for _, case in ipairs {
     { 5, 1000, 5 },
     { 2000, 1000, 10 },
     { 2001, 59999, 0 },
@@ -324,11 +306,11 @@ describe("the replicated time", function()
       local w <close> = world.lone()
       campaign(w, "n1")
       for _, off_ms in ipairs { DAY_MS, 0, case[1] } do
-        -- an earlier jump that was set right does not count
+        -- An earlier jump that was reverted has no effect.
         w.n1.clock_ms = off_ms
         pass(w, 60000)
       end
-      assert.equal(0, ahead_ms(w.n1)) -- and a command does not end the correction
+      assert.equal(0, ahead_ms(w.n1)) -- A command does not end the correction.
       pass(w, case[2])
       assert.same({ case[3], case[3] - case[1] }, { ahead_ms(w.n1), (w.n1.host:clock_off()) })
     end)
@@ -336,29 +318,27 @@ describe("the replicated time", function()
 end)
 
 describe("a new leader", function()
-  it(
-    "stamps nothing before it has heard how late it is, where its own clock does not show that",
-    function()
-      local w <close> = world.cluster()
-      stamped(w.n1)
-      -- or the app, and commands with it, would wait for the first commit anyhow
-      w.n1:admin "snapshot"
-      w:settle()
-      local last = w.n1.host:status().last_index
-      restart(w, DAY_MS)
-      w.n1:submit("x", { timeout_ms = 60000 })
-      local deliver = w.deliver
-      function w:deliver(packet)
-        if packet.name ~= "append_result" then return deliver(self, packet) end
-      end
-      w:elect "n1"
-      local status = w.n1.host:status()
-      assert.same({ "leader", 1 }, { status.role, status.waiting })
-      assert.equal(last + 1, status.last_index) -- its own first entry, and not the command
+  it("proposes no command until it has learned the time, if its own clock disagrees", function()
+    local w <close> = world.cluster()
+    stamped(w.n1)
+    -- Without this snapshot, commands would wait anyway, for the app and the first commit.
+    w.n1:admin "snapshot"
+    w:settle()
+    local last = w.n1.host:status().last_index
+    restart(w, DAY_MS)
+    w.n1:submit("x", { timeout_ms = 60000 })
+    local deliver = w.deliver
+    function w:deliver(packet)
+      if packet.name ~= "append_result" then return deliver(self, packet) end
     end
-  )
+    w:elect "n1"
+    local status = w.n1.host:status()
+    assert.same({ "leader", 1 }, { status.role, status.waiting })
+    -- The leader has appended its first entry, but not the command.
+    assert.equal(last + 1, status.last_index)
+  end)
 
-  it("goes on at once where its own clock agrees", function()
+  it("proposes commands at once if its own clock agrees with the replicated time", function()
     local w <close> = world.cluster()
     stamped(w.n1)
     local last = w.n1.host:status().last_index
@@ -384,9 +364,9 @@ describe("a clock that is off", function()
     return list
   end
 
-  it("is named, with how far, by the leader's status and log", function()
+  it("is reported with its offset in the leader's status and log", function()
     local w <close> = world.cluster()
-    assert.equal(base.null, w.n2.host:status().clock_off_ms) -- only a leader knows
+    assert.equal(base.null, w.n2.host:status().clock_off_ms) -- Only the leader knows the offsets.
     for _, id in ipairs { "n1", "n2" } do
       w[id].clock_ms = 3 * DAY_MS
       w:advance(10000)
@@ -403,7 +383,7 @@ describe("a clock that is off", function()
     end
   end)
 
-  it("is the one that left the replicated time where no majority can tell", function()
+  it("is identified by the replicated time if no majority agrees", function()
     local w <close> = world.cluster { nodes = 2 }
     w:advance(10000)
     w.n1.clock_ms = -3600000
@@ -413,8 +393,8 @@ describe("a clock that is off", function()
   end)
 end)
 
-describe("time", function()
-  it("is the entries' own: every node has the same", function()
+describe("the replicated time", function()
+  it("is the same on every node, because it comes from the entries", function()
     local w <close> = world.cluster()
     w.n1.clock_ms, w.n2.clock_ms = YEAR_MS, -YEAR_MS
     for _ = 1, 3 do
@@ -431,12 +411,24 @@ end)
 
 describe("a new leader's time", function()
   for title, case in pairs {
-    ["moves to the middle one of rising clocks"] = { 20, n1 = 10, n2 = 20, n3 = 30, off = 0 },
-    ["moves to the middle one of falling clocks"] = { 20, n1 = 30, n2 = 20, n3 = 10, off = 0 },
+    ["moves to the median of three ascending clocks"] = {
+      20,
+      n1 = 10,
+      n2 = 20,
+      n3 = 30,
+      off = 0,
+    },
+    ["moves to the median of three descending clocks"] = {
+      20,
+      n1 = 30,
+      n2 = 20,
+      n3 = 10,
+      off = 0,
+    },
     ["moves to the earlier of two voters' clocks"] = { 10, n1 = 10, n2 = 20, n4 = 30, off = 0 },
     ["stays between two clocks"] = { 0, n1 = -10, n2 = 20, off = 0 },
     ["does not go back"] = { 0, n1 = -30, n2 = -20, n3 = -10, off = 20 },
-    ["is not judged by a minority and a learner"] = { 0, n2 = 20, n4 = 20 },
+    ["is not corrected by a minority and a learner"] = { 0, n2 = 20, n4 = 20 },
   } do
     it(title, function()
       local w <close> = new_leader(case.n2)
@@ -448,7 +440,7 @@ describe("a new leader's time", function()
     end)
   end
 
-  it("is good for commands once its own clock has been within 2 s", function()
+  it("is used for commands once the leader's own clock has been within 2 seconds", function()
     local w <close> = new_leader(2001)
     local last = w.n2.host:status().last_index
     for _, step in ipairs { { 2001, 0 }, { 2000, 2 }, { 2001, 3 } } do
@@ -461,7 +453,7 @@ describe("a new leader's time", function()
 end)
 
 describe("a member's clock", function()
-  it("is known only to the leader, from answers in its term", function()
+  it("is known only to the leader, from replies in its term", function()
     local w <close> = new_leader()
     hear(w, "n1", 0)
     hear(w, "n3", 0, { term = 1 })
@@ -475,33 +467,31 @@ describe("a member's clock", function()
     assert.is_nil((w.n1.host:clock_off "n3"))
   end)
 
-  it(
-    "is the best reading of an election timeout, and is logged from over 2 s off until 1 s off",
-    function()
-      local w <close> = new_leader()
-      hear(w, "n1", 0)
-      for _, step in ipairs { -- ms that pass, the reading; what counts, lines in the log
-        { 0, 2000, 2000, 0 },
-        { 100, 2001, 2001, 1 },
-        { 900, 1001, 2001, 1 },
-        { 999, 0, 2001, 1 },
-        { 1, 1000, 1001, 1 },
-        { 500, 0, 1001, 1 },
-        { 500, 0, 1000, 2 },
-      } do
-        w:pass(step[1])
-        hear(w, "n3", step[2])
-        w:settle()
-        assert.same(
-          { step[3], step[4] },
-          { w.n2.host:clock_off "n3", w.n2:logged "n3 has .* time" }
-        )
-      end
+  it("is the best recent reading, and counts as off from over 2 s until within 1 s", function()
+    local w <close> = new_leader()
+    hear(w, "n1", 0)
+    -- elapsed ms, the reading, the expected offset, and the number of log lines
+    for _, step in ipairs {
+      { 0, 2000, 2000, 0 },
+      { 100, 2001, 2001, 1 },
+      { 900, 1001, 2001, 1 },
+      { 999, 0, 2001, 1 },
+      { 1, 1000, 1001, 1 },
+      { 500, 0, 1001, 1 },
+      { 500, 0, 1000, 2 },
+    } do
+      w:pass(step[1])
+      hear(w, "n3", step[2])
+      w:settle()
+      assert.same(
+        { step[3], step[4] },
+        { w.n2.host:clock_off "n3", w.n2:logged "n3 has .* time" }
+      )
     end
-  )
+  end)
 
   it(
-    "does not correct an earlier leader, and is not called right before it is heard again",
+    "is forgotten with the leadership, and is not logged as right until it is heard",
     function()
       local w <close> = new_leader()
       hear(w, "n3", DAY_MS)
@@ -522,7 +512,7 @@ describe("a member's clock", function()
     end
   )
 
-  it("is described in the largest unit of which there are two", function()
+  it("is described in the largest unit that gives a value of at least two", function()
     local w <close> = new_leader()
     hear(w, "n1", 0)
     for off_ms, text in pairs {
@@ -534,7 +524,7 @@ describe("a member's clock", function()
     } do
       w.n2.clock_ms = off_ms
       pass(w, 100)
-      w.n2.clock_ms = 7 -- the leader reads its own clock once a heartbeat
+      w.n2.clock_ms = 7 -- The leader reads its own clock only once per heartbeat.
       w:settle()
       assert.same({ off_ms, text }, { w.n2.host:clock_off "n2" })
     end
@@ -542,7 +532,7 @@ describe("a member's clock", function()
 end)
 
 describe("a replicated time that is ahead", function()
-  -- All clocks were a day ahead, and are right again.
+  -- Returns a cluster whose clocks were all a day ahead, and are now correct again.
   local function ahead(options)
     local w = world.cluster(options)
     for _, off_ms in ipairs { DAY_MS, 0 } do
@@ -562,7 +552,7 @@ describe("a replicated time that is ahead", function()
   end
 
   it(
-    "is set back once by an operator, and stays right with another leader and after a restart",
+    "is rewound once by an operator, and stays correct after elections and restarts",
     function()
       local w <close> = ahead()
       local first, second = w.n1:admin("rewind", {}), w.n1:admin("rewind", {})
@@ -589,7 +579,7 @@ describe("a replicated time that is ahead", function()
     end
   )
 
-  it("includes the downtime after a restart that replays the entry that set it back", function()
+  it("includes the downtime after a restart that replays the rewind", function()
     for _, away_ms in ipairs { HOUR_MS, 2 * DAY_MS } do
       local w <close> = ahead()
       near(DAY_MS, rewind(w.n1))
@@ -599,29 +589,25 @@ describe("a replicated time that is ahead", function()
     end
   end)
 
-  it(
-    "is right for a command that arrives before the new leader has applied that entry, "
-      .. "or a snapshot of it",
-    function()
-      for _, away_ms in ipairs { HOUR_MS, DAY_MS - 3000, 2 * DAY_MS } do
-        for _, snapshots in ipairs { false, true } do
-          local w <close> = ahead()
-          near(DAY_MS, rewind(w.n1))
-          if snapshots then assert.equal("ok", (w.n3:run_admin("snapshot", {}))) end
-          restart(w, away_ms)
-          w:pass(3000)
-          w.n3:submit "early"
-          w.n3.host:timer()
-          w:settle()
-          local commands = w.n3.machine.commands
-          assert.equal("early", commands[#commands].body)
-          near(w:time(), commands[#commands].entry.time_ms)
-        end
+  it("is correct for a command that arrives before a new leader replays the rewind", function()
+    for _, away_ms in ipairs { HOUR_MS, DAY_MS - 3000, 2 * DAY_MS } do
+      for _, snapshots in ipairs { false, true } do
+        local w <close> = ahead()
+        near(DAY_MS, rewind(w.n1))
+        if snapshots then assert.equal("ok", (w.n3:run_admin("snapshot", {}))) end
+        restart(w, away_ms)
+        w:pass(3000)
+        w.n3:submit "early"
+        w.n3.host:timer()
+        w:settle()
+        local commands = w.n3.machine.commands
+        assert.equal("early", commands[#commands].body)
+        near(w:time(), commands[#commands].entry.time_ms)
       end
     end
-  )
+  end)
 
-  it("leaves sessions the time that they have left when it is set back", function()
+  it("leaves sessions their remaining time when it is rewound", function()
     local w <close> = ahead { settings = { session_timeout_ms = 10000 } }
     local opened = w.n1:submit(sessions.body "open", { kind = "session" })
     w:advance(5000)
@@ -639,7 +625,7 @@ describe("a replicated time that is ahead", function()
 end)
 
 describe("a new leader that does not know the time yet", function()
-  it("starts on queries at once, and on entries when a majority has answered", function()
+  it("starts queries at once, and proposes entries once a majority has answered", function()
     local w <close> = world.cluster()
     w.n2.clock_ms = 3600000
     policy.elect_at_once(w, "n2")
@@ -654,7 +640,7 @@ describe("a new leader that does not know the time yet", function()
   end)
 end)
 
-describe("the time of proposals", function()
+describe("the proposal latency", function()
   it("is measured for commands that succeed, with or without a key", function()
     local w <close> = world.lone()
     for _, row in ipairs {

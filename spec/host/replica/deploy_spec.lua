@@ -1,4 +1,5 @@
--- Deploying another version of the app: all nodes switch at one index, or all refuse it.
+-- Tests deploying another version of the app: either all nodes switch at the same index, or all
+-- reject it.
 local base = require "native.base"
 local crashes = require "host.crash_support"
 local formats = require "native.formats"
@@ -21,7 +22,7 @@ local function cluster(nodes, options)
   return w
 end
 
--- What the deploying client is told: code, body.
+-- Deploys the bundle through `node`. Returns the reply's code and body.
 local function deploy(w, node, bundle, replaces)
   local request_id = node:admin("deploy", { bundle = bundle, replaces = replaces })
   w:settle()
@@ -50,8 +51,8 @@ local function write(w, node, text)
   return node:answer(request_id)
 end
 
--- `first`, `last`: the entries that were read from the disk at the start; their commands are
--- replaced by `body`.
+-- Returns the indexes of the node's last commands. `first` and `last` give the entries that were
+-- read from the disk at startup, and `body` replaces their payloads.
 local function last_commands(node, first, last, body)
   local earlier, list = {}, {}
   for i = first or 1, last or 0 do
@@ -66,7 +67,7 @@ local function last_commands(node, first, last, body)
 end
 
 describe("a deploy", function()
-  it("puts the new app in the old one's place at its index, on all nodes", function()
+  it("replaces the app at the same index on all nodes", function()
     local w <close> = cluster()
     assert.equal("ok done 1 a", write(w, w.n1, "a"))
     local code, body = deploy(w, w.n1, "version 2", hash_of(FIRST))
@@ -85,7 +86,7 @@ describe("a deploy", function()
     same_everywhere(w)
   end)
 
-  it("is asked of any node, and needs to say nothing of what it follows", function()
+  it("can be sent to any node, and need not name the app that it replaces", function()
     local w <close> = cluster()
     assert.equal("ok", (deploy(w, w.n3, "version 2")))
     assert.equal("ok", (deploy(w, w.n2, "version 3")))
@@ -95,7 +96,7 @@ describe("a deploy", function()
     same_everywhere(w)
   end)
 
-  it("is written as the page says", function()
+  it("writes its entry in the documented format", function()
     local w <close> = cluster(1)
     deploy(w, w.n1, "version 2", "0123456789abcdef")
     deploy(w, w.n1, "version 2", "f123456789abcdef")
@@ -112,7 +113,7 @@ describe("a deploy", function()
     }, list)
   end)
 
-  it("that is sent again does nothing and is told what the first was", function()
+  it("that is repeated changes nothing, and returns the index of the first one", function()
     local w <close> = cluster()
     local _, body = deploy(w, w.n1, "version 2", hash_of(FIRST))
     local hash = w.n1.host:status().state_hash
@@ -126,11 +127,11 @@ describe("a deploy", function()
       { deploy(w, w.n1, "version 2") }
     )
     assert.equal(2, #w.n1.loaded)
-    assert.not_equal(hash, w.n1.host:status().state_hash) -- by "a"
+    assert.not_equal(hash, w.n1.host:status().state_hash) -- The command "a" has changed the state.
     same_everywhere(w)
   end)
 
-  it("follows only the app that it was made for", function()
+  it("is rejected if it names another app than the current one as its predecessor", function()
     local w <close> = cluster()
     deploy(w, w.n1, "version 2", hash_of(FIRST))
     local before = w.n1.host:status()
@@ -144,7 +145,7 @@ describe("a deploy", function()
     same_everywhere(w)
   end)
 
-  it("that does not load or migrate is refused, and all is as before", function()
+  it("is rejected, and changes nothing, if the app does not load", function()
     local w <close> = cluster()
     local before = w.n1.host:status()
     local code, body = deploy(w, w.n1, "BROKEN version 2")
@@ -170,7 +171,7 @@ describe("a deploy", function()
     assert.equal("ok", (deploy(w, w.n1, "version 2", hash_of(FIRST))))
   end)
 
-  it("that cannot be read is refused before it is in the log", function()
+  it("with malformed arguments is rejected without a log entry", function()
     local w <close> = cluster(1)
     local count = #w.n1.disk.entries
     for _, arguments in ipairs {
@@ -194,19 +195,19 @@ describe("a deploy", function()
     assert.equal("ok", (deploy(w, w.n1, "version 2", base.null)))
   end)
 
-  it("that is too large for an entry says so", function()
+  it("is rejected if it is too large for an entry", function()
     local w <close> = cluster(1)
     assert.equal("too_large", (deploy(w, w.n1, ("x"):rep(2097153))))
   end)
 
-  it("mends an app that did not load, by its init and with the cluster's config", function()
+  it("fixes an app that did not load, by running init with the cluster's config", function()
     local w <close> = cluster(3, { bundle = "BROKEN" })
     assert.is_false(app(w.n1).loaded)
     assert.equal("script_error", (write(w, w.n1, "a"):match "^%S+"))
     local code, body = deploy(w, w.n1, "BROKEN too", hash_of "BROKEN")
     assert.equal("script_error", code, body)
     assert.is_truthy(app(w.n2).error)
-    assert.equal("script_error", (deploy(w, w.n1, "BROKEN"))) -- a repeated deploy fails again
+    assert.equal("script_error", (deploy(w, w.n1, "BROKEN"))) -- A repeated deploy fails again.
     assert.equal("ok", (deploy(w, w.n1, "version 1", hash_of "BROKEN")))
     for _, node in ipairs(w.nodes) do
       assert.is_nil(app(node).error)
@@ -218,7 +219,7 @@ describe("a deploy", function()
     same_everywhere(w)
   end)
 
-  it("waits for an app: there is none to follow before the first", function()
+  it("is rejected if the cluster has no app yet", function()
     local w <close> = world.new { nodes = 1 }
     w.n1.options.bundle = ""
     w:bootstrap()
@@ -230,7 +231,7 @@ describe("a deploy", function()
     assert.is_false(app(w.n1).loaded)
   end)
 
-  it("is refused while a backup is being restored", function()
+  it("is rejected while a backup is being restored", function()
     local w <close> = cluster(1)
     w.n1:run_admin "snapshot"
     local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
@@ -252,8 +253,8 @@ describe("a deploy", function()
   end)
 end)
 
-describe("what was deployed", function()
-  it("is replayed from the log", function()
+describe("a deployed app", function()
+  it("is replayed from the log after a restart", function()
     local w <close> = cluster()
     write(w, w.n1, "a")
     deploy(w, w.n1, "version 2")
@@ -267,7 +268,7 @@ describe("what was deployed", function()
     same_everywhere(w)
   end)
 
-  it("is in a snapshot, with its own stamps, for any node that restarts or lags", function()
+  it("is in snapshots, with its entry's metadata, for nodes that restart or lag", function()
     local w <close> = cluster(3, { settings = { trailing_entries = 0 } })
     write(w, w.n1, "a")
     w.n3:crash()
@@ -299,7 +300,7 @@ describe("what was deployed", function()
     same_everywhere(w)
   end)
 
-  it("that mended an app is in a snapshot without its error", function()
+  it("that fixed a broken one is in snapshots without the old error", function()
     local w <close> = cluster(1, { bundle = "BROKEN" })
     deploy(w, w.n1, "version 1")
     w.n1:run_admin "snapshot"
@@ -311,8 +312,8 @@ describe("what was deployed", function()
   end)
 end)
 
-describe("a deploy that a node dies of", function()
-  it("can be skipped: the app stays the old one everywhere", function()
+describe("a deploy that crashes a node", function()
+  it("can be skipped, and all nodes then keep the old app", function()
     local w <close> = cluster()
     local before = app(w.n1)
     w.n1:admin("deploy", { bundle = "EXHAUST version 2" })
@@ -338,7 +339,7 @@ describe("a deploy that a node dies of", function()
     same_everywhere(w)
   end)
 
-  it("and survives with more memory is done", function()
+  it("is applied if the node restarts with more memory", function()
     local w <close> = cluster(1)
     w.n1:admin("deploy", { bundle = "EXHAUST version 2" })
     w:settle()
@@ -352,10 +353,11 @@ describe("a deploy that a node dies of", function()
   end)
 end)
 
-describe("a deploy that takes long", function()
+describe("a long deploy", function()
   local BUNDLE = "version 2 in 50 steps"
 
-  -- A node's machine counts the steps it does, of so many microseconds.
+  -- Makes each upgrade step of the node take `us` microseconds. Returns a function that returns the
+  -- number of steps so far.
   local function counted(node, us)
     local steps = 0
     node.on_upgrade = function()
@@ -365,7 +367,8 @@ describe("a deploy that takes long", function()
     return function() return steps end
   end
 
-  -- One turn of each node, what it writes and sends, and no time.
+  -- Runs one event loop iteration on each node, and completes its writes and packets. No time
+  -- passes.
   local function once(w)
     for _, node in ipairs(w.nodes) do
       if node.host then
@@ -377,7 +380,8 @@ describe("a deploy that takes long", function()
     w:deliver_all()
   end
 
-  -- The node is in the middle of it: k steps are done.
+  -- Starts a deploy, and runs until the node has done k steps of it. Returns the request id and the
+  -- step counter.
   local function halfway(w, node, k, us)
     local request_id = w.n1:admin("deploy", { bundle = BUNDLE, replaces = hash_of(FIRST) })
     local steps = counted(node, us or 0)
@@ -394,7 +398,7 @@ describe("a deploy that takes long", function()
     error "it does not begin"
   end
 
-  it("holds back what is behind it and every query; Raft goes on", function()
+  it("delays later entries and all queries, while Raft continues", function()
     local w <close> = cluster()
     write(w, w.n1, "a")
     local before = w.n1.host:status()
@@ -428,12 +432,12 @@ describe("a deploy that takes long", function()
     assert.equal(50, steps())
     assert.equal("ok", (w.n1:reply_to(request_id)))
     assert.equal("ok done 2 b", w.n1:answer(command))
-    assert.equal("ok answer 1 x", w.n1:answer(stale)) -- queries go before the next entry
+    assert.equal("ok answer 1 x", w.n1:answer(stale)) -- Queries run before the next entry.
     assert.equal("ok answer 1 y", w.n1:answer(query))
     same_everywhere(w)
   end)
 
-  it("is told in the status", function()
+  it("is shown in the status", function()
     local w <close> = cluster(1)
     halfway(w, w.n1, 2)
     local status = w.n1.host:status()
@@ -442,7 +446,7 @@ describe("a deploy that takes long", function()
     assert.equal(0, w.n1.host:status().deploying_at)
   end)
 
-  it("that took a second is kept by a snapshot, so that no start does it again", function()
+  it("causes a snapshot if it took a second, so that a restart does not repeat it", function()
     local w <close> = cluster(1)
     counted(w.n1, 2000)
     for steps = 499, 500 do
@@ -450,7 +454,7 @@ describe("a deploy that takes long", function()
       local taken = w.n1.disk.snapshot
       assert.equal(steps == 500 and app(w.n1).version or nil, taken and taken.index)
     end
-    -- refused, it would be tried again
+    -- A rejected deploy would be repeated too.
     assert.equal("script_error", (deploy(w, w.n1, "RAISES version 9 in 600 steps")))
     assert.equal(2, w.n1.host:status().snapshot.taken)
     w.n1:crash()
@@ -460,10 +464,10 @@ describe("a deploy that takes long", function()
     w:settle()
     assert.equal(0, upgrades())
     assert.equal("version 500 in 500 steps", w.n1.machine.bundle)
-    assert.equal(0, w.n1.host:status().snapshot.taken) -- no other one follows
+    assert.equal(0, w.n1.host:status().snapshot.taken) -- No further snapshot follows.
   end)
 
-  it("begins again in the next process", function()
+  it("starts again from the beginning after a restart", function()
     local w <close> = cluster()
     local _, steps = halfway(w, w.n1, 10)
     w.n1:restart()
@@ -476,7 +480,7 @@ describe("a deploy that takes long", function()
     same_everywhere(w)
   end)
 
-  it("is no crash when the node is stopped in the middle, and is given up", function()
+  it("is abandoned, and not counted as a crash, if the node is stopped", function()
     local w <close> = cluster(1)
     halfway(w, w.n1, 10)
     w.n1.host:stop()
@@ -487,7 +491,7 @@ describe("a deploy that takes long", function()
     assert.same({ 0, 0 }, { w.n1.page.applying, w.n1.page.count })
   end)
 
-  it("may be refused at its end, and nothing has changed", function()
+  it("can be rejected at its end, and then changes nothing", function()
     local w <close> = cluster()
     local before = w.n1.host:status()
     local code, body = deploy(w, w.n1, "RAISES version 2 in 20 steps")
@@ -498,7 +502,7 @@ describe("a deploy that takes long", function()
     same_everywhere(w)
   end)
 
-  it("holds a snapshot up that is being written, and none begins", function()
+  it("pauses a snapshot that is being written", function()
     local w <close> = cluster(1)
     for i = 1, 40 do
       w.n1:submit(("put %d "):format(i) .. ("x"):rep(9000))
@@ -517,18 +521,19 @@ describe("a deploy that takes long", function()
     w:settle()
     assert.same({ "ok", "ok" }, { (w.n1:reply_to(request_id)), (w.n1:reply_to(asked)) })
     local index = w.n1.disk.snapshot.index
-    assert.is_true(index < app(w.n1).version) -- it is of before
+    assert.is_true(index < app(w.n1).version) -- The snapshot is from before the deploy.
     w.n1:restart()
     w:elect "n1"
     w:settle()
     assert.equal("version 2 in 50 steps", w.n1.machine.bundle)
   end)
 
-  it("is given up for a snapshot that the leader sends", function()
+  it("is abandoned if the leader sends a snapshot", function()
     local w <close> = cluster(3, { settings = { trailing_entries = 0 } })
     write(w, w.n1, "a")
     local _, steps = halfway(w, w.n3, 5)
-    -- n3 hears nothing and gets no further; the others go on, and their logs begin after it.
+    -- n3 is disconnected and makes no progress. The others continue, and compact their logs past
+    -- the deploy.
     for _, node in ipairs { w.n1, w.n2 } do
       w:lose(node.id, "n3")
       w:lose("n3", node.id)
@@ -557,7 +562,7 @@ describe("a deploy that takes long", function()
     assert.is_true(w.n3.disk.snapshot.index > app(w.n3).version)
   end)
 
-  it("is given up where an operator has it skipped", function()
+  it("is abandoned if an operator has it skipped", function()
     local w <close> = cluster()
     local _, steps = halfway(w, w.n3, 5)
     local index = w.n3.host:status().applied_index + 1
@@ -565,7 +570,7 @@ describe("a deploy that takes long", function()
       if node ~= w.n3 then node:crash() end
       w:lose(node.id, "n3")
     end
-    -- n1 and n2 have died of it twice.
+    -- The deploy has crashed n1 and n2 twice.
     for _, node in ipairs { w.n1, w.n2 } do
       node:start { crash_index = index, crashes = 2 }
     end
@@ -593,8 +598,8 @@ describe("a deploy that takes long", function()
   end)
 end)
 
-describe("the last commands", function()
-  it("are at most 200, without other entries, and those in memory come first", function()
+describe("the list of last commands", function()
+  it("has at most 200 commands and no other entries, and prefers those in memory", function()
     local w <close> = world.lone()
     for i = 1, 201 do
       w.n1:submit "\1"
@@ -602,22 +607,19 @@ describe("the last commands", function()
       if i == 2 then w.n1:admin("config", { session_window = 7 }) end
       if i == 2 or i == 201 then w:settle() end
     end
-    local list = last_commands(w.n1, 4, 4, "\xC1") -- which could not be unpacked
+    local list = last_commands(w.n1, 4, 4, "\xC1") -- This payload could not be decoded.
     assert.same({ 200, 4, 6, 204 }, { #list, list[1], list[2], list[200] })
   end)
 
-  it(
-    "continue with the entries from the start, as far as there is no gap, up to 4 MiB",
-    function()
-      local w <close> = world.restarted(3, "\1")
-      w:settle()
-      assert.same({}, last_commands(w.n1))
-      assert.same({}, last_commands(w.n1, 1, 4))
-      assert.same({ 4, 5 }, last_commands(w.n1, 4, 5))
-      assert.same({ 3, 4, 5 }, last_commands(w.n1, 1, 5))
-      w.n1:admin("config", { session_window = 7 }) -- its bytes do not count
-      w:settle()
-      assert.same({ 4, 5 }, last_commands(w.n1, 3, 5, base.pack(("x"):rep((2 << 20) - 5))))
-    end
-  )
+  it("includes up to 4 MiB of entries read at startup, as long as there is no gap", function()
+    local w <close> = world.restarted(3, "\1")
+    w:settle()
+    assert.same({}, last_commands(w.n1))
+    assert.same({}, last_commands(w.n1, 1, 4))
+    assert.same({ 4, 5 }, last_commands(w.n1, 4, 5))
+    assert.same({ 3, 4, 5 }, last_commands(w.n1, 1, 5))
+    w.n1:admin("config", { session_window = 7 }) -- The bytes of this entry do not count.
+    w:settle()
+    assert.same({ 4, 5 }, last_commands(w.n1, 3, 5, base.pack(("x"):rep((2 << 20) - 5))))
+  end)
 end)

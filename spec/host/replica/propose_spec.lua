@@ -1,5 +1,5 @@
--- Commands on a leader: one batch per turn, refusals under overload, and outcomes that are never
--- wrong.
+-- Tests commands on a leader: one batch per event loop iteration, rejections under overload, and
+-- outcomes that are never reported wrongly.
 local world = require "host.world"
 
 local cluster, lone = world.cluster, world.lone
@@ -14,7 +14,7 @@ local function single(options)
   return w
 end
 
-describe("commands of one turn", function()
+describe("the commands of one event loop iteration", function()
   it("become one proposal, one write and one append for each follower", function()
     local w <close> = world.elected()
     w:advance(50)
@@ -35,7 +35,7 @@ describe("commands of one turn", function()
     end
   end)
 
-  it("are answered with what the state machine said, refusals too", function()
+  it("are answered with the state machine's reply, including a rejection", function()
     local w <close> = single()
     local t = w.n1:submit "reject me"
     w:settle()
@@ -69,7 +69,7 @@ describe("commands of one turn", function()
     assert.are.same({ session, 9 }, { entry.session, entry.sequence })
   end)
 
-  it("of any size keep their bytes", function()
+  it("reach the state machine unchanged, whatever their size", function()
     local w <close> = single()
     local request_ids, sizes =
       {}, { 0, 1, 100, 4096, 4097, 16384, 16385, 200000, 3, 4000, 4000, 4000, 4000, 4000 }
@@ -86,8 +86,8 @@ describe("commands of one turn", function()
   end)
 end)
 
-describe("too much", function()
-  it("uncommitted waits as long as commits make room, and keeps its order", function()
+describe("a command", function()
+  it("above uncommitted_bytes_max waits, in order, as long as commits free space", function()
     local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
     local request_ids, commands = {}, {}
     for i = 1, 20 do
@@ -100,7 +100,7 @@ describe("too much", function()
     end
   end)
 
-  it("uncommitted is refused at a command's deadline", function()
+  it("above uncommitted_bytes_max is rejected at its deadline", function()
     local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
     w:isolate "n2"
     w:isolate "n3"
@@ -112,41 +112,38 @@ describe("too much", function()
     assert.are.equal("overloaded", w.n1:answer(hurried))
   end)
 
-  it(
-    "uncommitted is refused without a majority: what fits is taken, the rest certainly not done",
-    function()
-      local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
-      w:isolate "n2"
-      w:isolate "n3"
-      local request_ids = {}
-      -- 1,000 bytes each with the header
-      for i = 1, 10 do
-        request_ids[i] = w.n1:submit(("x"):rep(928))
-      end
-      w:advance(499)
-      assert.is_nil(w.n1:answer(request_ids[5]))
-      w:advance(101)
-      for i = 1, 4 do
-        assert.is_nil(w.n1:answer(request_ids[i]))
-      end
-      for i = 5, 10 do
-        assert.are.equal("overloaded", w.n1:answer(request_ids[i]))
-      end
-      local late = w.n1:submit(("x"):rep(928))
-      w.n1:turn()
-      assert.are.equal("overloaded", w.n1:answer(late))
-      w:heal "n2"
-      w:heal "n3"
-      w:advance(500)
-      for i = 1, 4 do
-        assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok")
-      end
-      assert.are.equal(4, #w.n1.machine.commands)
-      assert.is_truthy(w.n1:request(("x"):rep(928)):match "^ok")
+  it("above uncommitted_bytes_max is rejected as not applied if nothing commits", function()
+    local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
+    w:isolate "n2"
+    w:isolate "n3"
+    local request_ids = {}
+    -- 1,000 bytes each with the header
+    for i = 1, 10 do
+      request_ids[i] = w.n1:submit(("x"):rep(928))
     end
-  )
+    w:advance(499)
+    assert.is_nil(w.n1:answer(request_ids[5]))
+    w:advance(101)
+    for i = 1, 4 do
+      assert.is_nil(w.n1:answer(request_ids[i]))
+    end
+    for i = 5, 10 do
+      assert.are.equal("overloaded", w.n1:answer(request_ids[i]))
+    end
+    local late = w.n1:submit(("x"):rep(928))
+    w.n1:turn()
+    assert.are.equal("overloaded", w.n1:answer(late))
+    w:heal "n2"
+    w:heal "n3"
+    w:advance(500)
+    for i = 1, 4 do
+      assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok")
+    end
+    assert.are.equal(4, #w.n1.machine.commands)
+    assert.is_truthy(w.n1:request(("x"):rep(928)):match "^ok")
+  end)
 
-  it("for the limit of uncommitted bytes goes alone, but goes", function()
+  it("that is larger than uncommitted_bytes_max is proposed on its own", function()
     local w <close> = single { settings = { uncommitted_bytes_max = 4096 } }
     local t = w.n1:submit(("x"):rep(10000))
     local u = w.n1:submit "small"
@@ -157,7 +154,7 @@ describe("too much", function()
     assert.is_truthy(w.n1:answer(u):match "^ok")
   end)
 
-  it("for one entry is refused as too large, a query too", function()
+  it("or a query that is larger than entry_bytes_max is rejected as too large", function()
     local w <close> = single { settings = { entry_bytes_max = 1024 } }
     local t, q, fits =
       w.n1:submit(("x"):rep(1025)), w.n1:query(("x"):rep(1025)), w.n1:submit(("x"):rep(1024))
@@ -167,7 +164,7 @@ describe("too much", function()
     assert.is_truthy(w.n1:answer(fits):match "^ok")
   end)
 
-  it("waiting is refused, by number", function()
+  it("is rejected if waiting_requests_max requests are already waiting", function()
     local w <close> = world.elected { settings = { waiting_requests_max = 3 } }
     w:isolate "n1"
     local request_ids = {}
@@ -190,41 +187,40 @@ describe("too much", function()
     assert.are.equal(0, w.n1.host:status().waiting)
   end)
 
-  it("waiting is refused, by bytes, and forgotten when answered", function()
-    local w <close> = single { settings = { client_memory_max = 65536 } }
-    local request_ids = {}
-    for i = 1, 3 do
-      request_ids[i] = w.n1:submit(("x"):rep(30000))
+  it(
+    "is rejected if waiting requests fill client_memory_max, until they are answered",
+    function()
+      local w <close> = single { settings = { client_memory_max = 65536 } }
+      local request_ids = {}
+      for i = 1, 3 do
+        request_ids[i] = w.n1:submit(("x"):rep(30000))
+      end
+      w.n1.host:turn()
+      assert.are.equal("overloaded", w.n1:answer(request_ids[3]))
+      assert.are.equal(60000, w.n1.host:status().waiting_bytes)
+      w:settle()
+      assert.are.equal(0, w.n1.host:status().waiting_bytes)
+      assert.is_truthy(w.n1:request(("x"):rep(60000)):match "^ok")
     end
-    w.n1.host:turn()
-    assert.are.equal("overloaded", w.n1:answer(request_ids[3]))
-    assert.are.equal(60000, w.n1.host:status().waiting_bytes)
-    w:settle()
-    assert.are.equal(0, w.n1.host:status().waiting_bytes)
-    assert.is_truthy(w.n1:request(("x"):rep(60000)):match "^ok")
-  end)
+  )
 end)
 
 describe("a command in the log", function()
-  it(
-    "that finds no majority in time has an unknown outcome, and is not answered again "
-      .. "when it commits after all",
-    function()
-      local w <close> = world.elected()
-      w:isolate "n1"
-      local t = w.n1:submit("x", { timeout_ms = 300 })
-      w:advance(299)
-      assert.is_nil(w.n1:answer(t))
-      w:advance(2)
-      assert.are.equal("timeout", w.n1:answer(t))
-      w:heal "n1"
-      w:advance(500)
-      -- the world answers each request id at most once
-      assert.are.equal("x", w.n1.machine.commands[1].body)
-    end
-  )
+  it("times out without a majority, and is not answered again when it commits later", function()
+    local w <close> = world.elected()
+    w:isolate "n1"
+    local t = w.n1:submit("x", { timeout_ms = 300 })
+    w:advance(299)
+    assert.is_nil(w.n1:answer(t))
+    w:advance(2)
+    assert.are.equal("timeout", w.n1:answer(t))
+    w:heal "n1"
+    w:advance(500)
+    -- The world asserts that each request is answered at most once.
+    assert.are.equal("x", w.n1.machine.commands[1].body)
+  end)
 
-  it("has the default timeout when the client names none", function()
+  it("has request_timeout_ms as its timeout unless the client gives one", function()
     local w <close> = world.elected { settings = { request_timeout_ms = 400 } }
     w:isolate "n1"
     local t, u = w.n1:submit "x", w.n1:submit("y", { timeout_ms = 100 })
@@ -234,35 +230,31 @@ describe("a command in the log", function()
     assert.are.equal("timeout", w.n1:answer(t))
   end)
 
-  it(
-    "is certainly not done once another leader's entry is applied at its index, "
-      .. "and not a moment earlier",
-    function()
-      local w <close> = world.elected()
-      local last = w.n1.host:status().last_index
-      w:isolate "n1"
-      local t = w.n1:submit("lost", { timeout_ms = 60000 })
-      w:settle()
-      assert.are.equal(last + 1, w.n1.host:status().last_index)
-      w:elect "n2" -- its no-op has the same index
-      assert.are.equal(last + 1, w.n2.host:status().commit_index)
-      assert.is_nil(w.n1:answer(t))
-      w:heal "n1"
-      w:advance(150)
-      assert.are.equal("n2", w.n1.leader)
-      assert.are.equal("unavailable", w.n1:answer(t))
-      assert.is_truthy(w.n1.replies[t].body:find("not done", 1, true))
-      for _, node in ipairs(w.nodes) do
-        assert.are.equal(0, #node.machine.commands)
-      end
+  it("is reported as not applied only once another leader's entry has replaced it", function()
+    local w <close> = world.elected()
+    local last = w.n1.host:status().last_index
+    w:isolate "n1"
+    local t = w.n1:submit("lost", { timeout_ms = 60000 })
+    w:settle()
+    assert.are.equal(last + 1, w.n1.host:status().last_index)
+    w:elect "n2" -- The no-op entry of n2 has the same index.
+    assert.are.equal(last + 1, w.n2.host:status().commit_index)
+    assert.is_nil(w.n1:answer(t))
+    w:heal "n1"
+    w:advance(150)
+    assert.are.equal("n2", w.n1.leader)
+    assert.are.equal("unavailable", w.n1:answer(t))
+    assert.is_truthy(w.n1.replies[t].body:find("not done", 1, true))
+    for _, node in ipairs(w.nodes) do
+      assert.are.equal(0, #node.machine.commands)
     end
-  )
+  end)
 
-  it("may be done though its leader lost its office, and then the client is told so", function()
+  it("gets its reply if the next leader commits it", function()
     local w <close> = world.elected()
     local t = w.n1:submit("kept", { timeout_ms = 60000 })
     w.n1:turn()
-    local appends = w:take() -- on their way to n2 and n3
+    local appends = w:take() -- These are on their way to n2 and n3.
     w:isolate "n1"
     for _, p in ipairs(appends) do
       if p.to == "n2" then
@@ -273,7 +265,7 @@ describe("a command in the log", function()
     end
     w.n2:turn()
     w.n2:flush()
-    w:elect "n2" -- with the entry in its log
+    w:elect "n2" -- n2 has the entry in its log.
     assert.are.equal("kept", w.n2.machine.commands[1].body)
     assert.is_nil(w.n1:answer(t))
     w:heal "n1"
@@ -282,26 +274,22 @@ describe("a command in the log", function()
     assert.are.equal("ok done 1 kept", w.n1:answer(t))
   end)
 
-  it(
-    "is found by index and term: two that waited at one index get each their own answer",
-    function()
-      local w <close> = world.elected()
-      w:isolate "n1"
-      local old = w.n1:submit("old", { timeout_ms = 60000 })
-      w:settle()
-      w:elect "n2"
-      assert.is_truthy(w.n2:request("other"):match "^ok")
-      -- n1 learns of n2's term, but its log is still its own; it is elected again only after n2's
-      -- entries.
-      w:heal "n1"
-      w:advance(300)
-      assert.are.equal("unavailable", w.n1:answer(old))
-      w:elect "n1"
-      assert.are.equal("ok done 2 new", w.n1:request "new")
-    end
-  )
+  it("is matched by index and term, so it never gets another entry's reply", function()
+    local w <close> = world.elected()
+    w:isolate "n1"
+    local old = w.n1:submit("old", { timeout_ms = 60000 })
+    w:settle()
+    w:elect "n2"
+    assert.is_truthy(w.n2:request("other"):match "^ok")
+    -- n1 learns of n2's term. It can be elected again only after it has received n2's entries.
+    w:heal "n1"
+    w:advance(300)
+    assert.are.equal("unavailable", w.n1:answer(old))
+    w:elect "n1"
+    assert.are.equal("ok done 2 new", w.n1:request "new")
+  end)
 
-  it("that is cancelled is not answered, and takes effect all the same", function()
+  it("that is cancelled gets no reply, but is still applied", function()
     local w <close> = world.elected()
     local t = w.n1:submit "x"
     w.n1:turn()
@@ -312,12 +300,12 @@ describe("a command in the log", function()
     assert.are.equal(0, w.n1.host:status().waiting)
   end)
 
-  it("that is cancelled within its turn is never proposed", function()
+  it("is never proposed if it is cancelled within the same event loop iteration", function()
     local w <close> = single()
     local t, refused = w.n1:submit "x", w.n1:submit(("x"):rep(3000000))
     w.n1.host:cancel(t)
     w.n1.host:cancel(refused)
-    w.n1.host:cancel(12345678) -- nobody's
+    w.n1.host:cancel(12345678) -- an unknown request
     w:settle()
     assert.are.same({}, w.n1.replies)
     assert.are.equal(0, #w.n1.machine.commands)
@@ -325,7 +313,7 @@ describe("a command in the log", function()
 end)
 
 describe("a command", function()
-  it("is one, whatever it says of staleness", function()
+  it("is applied normally even if it has the `stale` option", function()
     local w <close> = lone()
     assert.same(
       { "ok done 1 x", 1 },
@@ -333,7 +321,7 @@ describe("a command", function()
     )
   end)
 
-  it("refused is told why in words", function()
+  it("that is rejected gets a message that explains why", function()
     local w <close> = cluster()
     local t = w.n1:submit(("x"):rep(20000000))
     w.n1:turn()

@@ -1,4 +1,5 @@
--- Restoring a snapshot: what is read, what is checked, and what becomes of waiting commands.
+-- Tests restoring a snapshot: how it is read, what is checked, and what happens to waiting
+-- commands.
 local base = require "native.base"
 local sessions = require "native.sessions"
 local state = require "native.state"
@@ -8,7 +9,7 @@ local world = require "host.world"
 local NEVER, lone, write = support.NEVER, support.lone, support.write
 local PIECE = 131072
 
--- A node that is down, and its snapshot { meta, bytes }.
+-- Returns a world whose single node is down, and that node's snapshot { meta, bytes }.
 local function down(options)
   options = options or {}
   local w = world.new { nodes = 1, settings = NEVER }
@@ -23,7 +24,8 @@ local function down(options)
   return w, w.n1.disk.snapshots[w.n1.disk.snapshot.index]
 end
 
--- Starts n1 on another snapshot; what it ends with: code, text.
+-- Starts n1 from a snapshot with these bytes and these changes of its metadata. Returns the code
+-- and text of its fatal error, if any.
 local function ends(w, bytes, meta)
   local index = w.n1.disk.snapshot.index
   local changed = {}
@@ -34,7 +36,7 @@ local function ends(w, bytes, meta)
   for k, v in pairs(meta or {}) do
     changed[k] = v
   end
-  local sound = w.n1.disk.snapshots[index]
+  local intact = w.n1.disk.snapshots[index]
   w.n1.disk.snapshots[index] = { meta = changed, bytes = bytes }
   w.n1:start { durable = { snapshot = changed } }
   for _ = 1, 5 do
@@ -42,11 +44,12 @@ local function ends(w, bytes, meta)
   end
   local fatal = w.n1.fatal or {}
   w.n1:crash()
-  w.n1.disk.snapshots[index] = sound
+  w.n1.disk.snapshots[index] = intact
   return fatal.code, fatal.text
 end
 
--- The snapshot with its first tree, which has this hash, edited; and the hash that it has then.
+-- Applies `edit` to the snapshot's system tree, which has this hash. Returns the new bytes, and the
+-- change of the metadata.
 local function with_system(bytes, hash, edit)
   local restore, tree = state.restore(), state.new()
   local ok, used = restore:feed(bytes)
@@ -59,7 +62,7 @@ local function with_system(bytes, hash, edit)
 end
 
 describe("a node that starts from a snapshot", function()
-  it("reads it piece by piece, the next one ahead, and nothing after its end", function()
+  it("reads it in consecutive pieces, and nothing beyond its end", function()
     local w <close> = lone()
     write(w, 60, 8000)
     w.n1:run_admin "snapshot"
@@ -81,7 +84,7 @@ describe("a node that starts from a snapshot", function()
     assert.is_false(w.n1.host:status().snapshot.restoring)
   end)
 
-  it("makes nothing of a report that it does not wait for", function()
+  it("ignores the result of a read that it is not waiting for", function()
     local w <close>, snapshot = down { count = 60, size = 8000 }
     w.n1:start()
     local first = w.n1.jobs[1]
@@ -98,7 +101,7 @@ describe("a node that starts from a snapshot", function()
     assert.equal(60, #w.n1.machine.commands)
   end)
 
-  it("does not take more, or nothing, for what was asked", function()
+  it("stops if a read fails, returns nothing, or returns too much", function()
     for _, report in ipairs {
       { code = "unavailable", bytes = "\x81" },
       { bytes = "" },
@@ -118,7 +121,7 @@ describe("a node that starts from a snapshot", function()
     end
   end)
 
-  it("believes no tree that ends early, and none that goes on", function()
+  it("stops if the data is truncated, too long, malformed, or has the wrong hash", function()
     local w <close>, snapshot = down()
     local code, text = ends(w, snapshot.bytes:sub(1, 20))
     assert.same({ "corrupt", true }, { code, text:find("ends in the middle", 1, true) ~= nil })
@@ -130,7 +133,7 @@ describe("a node that starts from a snapshot", function()
     assert.is_nil((ends(w, snapshot.bytes)))
   end)
 
-  it("wants every part of the system tree, each of its kind", function()
+  it("stops if a field of the system tree is missing or invalid", function()
     local w <close>, snapshot = down()
     local function says(edit)
       local bytes, meta = with_system(snapshot.bytes, snapshot.meta.system_hash, edit)
@@ -161,7 +164,7 @@ describe("a node that starts from a snapshot", function()
           "corrupt",
           says(function(root)
             entry(root):put(key, nil)
-            entry(root):put("other", 1) -- as many as before
+            entry(root):put("other", 1) -- This keeps the number of fields the same.
           end),
           key
         )
@@ -192,95 +195,85 @@ describe("a node that starts from a snapshot", function()
     assert.equal("version", says(function(root) root:get("settings"):put(("s"):rep(63), 1) end))
   end)
 
-  it(
-    "goes by the cluster's settings, not its own; one that is not told has the table's",
-    function()
-      local w <close>, snapshot = down()
-      local bytes, meta = with_system(snapshot.bytes, snapshot.meta.system_hash, function(root)
-        root:get("settings"):put("session_window", 77)
-        root:get("settings"):put("session_timeout_ms", nil)
-      end)
-      local index = snapshot.meta.index
-      local changed = {}
-      for k, v in pairs(snapshot.meta) do
-        changed[k] = v
-      end
-      changed.size, changed.system_hash = #bytes, meta.system_hash
-      w.n1.disk.snapshots[index] = { meta = changed, bytes = bytes }
-      w.n1:start {
-        durable = { snapshot = changed },
-        settings = { session_window = 5, session_timeout_ms = 9000, request_timeout_ms = 777 },
-      }
-      w:settle()
-      local now = w.n1.machine.settings
-      assert.same(
-        { 77, 3600000, 777 },
-        { now.session_window, now.session_timeout_ms, now.request_timeout_ms }
-      )
+  it("uses its replicated settings, or their defaults, and not the node's own flags", function()
+    local w <close>, snapshot = down()
+    local bytes, meta = with_system(snapshot.bytes, snapshot.meta.system_hash, function(root)
+      root:get("settings"):put("session_window", 77)
+      root:get("settings"):put("session_timeout_ms", nil)
+    end)
+    local index = snapshot.meta.index
+    local changed = {}
+    for k, v in pairs(snapshot.meta) do
+      changed[k] = v
     end
-  )
+    changed.size, changed.system_hash = #bytes, meta.system_hash
+    w.n1.disk.snapshots[index] = { meta = changed, bytes = bytes }
+    w.n1:start {
+      durable = { snapshot = changed },
+      settings = { session_window = 5, session_timeout_ms = 9000, request_timeout_ms = 777 },
+    }
+    w:settle()
+    local now = w.n1.machine.settings
+    assert.same(
+      { 77, 3600000, 777 },
+      { now.session_window, now.session_timeout_ms, now.request_timeout_ms }
+    )
+  end)
 
-  it("whose app did not load anywhere has no state to read", function()
+  it("expects no state in it if the app had not loaded", function()
     local w <close>, snapshot = down { node = { bundle = "BROKEN" }, count = 0 }
     assert.equal("corrupt", (ends(w, snapshot.bytes .. "\x90")))
     assert.is_nil((ends(w, snapshot.bytes)))
   end)
 
-  it(
-    "whose code does not load here, though it did where the snapshot was taken, ends",
-    function()
-      local w <close>, snapshot = down()
-      w.n1.on_load = function() return "another Lua" end
-      local code, text = ends(w, snapshot.bytes)
-      assert.equal("corrupt", code)
-      assert.matches("cannot be restored: .*another Lua", text)
-    end
-  )
+  it("stops if the app loaded where the snapshot was taken, but does not load here", function()
+    local w <close>, snapshot = down()
+    w.n1.on_load = function() return "another Lua" end
+    local code, text = ends(w, snapshot.bytes)
+    assert.equal("corrupt", code)
+    assert.matches("cannot be restored: .*another Lua", text)
+  end)
 end)
 
-describe("commands that a leader's snapshot covers", function()
-  it(
-    "are unknown, or sent again where they are done once; those after it wait for what is there",
-    function()
-      local w <close> = world.cluster { nodes = 3, settings = NEVER }
-      local opened = w.n1:submit(sessions.body "open", { kind = "session" })
-      w:settle()
-      local session = base.unpack(w.n1.replies[opened].body).session
-      w:advance(150)
-      w:isolate "n1"
-      local plain = w.n1:submit "first"
-      w.n1:turn()
-      local once =
-        w.n1:submit("second", { session = session, sequence = 1, timeout_ms = 60000 })
-      w.n1:turn()
-      local behind = w.n1:submit("third", { timeout_ms = 60000 })
-      w.n1:turn()
-      w.n1:flush()
-      local at = w.n1.host:status().last_index - 2 -- plain's
-      w:elect "n2" -- whose first entry is where `plain` is
-      write(w, 1, 20, w.n2)
-      assert.equal(at + 1, w.n2.host:status().applied_index)
-      w.n2:run_admin "snapshot"
-      assert.equal(at + 1, w.n2.disk.base.index)
-      w:heal "n1"
-      for _ = 1, 30 do
-        w:advance(100)
-        if w.n1.machine.restored_at then break end
-      end
-      w:settle()
-      assert.equal("timeout", w.n1.replies[plain].code)
-      for _ = 1, 20 do
-        w:advance(100)
-      end
-      assert.equal("ok", w.n1.replies[once].code)
-      assert.matches("second$", w.n1.replies[once].body)
-      -- another entry took its place: certainly not done
-      assert.equal("unavailable", w.n1.replies[behind].code)
-      local count = 0
-      for _, command in ipairs(w.n1.machine.commands) do
-        if command.body == "second" then count = count + 1 end
-      end
-      assert.equal(1, count)
+describe("proposed commands that a new leader's snapshot covers", function()
+  it("have an unknown outcome unless they are in a session; later ones keep waiting", function()
+    local w <close> = world.cluster { nodes = 3, settings = NEVER }
+    local opened = w.n1:submit(sessions.body "open", { kind = "session" })
+    w:settle()
+    local session = base.unpack(w.n1.replies[opened].body).session
+    w:advance(150)
+    w:isolate "n1"
+    local plain = w.n1:submit "first"
+    w.n1:turn()
+    local once = w.n1:submit("second", { session = session, sequence = 1, timeout_ms = 60000 })
+    w.n1:turn()
+    local behind = w.n1:submit("third", { timeout_ms = 60000 })
+    w.n1:turn()
+    w.n1:flush()
+    local at = w.n1.host:status().last_index - 2 -- the index of `plain`
+    w:elect "n2" -- The first entry of n2 has the index of `plain`.
+    write(w, 1, 20, w.n2)
+    assert.equal(at + 1, w.n2.host:status().applied_index)
+    w.n2:run_admin "snapshot"
+    assert.equal(at + 1, w.n2.disk.base.index)
+    w:heal "n1"
+    for _ = 1, 30 do
+      w:advance(100)
+      if w.n1.machine.restored_at then break end
     end
-  )
+    w:settle()
+    assert.equal("timeout", w.n1.replies[plain].code)
+    for _ = 1, 20 do
+      w:advance(100)
+    end
+    assert.equal("ok", w.n1.replies[once].code)
+    assert.matches("second$", w.n1.replies[once].body)
+    -- Another entry has replaced it, so it was definitely not applied.
+    assert.equal("unavailable", w.n1.replies[behind].code)
+    local count = 0
+    for _, command in ipairs(w.n1.machine.commands) do
+      if command.body == "second" then count = count + 1 end
+    end
+    assert.equal(1, count)
+  end)
 end)

@@ -1,4 +1,5 @@
--- Settings that change at run time: replicated ones through the log, and those of one node at once.
+-- Tests settings that change at run time. Replicated settings change through the log, and a node's
+-- own settings change at once.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -12,7 +13,8 @@ local function cluster(settings, nodes)
   return world.cluster { nodes = nodes, settings = settings }
 end
 
--- Asks `node` for the change and waits: code, body.
+-- Requests the change through `node`. Returns the reply's code, its message, index or node id, and
+-- the request id.
 local function set(w, node, values)
   local request_id = w[node]:admin("config", values)
   w:settle()
@@ -26,7 +28,7 @@ local function refused(w, node, values, text)
   local code, message = set(w, node, values)
   assert.equal("bad_request", code, tostring(message))
   assert.matches(text, message, 1, true)
-  assert.equal(last, w.n1.host:status().last_index) -- nothing was proposed
+  assert.equal(last, w.n1.host:status().last_index) -- Nothing was proposed.
   assert.same(before, w[node].host:config().settings)
 end
 
@@ -42,10 +44,11 @@ local function everywhere_alike(w)
   end
 end
 
--- After what is on the disk, as the leader of its last term wrote it.
+-- Appends an entry to the node's disk, in the term of its last entry.
 local function append(node, type, payload) node:plant { type = type, payload = payload } end
 
--- An action of these bytes: code, message, and all of the answer.
+-- Submits an admin request with this body. Returns the reply's code, its message, and its whole
+-- body.
 local function ask(w, node, body, options)
   local o = merged({ kind = "admin" }, options)
   local request_id = w[node]:submit(body, o)
@@ -60,8 +63,8 @@ end
 
 local function setting(node, name) return node.host:config().settings[name] end
 
--- What n1 tells n2, which has passed a change of these arguments (msgpack) on without looking at
--- it.
+-- Gives n1 a change with these msgpack arguments, as if n2 had forwarded it unchecked. Returns the
+-- reply's code and message.
 local function passed_on(w, arguments)
   w.n1.host:forwarded(
     w.n2:identity(),
@@ -74,8 +77,8 @@ local function passed_on(w, arguments)
   return reply.code, (base.unpack(reply.body)).message
 end
 
-describe("the cluster's settings", function()
-  it("change by an entry of these bytes, at the same index everywhere", function()
+describe("replicated settings", function()
+  it("change at the same index on every node, by an entry in a frozen format", function()
     local w <close> = cluster()
     local bytes = {
       n2 = "\x81\xAEsession_window\x07",
@@ -87,7 +90,7 @@ describe("the cluster's settings", function()
     } do
       local code, index = set(w, node, values)
       assert.equal("ok", code)
-      w:advance(150) -- and everybody hears that it is committed
+      w:advance(150) -- All nodes learn that it is committed.
       for _, one in ipairs(w.nodes) do
         local entry = entry_at(one, index)
         assert.equal(6, entry.type)
@@ -100,14 +103,14 @@ describe("the cluster's settings", function()
             { shown.value, shown.source, shown.index, shown.scope }
           )
           assert.equal(wanted, one.machine.settings[name])
-          assert.equal(wanted, one.settings[name]) -- the node is told as well
+          assert.equal(wanted, one.settings[name]) -- The `settings` port is called too.
         end
       end
       everywhere_alike(w)
     end
   end)
 
-  it("as they were when the cluster began come from there", function()
+  it("have the source 'cluster' if they are unchanged since the bootstrap", function()
     local w <close> = cluster { session_window = 9 }
     local shown = w.n2.host:config().settings.session_window
     assert.same(
@@ -118,7 +121,7 @@ describe("the cluster's settings", function()
     assert.equal(base.null, shown.restart)
   end)
 
-  it("are what they were where a change is refused: all of it", function()
+  it("are all left unchanged if any part of a change is rejected", function()
     local w <close> = cluster()
     for _, node in ipairs { "n1", "n3" } do
       refused(w, node, {}, "{name: value}")
@@ -193,39 +196,35 @@ describe("the cluster's settings", function()
     )
   end)
 
-  it(
-    "that were valid one by one, and are not together, are refused by the later entry: "
-      .. "everywhere alike",
-    function()
-      local w <close> = cluster()
-      local a = w.n1:admin("config", { query_memory_max = "16MiB" })
-      -- looked at before the first is applied
-      local b = w.n1:admin("config", { block_bytes_max = "17MiB" })
-      w:settle()
-      w:advance(150)
-      assert.equal("ok", (w.n1:reply_to(a)))
-      local code, body = w.n1:reply_to(b)
-      assert.equal("conflict", code)
-      assert.matches("another change came first", body.message, 1, true)
-      for _, node in ipairs(w.nodes) do
-        assert.same(
-          { 16 * MIB, 16 * MIB },
-          { value(node, "query_memory_max"), value(node, "block_bytes_max") }
-        )
-        assert.equal(16 * MIB, node.machine.settings.block_bytes_max)
-        assert.equal(base.null, node.host:config().settings.block_bytes_max.index)
-      end
-      everywhere_alike(w)
+  it("reject the later of two changes that conflict, identically on every node", function()
+    local w <close> = cluster()
+    local a = w.n1:admin("config", { query_memory_max = "16MiB" })
+    -- This is checked before the first change is applied.
+    local b = w.n1:admin("config", { block_bytes_max = "17MiB" })
+    w:settle()
+    w:advance(150)
+    assert.equal("ok", (w.n1:reply_to(a)))
+    local code, body = w.n1:reply_to(b)
+    assert.equal("conflict", code)
+    assert.matches("another change came first", body.message, 1, true)
+    for _, node in ipairs(w.nodes) do
+      assert.same(
+        { 16 * MIB, 16 * MIB },
+        { value(node, "query_memory_max"), value(node, "block_bytes_max") }
+      )
+      assert.equal(16 * MIB, node.machine.settings.block_bytes_max)
+      assert.equal(base.null, node.host:config().settings.block_bytes_max.index)
     end
-  )
+    everywhere_alike(w)
+  end)
 
-  it("are decided alike by nodes whose own settings do not go with them", function()
+  it("change even on a node whose own settings conflict with them, which logs that", function()
     local w <close> = world.new { nodes = 3 }
     w.n3.options.settings = { request_timeout_ms = 60000 }
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
-    -- the one asked
+    -- The node that is asked checks the change against its own settings.
     refused(
       w,
       "n3",
@@ -237,13 +236,13 @@ describe("the cluster's settings", function()
     assert.equal(30000, value(w.n3, "session_timeout_ms"))
     assert.equal(1, w.n3:logged "conflict with the cluster's: session_timeout_ms is 30000")
     assert.equal(0, w.n2:logged "conflict with")
-    -- it can be mended
+    -- The conflict can be fixed.
     refused(w, "n3", { request_timeout_ms = 60001 }, "session_timeout_ms is 30000")
     assert.equal("ok", (set(w, "n3", { request_timeout_ms = 2000 })))
     everywhere_alike(w)
   end)
 
-  it("are looked at by the leader too, whatever the node that was asked thinks", function()
+  it("are also validated by the leader, whatever the asked node has accepted", function()
     local w <close> = world.new { nodes = 3 }
     w.n1.options.settings = { request_timeout_ms = 60000 }
     w:bootstrap()
@@ -254,7 +253,7 @@ describe("the cluster's settings", function()
     assert.equal("bad_request", code)
     assert.matches("60000", text, 1, true)
     assert.equal(last, w.n1.host:status().last_index)
-    -- nobody changes another node's own settings through it
+    -- A forwarded request cannot change the leader's own settings.
     w.n1.host:forwarded(w.n2:identity(), 77, {
       kind = "admin",
       timeout_ms = 5000,
@@ -268,7 +267,7 @@ describe("the cluster's settings", function()
     assert.equal(100000, value(w.n1, "waiting_requests_max"))
   end)
 
-  it("survive a restart, and come with a snapshot to any node that has nothing else", function()
+  it("survive a restart, both from the log and from a snapshot", function()
     local w <close> = cluster(support.NEVER)
     local _, index = set(w, "n1", { session_window = 7 })
     assert(set(w, "n1", { command_steps_max = 1000000 }))
@@ -283,7 +282,7 @@ describe("the cluster's settings", function()
       { 7, 1000000 },
       { value(w.n2, "session_window"), w.n2.machine.settings.command_steps_max }
     )
-    -- the log before the snapshot goes, and n3 loses its disk
+    -- The log before the snapshot is compacted while n3 is down.
     w.n3:crash()
     for _, node in ipairs { w.n1, w.n2 } do
       w:lose(node.id, "n3")
@@ -293,7 +292,7 @@ describe("the cluster's settings", function()
     assert.is_true(w.n1.disk.base.index >= index)
     w.n1:crash()
     w:lose("n1", "n2")
-    w.n1:start { settings = { session_window = 99 } } -- and from its own one
+    w.n1:start { settings = { session_window = 99 } } -- n1 starts from its snapshot.
     w:settle()
     local shown = w.n1.host:config().settings.session_window
     assert.same(
@@ -306,7 +305,7 @@ describe("the cluster's settings", function()
     )
   end)
 
-  it("wait for the app they come with", function()
+  it("cannot be changed before the cluster has an app", function()
     local w <close> = world.lone { bundle = "" }
     local code, text = set(w, "n1", { session_window = 5 })
     assert.equal("unavailable", code)
@@ -314,13 +313,13 @@ describe("the cluster's settings", function()
     assert.equal("default", w.n1.host:config().settings.session_window.source)
   end)
 
-  it("change where the app does not load, too", function()
+  it("can be changed even if the app does not load", function()
     local w <close> = world.lone { bundle = "BROKEN" }
     assert.equal("ok", (set(w, "n1", { command_steps_max = 5000 })))
     assert.equal(5000, value(w.n1, "command_steps_max"))
   end)
 
-  it("by an entry that this program does not understand stop the node", function()
+  it("stop the node if their entry is corrupt or from a newer program", function()
     for payload, code in pairs {
       ["\x81\xA3odd\x01"] = "version",
       ["\x81\xACheartbeat_ms\x05"] = "version",
@@ -341,7 +340,7 @@ describe("the cluster's settings", function()
     end
   end)
 
-  it("before the app came are of no effect, on every node", function()
+  it("are not changed by an entry that precedes the app", function()
     local w <close> = world.lone { bundle = "" }
     w.n1:crash()
     append(w.n1, 6, "\x81\xAEsession_window\x05")
@@ -363,26 +362,24 @@ describe("sessions", function()
     return w.n1:request("c" .. sequence, { session = session, sequence = sequence })
   end
 
-  it(
-    "release what is above a smaller window with their next command, and not before",
-    function()
-      local w <close> = cluster(nil, 1)
-      local s = open(w)
-      for i = 1, 5 do
-        done(w, s, i)
-      end
-      assert.equal("ok", (set(w, "n1", { session_window = 2 })))
-      assert.equal("ok done 1 c1", done(w, s, 1)) -- still kept
-      assert.equal("ok done 6 c6", done(w, s, 6))
-      assert.equal("sequence_too_old", done(w, s, 4))
-      assert.equal("ok done 5 c5", done(w, s, 5))
-      assert.equal("ok", (set(w, "n1", { session_window = 9 }))) -- what is gone stays gone
-      assert.equal("sequence_too_old", done(w, s, 4))
-      assert.equal(6, #w.n1.machine.commands)
+  it("release replies beyond a reduced window only at their next command", function()
+    local w <close> = cluster(nil, 1)
+    local s = open(w)
+    for i = 1, 5 do
+      done(w, s, i)
     end
-  )
+    assert.equal("ok", (set(w, "n1", { session_window = 2 })))
+    assert.equal("ok done 1 c1", done(w, s, 1)) -- This reply is still stored.
+    assert.equal("ok done 6 c6", done(w, s, 6))
+    assert.equal("sequence_too_old", done(w, s, 4))
+    assert.equal("ok done 5 c5", done(w, s, 5))
+    -- Released replies do not come back.
+    assert.equal("ok", (set(w, "n1", { session_window = 9 })))
+    assert.equal("sequence_too_old", done(w, s, 4))
+    assert.equal(6, #w.n1.machine.commands)
+  end)
 
-  it("above a smaller number stay open while they are busy, and no other is opened", function()
+  it("stay open above a reduced sessions_max while busy, but no new one opens", function()
     local w <close> = cluster(nil, 1)
     local a, b = open(w), open(w)
     assert.equal("ok", (set(w, "n1", { sessions_max = 1 })))
@@ -393,56 +390,53 @@ describe("sessions", function()
     assert.is_not_nil(open(w))
   end)
 
-  it(
-    "under keys above a smaller room are forgotten on an idle cluster; "
-      .. "the others survive a restart",
-    function()
-      local w <close> = cluster({ idempotency_min_ms = 1000 }, 1)
-      local runs = 0
-      w.n1.on_apply = function()
-        runs = runs + 1
-        return ("r"):rep(20000)
-      end
-      local function send(key)
-        w.n1:submit("put", { kind = "keyed", session = 1, sequence = key })
-        w:settle()
-      end
-      for key = 1, 100 do
-        send(key)
-      end
-      for _ = 1, 20 do
-        w:pass(100)
-        send(1)
-      end
-      assert.same({ 100, 100 }, { runs, w.n1.host:status().sessions.keys })
-      assert.equal("ok", (set(w, "n1", { idempotency_bytes_max = 1000000 })))
-      w:settle()
-      assert.equal(49, w.n1.host:status().sessions.keys)
-      w.n1:run_admin "snapshot"
-      w.n1:restart()
-      w:elect "n1"
-      for key = 52, 100 do
-        send(key)
-      end
-      assert.equal(100, runs)
-      send(51)
-      assert.equal(101, runs)
+  it("forget the keys above a reduced byte limit even when idle, and keep the rest", function()
+    local w <close> = cluster({ idempotency_min_ms = 1000 }, 1)
+    local runs = 0
+    w.n1.on_apply = function()
+      runs = runs + 1
+      return ("r"):rep(20000)
     end
-  )
+    local function send(key)
+      w.n1:submit("put", { kind = "keyed", session = 1, sequence = key })
+      w:settle()
+    end
+    for key = 1, 100 do
+      send(key)
+    end
+    for _ = 1, 20 do
+      w:pass(100)
+      send(1)
+    end
+    assert.same({ 100, 100 }, { runs, w.n1.host:status().sessions.keys })
+    assert.equal("ok", (set(w, "n1", { idempotency_bytes_max = 1000000 })))
+    w:settle()
+    assert.equal(49, w.n1.host:status().sessions.keys)
+    w.n1:run_admin "snapshot"
+    w.n1:restart()
+    w:elect "n1"
+    for key = 52, 100 do
+      send(key)
+    end
+    assert.equal(100, runs)
+    send(51)
+    assert.equal(101, runs)
+  end)
 
-  it("that were idle for longer than a shorter time expire with the next entry", function()
+  it("expire at the next entry if they were idle longer than a reduced timeout", function()
     local w <close> = cluster(nil, 1)
     local s = open(w)
     w:pass(6000)
     assert.equal("ok", (set(w, "n1", { session_timeout_ms = 6000 })))
-    assert.equal(1, w.n1.host:status().sessions.open) -- the entry itself goes by what was before it
+    -- The entry that changes the timeout still uses the old value.
+    assert.equal(1, w.n1.host:status().sessions.open)
     assert.equal("session_expired", done(w, s, 1))
     assert.equal(0, w.n1.host:status().sessions.open)
   end)
 end)
 
 describe("a node's own setting", function()
-  it("changes at once, on the node that is asked alone, until it is restarted", function()
+  it("changes at once, only on the node that is asked, and until its restart", function()
     local w <close> = cluster()
     local last = w.n1.host:status().last_index
     local code, id = set(w, "n2", { request_timeout_ms = "2s", waiting_requests_max = 5 })
@@ -473,36 +467,33 @@ describe("a node's own setting", function()
     assert.equal(7, value(w.n1, "trailing_entries"))
   end)
 
-  it(
-    "that cannot change while running says why, and how; the same value is not a change",
-    function()
-      local w <close> = cluster()
-      for name, v in pairs {
-        heartbeat_ms = 50,
-        election_timeout_ms = 2000,
-        leases = 1,
-        clock_drift_ppm = 5,
-        append_bytes_max = 5000,
-        frame_bytes_max = "20MiB",
-      } do
-        refused(w, "n2", { [name] = v }, name .. " needs a restart (")
-      end
-      refused(
-        w,
-        "n2",
-        { heartbeat_ms = "50ms", waiting_requests_max = 5 },
-        "start with --heartbeat-ms=50"
-      )
-      assert.equal(
-        "ok",
-        (set(w, "n2", { heartbeat_ms = value(w.n2, "heartbeat_ms"), waiting_requests_max = 5 }))
-      )
-      assert.equal("default", w.n2.host:config().settings.heartbeat_ms.source)
-      assert.matches("election_timeout_ms", w.n2.host:config().settings.heartbeat_ms.restart)
+  it("that needs a restart is rejected with the remedy, unless it is unchanged", function()
+    local w <close> = cluster()
+    for name, v in pairs {
+      heartbeat_ms = 50,
+      election_timeout_ms = 2000,
+      leases = 1,
+      clock_drift_ppm = 5,
+      append_bytes_max = 5000,
+      frame_bytes_max = "20MiB",
+    } do
+      refused(w, "n2", { [name] = v }, name .. " needs a restart (")
     end
-  )
+    refused(
+      w,
+      "n2",
+      { heartbeat_ms = "50ms", waiting_requests_max = 5 },
+      "start with --heartbeat-ms=50"
+    )
+    assert.equal(
+      "ok",
+      (set(w, "n2", { heartbeat_ms = value(w.n2, "heartbeat_ms"), waiting_requests_max = 5 }))
+    )
+    assert.equal("default", w.n2.host:config().settings.heartbeat_ms.source)
+    assert.matches("election_timeout_ms", w.n2.host:config().settings.heartbeat_ms.restart)
+  end)
 
-  it("that is unsafe with what is in force is refused", function()
+  it("is rejected if it conflicts with the other current settings", function()
     local w <close> = cluster()
     refused(w, "n1", { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096")
     refused(
@@ -519,7 +510,7 @@ describe("a node's own setting", function()
     )
   end)
 
-  it("counts: limits of what waits, time, snapshots, the core's own", function()
+  it("takes effect for request limits, snapshots and the Raft core", function()
     local w <close> = cluster({ snapshot_log_bytes = 1 << 40, trailing_entries = 1000 }, 1)
     assert.equal("ok", (set(w, "n1", { waiting_requests_max = 1 })))
     local a, b = w.n1:submit "x", w.n1:submit "y"
@@ -534,15 +525,15 @@ describe("a node's own setting", function()
     assert.equal("ok", (set(w, "n1", { snapshot_log_bytes = 100, trailing_entries = 3 })))
     w:settle()
     local meta = assert(w.n1.disk.snapshot)
-    assert.equal(meta.index - 3, w.n1.disk.base.index) -- the core keeps as many
+    assert.equal(meta.index - 3, w.n1.disk.base.index) -- The Raft core has the new value too.
   end)
 
-  it("is not lost where a snapshot is being restored", function()
+  it("is not lost if it is changed while a snapshot is being restored", function()
     local w <close> = support.lone()
     support.write(w, 20)
     w.n1:run_admin "snapshot"
     w.n1:restart()
-    w.n1:turn() -- the first piece of the snapshot is asked for
+    w.n1:turn() -- The first piece of the snapshot is requested.
     local request_id = w.n1:admin("config", { waiting_requests_max = 4321 })
     w.n1:turn()
     w:settle()
@@ -554,8 +545,8 @@ describe("a node's own setting", function()
   end)
 end)
 
-describe("a flag that the cluster does not go by", function()
-  it("is warned about once, when the node has caught up", function()
+describe("a flag that the cluster overrides", function()
+  it("causes one warning, when the node has caught up", function()
     local w <close> = world.new { nodes = 3 }
     w.n3.options.settings = { command_steps_max = 5000, session_window = 128 }
     w:bootstrap()
@@ -577,11 +568,11 @@ describe("a flag that the cluster does not go by", function()
     w:connect_all()
     w:advance(1000)
     assert.is_true(w.n3.host:ready())
-    -- though INIT, which it has replayed, says otherwise
+    -- There is no warning, although the replayed INIT entry has another value.
     assert.equal(0, w.n3:logged "was started with")
   end)
 
-  it("and does not go with it is warned about", function()
+  it("causes a warning if the node's own settings conflict with the cluster's value", function()
     local w <close> = world.new { nodes = 3, settings = { session_timeout_ms = 6000 } }
     w.n3.options.settings = { request_timeout_ms = 7000, session_timeout_ms = 7000 }
     w:bootstrap()
@@ -592,8 +583,8 @@ describe("a flag that the cluster does not go by", function()
   end)
 end)
 
-describe("an action", function()
-  it("changes settings only where it is [config, arguments] and nothing more", function()
+describe("a request", function()
+  it("changes settings only if it has exactly the form [config, arguments]", function()
     local w <close> = cluster()
     local config, arguments = base.pack "config", base.pack { waiting_requests_max = 9 }
     assert.same({ "ok", 9 }, {
@@ -617,7 +608,7 @@ describe("an action", function()
     end
   end)
 
-  it("that is a command's body is a command", function()
+  it("changes no settings if it is a command or a query with the same body", function()
     local w <close> = cluster()
     local body = base.pack { "config", base.object { waiting_requests_max = 9 } }
     for _, node in ipairs { w.n1, w.n2 } do
@@ -634,8 +625,8 @@ describe("an action", function()
   end)
 end)
 
-describe("the arguments", function()
-  it("are pairs of names and values, all of them", function()
+describe("the arguments of a change of settings", function()
+  it("must all be pairs of a name and a value", function()
     local w <close> = cluster()
     local good = base.pack "waiting_requests_max" .. "\5"
     for _, bytes in ipairs {
@@ -656,7 +647,7 @@ describe("the arguments", function()
     })
   end)
 
-  it("may be 0, true and false, and nothing else but numbers and texts", function()
+  it("may have only integers, booleans and short strings as values", function()
     local w <close> = cluster()
     assert.equal(
       "ok",
@@ -707,48 +698,48 @@ describe("the arguments", function()
     assert.matches('waiting_requests_max is "1+": it must be a whole number', message)
   end)
 
-  it("name a setting, however long what is given instead is", function()
-    local w <close> = cluster()
-    for _, size in ipairs { 62, 63, 64, 65, 300 } do
-      local code, message = ask_config(w, "n1", { [("x"):rep(size)] = 1 })
-      assert.equal("bad_request", code)
-      assert.equal("there is no setting " .. ("x"):rep(math.min(size, 63)), message)
-    end
-  end)
-end)
-
-describe("a leader that is passed a change", function()
   it(
-    "says what is wrong with it first, and only then whose it is or that there is no app",
+    "are rejected for an unknown name of any length, which is truncated to 63 bytes",
     function()
       local w <close> = cluster()
-      local code, message = passed_on(w, base.pack { comand_steps_max = 5 })
-      assert.same({
-        "bad_request",
-        "there is no setting comand_steps_max: did you mean command_steps_max?",
-      }, { code, message })
-      code, message = passed_on(w, base.pack { waiting_requests_max = 5, session_window = 5 })
-      assert.equal("bad_request", code)
-      assert.matches("change them one after the other", message, 1, true)
-      code, message = passed_on(w, base.pack { waiting_requests_max = 5 })
-      assert.equal("bad_request", code)
-      assert.matches("ask that node itself", message, 1, true)
-      local bare <close> = world.new { nodes = 3 }
-      for _, node in ipairs(bare.nodes) do
-        node.options.bundle = ""
+      for _, size in ipairs { 62, 63, 64, 65, 300 } do
+        local code, message = ask_config(w, "n1", { [("x"):rep(size)] = 1 })
+        assert.equal("bad_request", code)
+        assert.equal("there is no setting " .. ("x"):rep(math.min(size, 63)), message)
       end
-      bare:bootstrap()
-      bare:elect "n1"
-      code, message = passed_on(bare, base.pack { comand_steps_max = 5 })
-      assert.equal("bad_request", code)
-      assert.matches("there is no setting comand_steps_max", message, 1, true)
-      code, message = passed_on(bare, base.pack { session_window = 5 })
-      assert.equal("unavailable", code)
-      assert.matches("no app yet", message, 1, true)
     end
   )
+end)
 
-  it("of the cluster's alone proposes it", function()
+describe("a leader that gets a forwarded change of settings", function()
+  it("reports an invalid change before it reports the wrong scope or a missing app", function()
+    local w <close> = cluster()
+    local code, message = passed_on(w, base.pack { comand_steps_max = 5 })
+    assert.same({
+      "bad_request",
+      "there is no setting comand_steps_max: did you mean command_steps_max?",
+    }, { code, message })
+    code, message = passed_on(w, base.pack { waiting_requests_max = 5, session_window = 5 })
+    assert.equal("bad_request", code)
+    assert.matches("change them one after the other", message, 1, true)
+    code, message = passed_on(w, base.pack { waiting_requests_max = 5 })
+    assert.equal("bad_request", code)
+    assert.matches("ask that node itself", message, 1, true)
+    local bare <close> = world.new { nodes = 3 }
+    for _, node in ipairs(bare.nodes) do
+      node.options.bundle = ""
+    end
+    bare:bootstrap()
+    bare:elect "n1"
+    code, message = passed_on(bare, base.pack { comand_steps_max = 5 })
+    assert.equal("bad_request", code)
+    assert.matches("there is no setting comand_steps_max", message, 1, true)
+    code, message = passed_on(bare, base.pack { session_window = 5 })
+    assert.equal("unavailable", code)
+    assert.matches("no app yet", message, 1, true)
+  end)
+
+  it("proposes it if it has only replicated settings", function()
     local w <close> = cluster()
     w.n1.host:forwarded(w.n2:identity(), 78, {
       kind = "admin",
@@ -762,9 +753,9 @@ describe("a leader that is passed a change", function()
   end)
 end)
 
-describe("a change", function()
+describe("a change of settings", function()
   it(
-    "of a node's own is not news for the machine; one of the cluster's is, and for the node",
+    "reaches the state machine only if it is replicated, but always reaches the node",
     function()
       local w <close> = cluster(nil, 1)
       local machine, node = w.n1.machine.settings, w.n1.settings
@@ -782,7 +773,7 @@ describe("a change", function()
     end
   )
 
-  it("is none of the concern of a machine that goes by no settings", function()
+  it("works with a state machine that has no `configure` function", function()
     local w <close> = world.new { nodes = 1 }
     w.n1.options.no_configure = true
     w.n1:start()
@@ -795,84 +786,73 @@ describe("a change", function()
     assert.is_nil(w.n1.machine.settings)
   end)
 
-  it(
-    "is logged once, with the entry where it is the cluster's; what stays the same is not",
-    function()
-      local w <close> = cluster()
-      w.n1.log, w.n2.log = {}, {}
-      local _, _, answer = ask_config(w, "n1", { session_window = 77, sessions_max = 10000 })
-      w:advance(150)
-      for _, node in ipairs { w.n1, w.n2 } do
-        assert.equal(1, node:logged ", was ")
-        assert.equal(
-          1,
-          node:logged(
-            "session_window is 77, was 128, in the cluster, by index " .. answer.index .. "$"
-          )
-        )
-      end
-      w.n2.log = {}
-      assert.equal(
-        "ok",
-        (ask_config(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000 }))
-      )
-      assert.equal(1, w.n2:logged ", was ")
+  it("is logged once per changed value, with its index if it is replicated", function()
+    local w <close> = cluster()
+    w.n1.log, w.n2.log = {}, {}
+    local _, _, answer = ask_config(w, "n1", { session_window = 77, sessions_max = 10000 })
+    w:advance(150)
+    for _, node in ipairs { w.n1, w.n2 } do
+      assert.equal(1, node:logged ", was ")
       assert.equal(
         1,
-        w.n2:logged "waiting_requests_max is 5, was 100000, until this node is restarted$"
-      )
-    end
-  )
-
-  it(
-    "of a node's own that was named, changed or not, is its own from then on; no other is",
-    function()
-      local w <close> = cluster()
-      local before = w.n2.host:config().settings
-      assert.equal(
-        "ok",
-        (
-          ask_config(
-            w,
-            "n2",
-            { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 }
-          )
+        node:logged(
+          "session_window is 77, was 128, in the cluster, by index " .. answer.index .. "$"
         )
       )
-      for name, now in pairs(w.n2.host:config().settings) do
-        local named = name == "waiting_requests_max" or name == "trailing_entries"
-        assert.equal(named and "changed" or before[name].source, now.source, name)
-        assert.equal(base.null, now.started_with, name) -- of a node's own nobody says otherwise
-      end
     end
-  )
+    w.n2.log = {}
+    assert.equal(
+      "ok",
+      (ask_config(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000 }))
+    )
+    assert.equal(1, w.n2:logged ", was ")
+    assert.equal(
+      1,
+      w.n2:logged "waiting_requests_max is 5, was 100000, until this node is restarted$"
+    )
+  end)
 
-  it(
-    "of what is read at the start only is refused with the flag's name, also beside others",
-    function()
-      local w <close> = cluster()
-      for name, flag in pairs {
-        policy_stable_ms = "--policy-stable-ms=7",
-        events_max = "--events-max=16",
-      } do
-        local code, message = ask_config(
+  it("marks the named settings as changed, unless they need a restart", function()
+    local w <close> = cluster()
+    local before = w.n2.host:config().settings
+    assert.equal(
+      "ok",
+      (
+        ask_config(
           w,
-          "n1",
-          { [name] = tonumber(flag:match "%d+$"), waiting_requests_max = 5 }
+          "n2",
+          { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 }
         )
-        assert.equal("bad_request", code)
-        assert.equal(
-          name .. " needs a restart (it is read at the start only): start with " .. flag,
-          message
-        )
-      end
-      assert.equal(100000, setting(w.n1, "waiting_requests_max").value)
+      )
+    )
+    for name, now in pairs(w.n2.host:config().settings) do
+      local named = name == "waiting_requests_max" or name == "trailing_entries"
+      assert.equal(named and "changed" or before[name].source, now.source, name)
+      -- Only replicated settings have started_with.
+      assert.equal(base.null, now.started_with, name)
     end
-  )
+  end)
+
+  it("that needs a restart is rejected as a whole, with the name of the flag", function()
+    local w <close> = cluster()
+    for name, flag in pairs {
+      policy_stable_ms = "--policy-stable-ms=7",
+      events_max = "--events-max=16",
+    } do
+      local code, message =
+        ask_config(w, "n1", { [name] = tonumber(flag:match "%d+$"), waiting_requests_max = 5 })
+      assert.equal("bad_request", code)
+      assert.equal(
+        name .. " needs a restart (it is read at the start only): start with " .. flag,
+        message
+      )
+    end
+    assert.equal(100000, setting(w.n1, "waiting_requests_max").value)
+  end)
 end)
 
-describe("what was given at the start", function()
-  it("is warned of where the cluster has something else, and nowhere else", function()
+describe("a setting that was given at startup", function()
+  it("causes a warning only if the cluster has a different value", function()
     local w <close> = world.new { nodes = 4 }
     w.n1.options.settings = { session_window = 9 }
     w.n3.options.settings = { session_window = 9, waiting_requests_max = 500 }
@@ -880,12 +860,13 @@ describe("what was given at the start", function()
     for _, node in ipairs(w.nodes) do
       node:start()
     end
-    -- its own: the cluster has none
+    -- This is a node's own setting, so the cluster has no value for it.
     assert.equal("ok", (ask_config(w, "n3", { waiting_requests_max = 600 })))
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
-    for id, warned in pairs { n1 = 0, n2 = 0, n3 = 0, n4 = 1 } do -- n2 was given nothing
+    for id, warned in pairs { n1 = 0, n2 = 0, n3 = 0, n4 = 1 } do
+      -- n2 was started without the setting.
       local reported = setting(w[id], "session_window")
       assert.equal(warned, w[id]:logged "was started with", id)
       assert.same({ 9, "cluster" }, { reported.value, reported.source })
@@ -906,7 +887,7 @@ describe("what was given at the start", function()
     })
   end)
 
-  it("and was unsound in itself is not blamed on the cluster", function()
+  it("is not reported as a conflict with the cluster if it was already inconsistent", function()
     local w <close> = world.new { nodes = 3, settings = { session_timeout_ms = 6000 } }
     w.n3.options.settings = { request_timeout_ms = 7000, session_timeout_ms = 6500 }
     w:bootstrap()
@@ -917,7 +898,7 @@ describe("what was given at the start", function()
     assert.equal(0, w.n3:logged "conflict with")
   end)
 
-  it("is what the cluster begins with, and called the node's until it has", function()
+  it("becomes the cluster's first value, and has the source 'flag' until then", function()
     local w <close> = world.new { nodes = 2 }
     w.n1.options.settings = { session_window = 9 }
     w.n1:start()
@@ -933,13 +914,13 @@ describe("what was given at the start", function()
   end)
 end)
 
-describe("what a node says of its settings", function()
-  it("has each of them, with all that is known of it", function()
+describe("a node's report of its settings", function()
+  it("lists every setting with all its properties", function()
     local w <close> = cluster(nil, 1)
     assert.equal("ok", (ask_config(w, "n1", { waiting_requests_max = 5 })))
     local config = w.n1.host:config()
     local wanted, found = {}, {}
-    -- as the node was just told them
+    -- These are the settings that the `settings` port has just received.
     for name in pairs(w.n1.settings) do
       wanted[#wanted + 1] = name
     end

@@ -1,5 +1,5 @@
--- Entries that crash a node: it halts before an entry that has crashed it twice in a row, and an
--- operator can have that entry skipped on every node.
+-- Tests entries that crash a node. A node halts before an entry that has crashed it twice in a row,
+-- and an operator can have that entry skipped on every node.
 local base = require "native.base"
 local crashes = require "host.crash_support"
 local formats = require "native.formats"
@@ -11,7 +11,7 @@ local again, die_twice = crashes.again, crashes.die_twice
 local NEVER = support.NEVER
 local SKIP = 7
 
--- A cluster that n1 leads, with two commands done.
+-- Returns a cluster that n1 leads, with two commands applied.
 local function cluster(nodes)
   local w = world.elected { nodes = nodes or 3 }
   for i = 1, 2 do
@@ -22,8 +22,8 @@ local function cluster(nodes)
   return w
 end
 
--- n1 proposes what every node dies of, and each dies twice of it. Its index, and the request id of
--- who asked.
+-- Has n1 propose a command that crashes every node that applies it. Returns its index and the
+-- request id.
 local function poison(w, options)
   local request_id = w.n1:submit("exhaust it", options)
   w:settle()
@@ -54,12 +54,12 @@ local function leader(w)
   error "nobody leads"
 end
 
--- A SKIP after everything that is on a stopped node's disk.
+-- Appends a SKIP entry to the disk of a stopped node.
 local function append_skip(node, index)
   node:plant { type = 7, payload = base.pack { index = index } }
 end
 
--- Another process of n1, alone, until it leads and nothing is left to do.
+-- Restarts the single node n1, and runs it until it is the leader and idle.
 local function restart_alone(w, changes)
   w.n1:restart(changes)
   for _ = 1, 5 do
@@ -69,7 +69,7 @@ local function restart_alone(w, changes)
   w:advance(300)
 end
 
--- n1 alone leads, with commands that are done.
+-- Returns a single node that is the leader and has applied these commands.
 local function lone(...)
   local w = world.elected { nodes = 1, settings = NEVER }
   for _, body in ipairs { ... } do
@@ -79,7 +79,7 @@ local function lone(...)
   return w
 end
 
--- One command more, of which n1 dies twice and halts before it: its index.
+-- Submits a command that crashes n1 twice, so that n1 halts before it. Returns its index.
 local function halts(w, body)
   w.n1:submit(body or "exhaust it")
   w:settle()
@@ -93,7 +93,7 @@ local function halts(w, body)
   return index
 end
 
--- An entry after everything that is on the disk of a node that is down.
+-- Appends a SKIP entry with this payload to the disk of a stopped node.
 local function append(node, payload) return node:plant { type = SKIP, payload = payload } end
 
 local function bodies(node)
@@ -104,14 +104,14 @@ local function bodies(node)
   return table.concat(list, " ")
 end
 
--- What a node was told of this: code, message.
+-- Asks the node to skip an entry. Returns the reply's code and message.
 local function told(node, index)
   local code, body = node:run_admin("skip", { index = index })
   return code, body and body.message
 end
 
-describe("an entry that a node dies of", function()
-  it("is tried twice, and halted before the third time; raft goes on", function()
+describe("an entry that crashes a node", function()
+  it("is tried twice, and then the node halts before it while Raft continues", function()
     local w <close> = cluster(1)
     local index = poison(w)
     assert.are.equal("internal", w.n1.fatal.code)
@@ -133,7 +133,7 @@ describe("an entry that a node dies of", function()
     )
   end)
 
-  it("that it survives is forgotten", function()
+  it("is no longer suspect once the node has applied it", function()
     local w <close> = cluster(1)
     poison(w)
     local entry = formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries])
@@ -154,7 +154,7 @@ describe("an entry that a node dies of", function()
   end)
 
   it(
-    "leaves a halted leader that refuses commands at once and answers stale queries",
+    "leaves a halted leader that rejects commands at once and answers stale queries",
     function()
       local w <close> = cluster(1)
       poison(w)
@@ -168,8 +168,7 @@ describe("an entry that a node dies of", function()
   )
 
   it(
-    "leaves a halted leader that refuses at once whatever needs the newest state: "
-      .. "nobody waits there",
+    "leaves a halted leader that at once rejects requests that need the newest state",
     function()
       local w <close> = cluster(1)
       local index = poison(w)
@@ -200,13 +199,13 @@ describe("an entry that a node dies of", function()
     end
   )
 
-  it("ends the waiting of queries that were under way as the node halted", function()
+  it("fails the queries that were waiting when the node halted", function()
     local w <close> = cluster(1)
     w.n1:run_admin "snapshot"
     local index = poison(w)
     die_twice(w)
     w.n1:restart()
-    for _ = 1, 20 do -- it leads, and what it is to apply next is not read yet
+    for _ = 1, 20 do -- Run until n1 is the leader, but has not yet read the next entry.
       if w.n1.host:is_leader() and w.n1.host:status().app.loaded and #w.n1.log_reads > 0 then
         break
       end
@@ -224,29 +223,25 @@ describe("an entry that a node dies of", function()
     assert.are.equal("unavailable", w.n1:answer(query))
   end)
 
-  it(
-    "leaves a halted follower that sends queries to the leader, "
-      .. "also where it may answer them itself",
-    function()
-      local w <close> = cluster()
-      w.n1.strong, w.n3.strong = true, true
-      w.n2.options.settings = { follower_reads = 1 }
-      local index = poison(w)
-      die_twice(w)
-      w:elect "n1"
-      w:advance(300)
-      assert.are.same({ 0, index, 0 }, { halted(w.n1), halted(w.n2), halted(w.n3) })
-      local before = w.n2:counters().forwards
-      local query = w.n2:query "x"
-      w:settle()
-      assert.are.equal("ok answer 3 x", w.n2:answer(query))
-      assert.are.equal(before + 1, w.n2:counters().forwards)
-    end
-  )
+  it("leaves a halted follower that forwards queries, even with follower_reads", function()
+    local w <close> = cluster()
+    w.n1.strong, w.n3.strong = true, true
+    w.n2.options.settings = { follower_reads = 1 }
+    local index = poison(w)
+    die_twice(w)
+    w:elect "n1"
+    w:advance(300)
+    assert.are.same({ 0, index, 0 }, { halted(w.n1), halted(w.n2), halted(w.n3) })
+    local before = w.n2:counters().forwards
+    local query = w.n2:query "x"
+    w:settle()
+    assert.are.equal("ok answer 3 x", w.n2:answer(query))
+    assert.are.equal(before + 1, w.n2:counters().forwards)
+  end)
 end)
 
-describe("skipping it", function()
-  it("lets every node go on: the command is refused alike, the rest is done", function()
+describe("skipping an entry", function()
+  it("lets every node continue, without applying that command", function()
     local w <close> = cluster()
     local index = poison(w)
     die_twice(w)
@@ -270,7 +265,7 @@ describe("skipping it", function()
     assert.are.same({ "ok", { skipped = index } }, { n:run_admin("skip", { index = index }) })
   end)
 
-  it("is asked of the leader through any node", function()
+  it("can be requested through any node", function()
     local w <close> = cluster()
     local index = poison(w)
     die_twice(w)
@@ -282,7 +277,7 @@ describe("skipping it", function()
     same_everywhere(w)
   end)
 
-  it("is refused where the leader has not halted there", function()
+  it("is rejected unless the leader has halted before it", function()
     local w <close> = cluster()
     local function refused(arguments) return w.n1:run_admin("skip", arguments) end
     assert.are.equal("bad_request", (refused {}))
@@ -295,21 +290,20 @@ describe("skipping it", function()
     same_everywhere(w)
   end)
 
-  it("is for commands: a node that dies of the app itself stays halted", function()
+  it("is rejected for an INIT entry, so the node stays halted", function()
     local w <close> = world.elected { nodes = 1 }
     assert.are.equal(2, formats.entry_decode(w.n1.disk.entries[2]).type)
     again(w, w.n1, { crash_index = 2, crashes = 2 })
     w:elect "n1"
     w:advance(300)
-    -- The host only counts what it is told of commands and the app: INIT is halted before like
-    -- them.
+    -- The node halts before an INIT entry as it does before a command.
     assert.are.equal(2, halted(w.n1))
     local code, body = w.n1:run_admin("skip", { index = 2 })
     assert.are.equal("conflict", code)
     assert.is_truthy(body.message:find("a init", 1, true), body.message)
   end)
 
-  it("answers a retry in a session as the first time", function()
+  it("makes a retry of its command in a session fail with command_failed", function()
     local w <close> = cluster(1)
     local opened = w.n1:submit(base.pack { "open" }, { kind = "session" })
     w:settle()
@@ -327,8 +321,9 @@ describe("skipping it", function()
   end)
 end)
 
-describe("a node that has SKIP in its log", function()
-  -- n1 alone, halted, skipped; its disk then has entry, SKIP and what follows.
+describe("a node that meets a crashing entry", function()
+  -- Returns a single node whose log has a crashing entry, its SKIP and a later command, and the
+  -- index of the crashing entry.
   local function skipped()
     local w = cluster(1)
     local index = poison(w)
@@ -340,7 +335,7 @@ describe("a node that has SKIP in its log", function()
     return w, index
   end
 
-  it("does not try the entry when it replays, however much memory it has", function()
+  it("does not run it when replaying a log that has its SKIP", function()
     local w <close>, index = skipped()
     local applied = { w.n1.host:applied() }
     local tried = false
@@ -354,7 +349,7 @@ describe("a node that has SKIP in its log", function()
   end)
 
   it(
-    "waits with the entry until SKIP is decided, and applies it where SKIP is taken back",
+    "waits while its SKIP is uncommitted, and applies the entry if that is truncated",
     function()
       local w <close> = cluster()
       for i = 3, 5 do
@@ -363,7 +358,7 @@ describe("a node that has SKIP in its log", function()
       w:settle()
       w:advance(150)
       local index = #w.n1.disk.entries
-      -- n3 has one more than the others, a SKIP of the entry before the last, and is away.
+      -- n3 is down, and has one more entry than the others: a SKIP of the second-to-last entry.
       w.n3:crash()
       append_skip(w.n3, index - 1)
       w.n1:restart()
@@ -404,7 +399,7 @@ describe("a node that has SKIP in its log", function()
     end
   )
 
-  it("is behind a node that gets a snapshot which holds it", function()
+  it("resumes without a SKIP if it installs a snapshot that covers the entry", function()
     local w <close> = world.elected { nodes = 3, settings = { trailing_entries = 0 } }
     for i = 1, 2 do
       w.n1:submit("c" .. i)
@@ -425,12 +420,13 @@ describe("a node that has SKIP in its log", function()
     w:connect_all()
     w:advance(2000)
     assert.are.equal(w.n1.disk.snapshot.index, w.n3.disk.snapshot.index)
-    assert.are.equal(0, halted(w.n3)) -- at once: no entry may follow for a long time
+    -- This must happen at once, because no entry may follow for a long time.
+    assert.are.equal(0, halted(w.n3))
     assert.are.equal(1, w.n3:logged("entry " .. index .. " is in the snapshot that came"))
     same_everywhere(w)
   end)
 
-  it("and has applied the entry stops; its next process goes back and skips", function()
+  it("stops if it has applied it before its SKIP, and skips it after a restart", function()
     local w <close> = cluster()
     -- n3 has more memory than the others, and n2 leads.
     w.n3.strong = true
@@ -467,42 +463,34 @@ describe("a node that has SKIP in its log", function()
   end)
 end)
 
-describe("a SKIP in the log", function()
-  it(
-    "is one map with one index, of an entry before it; another is a newer program's",
-    function()
-      local own = 6
-      for i, payload in ipairs {
-        base.pack { index = 4 } .. "x",
-        base.pack { index = 4, other = 1 },
-        base.pack { index = "4" },
-        base.pack { index = -1 },
-        base.pack(base.object {}),
-        base.pack { other = 4 },
-        base.pack { 4 },
-        "",
-        "\xc1",
-        base.pack { index = { 4 } },
-        base.pack { index = own },
-        base.pack { index = own + 1 },
-      } do
-        local w <close> = lone("c1", "c2", "c3")
-        w.n1:crash()
-        assert.equal(own, append(w.n1, payload))
-        restart_alone(w)
-        assert.equal("version", w.n1.fatal and w.n1.fatal.code, "no " .. i)
-        assert.matches(
-          "entry 6 is a skip of a kind that this program",
-          w.n1.fatal.text,
-          1,
-          true
-        )
-        assert.equal("c1 c2 c3", bodies(w.n1))
-      end
+describe("a SKIP entry", function()
+  it("stops the node with a version error unless it names exactly one earlier index", function()
+    local own = 6
+    for i, payload in ipairs {
+      base.pack { index = 4 } .. "x",
+      base.pack { index = 4, other = 1 },
+      base.pack { index = "4" },
+      base.pack { index = -1 },
+      base.pack(base.object {}),
+      base.pack { other = 4 },
+      base.pack { 4 },
+      "",
+      "\xc1",
+      base.pack { index = { 4 } },
+      base.pack { index = own },
+      base.pack { index = own + 1 },
+    } do
+      local w <close> = lone("c1", "c2", "c3")
+      w.n1:crash()
+      assert.equal(own, append(w.n1, payload))
+      restart_alone(w)
+      assert.equal("version", w.n1.fatal and w.n1.fatal.code, "no " .. i)
+      assert.matches("entry 6 is a skip of a kind that this program", w.n1.fatal.text, 1, true)
+      assert.equal("c1 c2 c3", bodies(w.n1))
     end
-  )
+  end)
 
-  it("is known with all the others, however many there are", function()
+  it("takes effect however many others are in the log", function()
     local w <close> = lone("c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9", "c10", "c11")
     w.n1:crash()
     local first = #w.n1.disk.entries - 10
@@ -517,7 +505,7 @@ describe("a SKIP in the log", function()
     assert.equal("c11 c12", bodies(w.n1))
   end)
 
-  it("that is none of a command's is not a SKIP, whatever the command says", function()
+  it("is not confused with a command that has the same payload", function()
     local w <close> = lone("c1", base.pack { index = 3 })
     w.n1:submit(base.pack { index = 3 })
     w:settle()
@@ -527,7 +515,7 @@ describe("a SKIP in the log", function()
     assert.equal(3, #w.n1.machine.commands)
   end)
 
-  it("lets a node pass that never halted, and has nothing to say of it", function()
+  it("keeps a restarted node from halting, without another log line", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
     assert.equal("ok", (told(w.n1, index)))
@@ -540,8 +528,9 @@ describe("a SKIP in the log", function()
   end)
 end)
 
-describe("a SKIP that was on its way to the disk", function()
-  -- n1 of three has halted before `index` and leads; the others have more memory.
+describe("a SKIP entry that could not be written", function()
+  -- Returns a cluster of three and an index. n1 is the leader and has halted before that index, and
+  -- the others have enough memory for it.
   local function three()
     local w = world.elected { nodes = 3, settings = NEVER }
     w.n1:submit "c1"
@@ -563,7 +552,7 @@ describe("a SKIP that was on its way to the disk", function()
     return w, index
   end
 
-  it("and had no space there is none: the entry that comes in its place counts", function()
+  it("is forgotten, and the entry that replaces it is used", function()
     local w <close>, index = three()
     w:isolate "n1"
     w.n1:admin("skip", { index = index })
@@ -581,7 +570,7 @@ describe("a SKIP that was on its way to the disk", function()
     local request_id = w.n2:admin("transfer", { id = "n1" })
     w:advance(300)
     assert.equal("ok", (w.n2:reply_to(request_id)))
-    -- It would say that it is being skipped already, if it had kept the first.
+    -- If n1 had kept the first SKIP, it would answer that the entry is already being skipped.
     request_id = w.n1:admin("skip", { index = index })
     w.n1:turn()
     assert.is_nil(w.n1:reply_to(request_id))
@@ -589,36 +578,33 @@ describe("a SKIP that was on its way to the disk", function()
 end)
 
 describe("an entry that crashed earlier processes", function()
-  it(
-    "is forgotten by one that starts from a snapshot with it: no entry may follow for a long time",
-    function()
-      local w <close> = world.cluster { settings = NEVER }
-      w.n1:submit "c1"
-      w.n1:submit "c2"
-      w:settle()
-      w.n1:run_admin "snapshot"
-      local index = w.n1.disk.snapshot.index
-      for _, node in ipairs(w.nodes) do
-        node:crash()
-      end
-      for _, crash_index in ipairs { index + 1, index, index - 1 } do
-        w.n1.page = { applying = 0, suspect = crash_index, count = 2 }
-        w.n1:start()
-        w:settle()
-        assert.equal("c1 c2", bodies(w.n1))
-        assert.is_false(w.n1.host:is_leader())
-        assert.same(
-          crash_index > index and { crash_index, 2 } or { 0, 0 },
-          { w.n1.page.suspect, w.n1.page.count }
-        )
-        w.n1:crash()
-      end
+  it("is no longer suspect once the node starts from a snapshot that covers it", function()
+    local w <close> = world.cluster { settings = NEVER }
+    w.n1:submit "c1"
+    w.n1:submit "c2"
+    w:settle()
+    w.n1:run_admin "snapshot"
+    local index = w.n1.disk.snapshot.index
+    for _, node in ipairs(w.nodes) do
+      node:crash()
     end
-  )
+    for _, crash_index in ipairs { index + 1, index, index - 1 } do
+      w.n1.page = { applying = 0, suspect = crash_index, count = 2 }
+      w.n1:start()
+      w:settle()
+      assert.equal("c1 c2", bodies(w.n1))
+      assert.is_false(w.n1.host:is_leader())
+      assert.same(
+        crash_index > index and { crash_index, 2 } or { 0, 0 },
+        { w.n1.page.suspect, w.n1.page.count }
+      )
+      w.n1:crash()
+    end
+  end)
 end)
 
-describe("asking for a SKIP", function()
-  it("is refused while one is under way, and answered alike when it is done", function()
+describe("a request to skip an entry", function()
+  it("is rejected while that SKIP is pending, and gets the same reply afterwards", function()
     local w <close> = lone("c1")
     local index = halts(w)
     local first = w.n1:admin("skip", { index = index })
@@ -635,7 +621,7 @@ describe("asking for a SKIP", function()
     assert.same({ w.n1:reply_to(first) }, { w.n1:reply_to(third) })
   end)
 
-  it("of a second entry is none of the first", function()
+  it("is independent of an earlier request for another entry", function()
     local w <close> = lone("c1")
     local first = halts(w)
     assert.equal("ok", (told(w.n1, first)))
@@ -649,7 +635,7 @@ describe("asking for a SKIP", function()
     assert.equal("c1 c2", bodies(w.n1))
   end)
 
-  it("of another entry than the one before which the leader has halted is refused", function()
+  it("is rejected if the leader has halted before a different entry", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
     for _, other in ipairs { index - 1, index + 1, 1 } do
@@ -670,12 +656,12 @@ describe("asking for a SKIP", function()
     assert.is_nil(w.n1.fatal)
   end)
 
-  it("of a leader that has not come there yet is refused", function()
+  it("is rejected if the leader has not reached the entry yet", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
     w.n1:restart()
     local request_id
-    for _ = 1, 10 do -- what is to be applied is not read yet
+    for _ = 1, 10 do -- Run until n1 is the leader, but has not yet read its log.
       w.n1:fire_timer()
       w.n1:persist()
       if w.n1.host:is_leader() and #w.n1.log_reads > 0 then break end
@@ -692,8 +678,9 @@ describe("asking for a SKIP", function()
   end)
 end)
 
-describe("a node that has applied what the cluster skips", function()
-  -- n1 has applied `index` and `more` commands after it, and has a snapshot of it all.
+describe("a node that has applied an entry that the cluster skips", function()
+  -- Returns a world and an index. n1 has applied that entry and `more` later commands, and has a
+  -- snapshot of them all.
   local function ahead(more)
     local w = lone("c1")
     w.n1.strong = true
@@ -708,7 +695,7 @@ describe("a node that has applied what the cluster skips", function()
     return w, index
   end
 
-  it("has nothing to go back to where its snapshot holds it", function()
+  it("must be replaced if its snapshot includes that entry", function()
     for more = 0, 2 do
       local w <close>, index = ahead(more)
       assert.equal(index + more, w.n1.disk.snapshot.index)
@@ -728,7 +715,7 @@ describe("a node that has applied what the cluster skips", function()
 end)
 
 describe("a halted node", function()
-  it("is no longer ready, and refuses the queries that wait for the entry", function()
+  it("is no longer ready, and rejects the queries that wait for the entry", function()
     local w <close> = world.cluster { settings = { follower_reads = 1 } }
     crashes.again(w, w.n3, { crash_index = 3, crashes = 2 })
     assert.is_true(w.n3.host:ready())
@@ -742,7 +729,7 @@ describe("a halted node", function()
     assert.same({ false, "unavailable" }, { w.n3.host:ready(), w.n3:answer(request_id) })
   end)
 
-  it("refuses a query at once", function()
+  it("rejects a query at once", function()
     local w <close> = world.lone()
     w.n1:submit "exhaust"
     w:settle()

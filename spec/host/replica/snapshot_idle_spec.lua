@@ -26,7 +26,7 @@ describe("an idle node", function()
     assert.equal(1, taken(w))
   end)
 
-  it("needs exactly snapshot_idle_entries, and may apply 100 more meanwhile", function()
+  it("needs exactly snapshot_idle_entries, and still counts as idle after 100 more", function()
     for _, more in ipairs { 0, 100 } do
       local w <close> = lone(18)
       write(w, more)
@@ -35,7 +35,7 @@ describe("an idle node", function()
     end
   end)
 
-  it("is not one that keeps applying", function()
+  it("takes no snapshot while entries keep arriving", function()
     local w <close> = lone(20)
     for _ = 1, 2 do
       write(w, 110)
@@ -46,7 +46,7 @@ describe("an idle node", function()
     assert.equal(1, taken(w))
   end)
 
-  it("is not one that applies few entries, but more than 1 MiB", function()
+  it("takes no snapshot while few entries arrive that total more than 1 MiB", function()
     local w <close> = lone(20)
     for _ = 1, 2 do
       write(w, 3, 400000)

@@ -25,7 +25,7 @@ local function three(settings)
   return w
 end
 
--- All that its machine has done, in a few words.
+-- Returns a short summary of all commands that the node's state machine has applied.
 local function bodies(node)
   local list = {}
   for i, command in ipairs(node.machine.commands) do
@@ -54,7 +54,8 @@ local function done(node, one, fields)
   node.host:snapshot_done(merged({ kind = one.kind, token = one.token }, fields))
 end
 
--- A snapshot of about half a megabyte has begun, and the disk has not done anything yet.
+-- Returns a world in which a snapshot of about 500 kB has begun, but no disk job has run, and the
+-- request id.
 local function large()
   local w = support.lone()
   write(w, 60, 8000)
@@ -72,7 +73,7 @@ local function job_count(node, kind)
 end
 
 describe("a snapshot", function()
-  it("is taken once the log is long, and the log before it goes", function()
+  it("is taken once the log is long, and the log before it is compacted", function()
     local w <close> = lone()
     write(w, 8)
     assert.is_nil(w.n1.disk.snapshot)
@@ -89,7 +90,7 @@ describe("a snapshot", function()
     assert.equal(meta.chain, formats.entry_decode(w.n1.disk.entries[meta.index]).chain)
   end)
 
-  it("is not due again before the log is as long as that one was", function()
+  it("is not taken again until the log is as large as the last snapshot", function()
     local w <close> = lone { snapshot_log_bytes = 1, trailing_entries = 0 }
     write(w, 30, 500)
     local taken = w.n1.host:status().snapshot.taken
@@ -99,7 +100,7 @@ describe("a snapshot", function()
     assert.is_true(before.log_bytes < before.size + 1000)
   end)
 
-  it("leaves what slow followers may need, in entries and in bytes", function()
+  it("leaves entries for slow followers, up to trailing_entries and trailing_bytes", function()
     local w <close> =
       lone { snapshot_log_bytes = 4000, trailing_entries = 1000, trailing_bytes = 3200 }
     write(w, 60, 100)
@@ -119,7 +120,7 @@ describe("a snapshot", function()
     assert.equal(3, v.n1.disk.snapshot.index - v.n1.disk.base.index)
   end)
 
-  it("is what a start begins with: the same state, chain and answers", function()
+  it("restores the same state and app after a restart, without a full replay", function()
     local w <close> = lone()
     write(w, 60)
     local applied, chain, told =
@@ -136,9 +137,9 @@ describe("a snapshot", function()
     assert.is_true(status.applied_index > applied)
     assert.same(before, status.app)
     assert.equal(1, w.n1.machine.load_count)
-    assert.is_true(w.n1:counters().applied < 30) -- not the whole log
+    assert.is_true(w.n1:counters().applied < 30) -- The node has not replayed the whole log.
     assert.equal(1, #w.n1.loaded)
-    assert.are_not.equal(chain, status.chain) -- one entry more: a new leader's
+    assert.are_not.equal(chain, status.chain) -- The new leader has appended one more entry.
   end)
 
   it("has the same bytes on every node at the same index", function()
@@ -158,7 +159,7 @@ describe("a snapshot", function()
     assert.equal(2, seen)
   end)
 
-  it("carries sessions: what was done once before it is not done again after it", function()
+  it("includes sessions, so a retry after a restart is not applied again", function()
     local w <close> = lone()
     local opened = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
@@ -178,27 +179,24 @@ describe("a snapshot", function()
     assert.equal(1, w.n1.host:status().sessions.open)
   end)
 
-  it(
-    "lets commands and queries wait while it is being restored, and answers them then",
-    function()
-      local w <close> = lone()
-      write(w, 60)
-      w.n1:restart()
-      w.n1.held = true
-      w.n1:fire_timer()
-      local stale = w.n1:submit("get", { kind = "query", stale = true })
-      local command = w.n1:submit "put late"
-      w.n1:persist()
-      assert.is_nil(w.n1.replies[stale])
-      assert.is_nil(w.n1.replies[command])
-      w.n1.held = false
-      w:settle()
-      assert.matches("^answer %d+ get$", w.n1.replies[stale].body)
-      assert.matches("put late$", w.n1.replies[command].body)
-    end
-  )
+  it("that is being restored delays commands and queries until it is complete", function()
+    local w <close> = lone()
+    write(w, 60)
+    w.n1:restart()
+    w.n1.held = true
+    w.n1:fire_timer()
+    local stale = w.n1:submit("get", { kind = "query", stale = true })
+    local command = w.n1:submit "put late"
+    w.n1:persist()
+    assert.is_nil(w.n1.replies[stale])
+    assert.is_nil(w.n1.replies[command])
+    w.n1.held = false
+    w:settle()
+    assert.matches("^answer %d+ get$", w.n1.replies[stale].body)
+    assert.matches("put late$", w.n1.replies[command].body)
+  end)
 
-  it("of an app that did not load says so again", function()
+  it("of an app that did not load preserves the app's error", function()
     local w <close> = world.new { nodes = 1, settings = SMALL }
     w.n1.options.bundle = "BROKEN"
     w:bootstrap()
@@ -217,17 +215,17 @@ describe("a snapshot", function()
     assert.equal("script_error", w.n1.replies[command].code)
   end)
 
-  it("that is damaged ends the node, whatever is wrong with it", function()
+  it("stops the node if it is damaged in any way", function()
     local w <close> = lone()
     write(w, 60)
     w.n1:crash()
     local whole = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
-    local sound = whole.bytes
+    local intact = whole.bytes
     local function ends(bytes, size)
       whole.bytes = bytes
       w.n1:start {
         durable = {
-          snapshot = setmetatable({ size = size or #sound }, { __index = whole.meta }),
+          snapshot = setmetatable({ size = size or #intact }, { __index = whole.meta }),
         },
       }
       for _ = 1, 5 do
@@ -240,11 +238,11 @@ describe("a snapshot", function()
     for key, value in pairs(whole.meta) do
       whole.meta[key] = value
     end
-    assert.is_nil(ends(sound))
-    for at = 1, #sound, 7 do
-      local flipped = sound:sub(1, at - 1)
-        .. string.char(sound:byte(at) ~ 1)
-        .. sound:sub(at + 1)
+    assert.is_nil(ends(intact))
+    for at = 1, #intact, 7 do
+      local flipped = intact:sub(1, at - 1)
+        .. string.char(intact:byte(at) ~ 1)
+        .. intact:sub(at + 1)
       local fatal = ends(flipped)
       assert.is_truthy(fatal, "byte " .. at)
       assert.is_true(
@@ -253,19 +251,19 @@ describe("a snapshot", function()
       )
       assert.matches("^the snapshot at index %d+ cannot be restored: ", fatal.text)
     end
-    assert.equal("corrupt", ends(sound:sub(1, -2), #sound - 1).code)
-    assert.equal("corrupt", ends(sound .. "\0", #sound + 1).code)
-    assert.equal("corrupt", ends(sound:sub(1, -2)).code)
+    assert.equal("corrupt", ends(intact:sub(1, -2), #intact - 1).code)
+    assert.equal("corrupt", ends(intact .. "\0", #intact + 1).code)
+    assert.equal("corrupt", ends(intact:sub(1, -2)).code)
   end)
 
-  it("does not begin in the turn in which the machine fails", function()
+  it("does not begin in the event loop iteration in which the state machine fails", function()
     local w <close> = support.lone()
     w.n1:submit "exhaust"
     w.n1:turn()
     w.n1:flush()
     w.n1:admin "snapshot"
     w.n1:turn()
-    w.n1.host:snapshot_done { kind = "write", token = 1 } -- late reports are ignored
+    w.n1.host:snapshot_done { kind = "write", token = 1 } -- Late reports are ignored.
     w.n1.host:policy_decided(1, "")
     assert.same({ "internal", 0 }, { w.n1.fatal.code, job_count(w.n1, "begin") })
   end)
@@ -280,28 +278,25 @@ describe("a snapshot", function()
     end
   end)
 
-  it(
-    "has four writes pending at most, and asks for another turn only if it can write",
-    function()
-      local w <close> = support.lone()
-      support.write(w, 7, 60000)
-      local request_id = w.n1:admin "snapshot"
-      w.n1.host:turn()
-      w.n1.host:cancel(request_id) -- it continues without the request
-      for _, row in ipairs { { "write", 4 }, { "finish", 1 } } do
-        for _ = 1, 20 do
-          local more = w.n1.host:turn()
-          assert.equal(job_count(w.n1, row[1]) < row[2], more)
-        end
-        assert.equal(row[2], job_count(w.n1, row[1]))
-        w.n1:work()
+  it("has at most four pending writes, and reports more work only if it can write", function()
+    local w <close> = support.lone()
+    support.write(w, 7, 60000)
+    local request_id = w.n1:admin "snapshot"
+    w.n1.host:turn()
+    w.n1.host:cancel(request_id) -- The snapshot continues without the request.
+    for _, row in ipairs { { "write", 4 }, { "finish", 1 } } do
+      for _ = 1, 20 do
+        local more = w.n1.host:turn()
+        assert.equal(job_count(w.n1, row[1]) < row[2], more)
       end
+      assert.equal(row[2], job_count(w.n1, row[1]))
+      w.n1:work()
     end
-  )
+  end)
 end)
 
-describe("a snapshot by hand", function()
-  it("is answered with index and size, by this node itself", function()
+describe("a request for a snapshot", function()
+  it("is handled by the asked node itself, and returns the index and the size", function()
     local w <close> = three()
     write(w, 3)
     local request_id = ask(w.n2)
@@ -313,17 +308,17 @@ describe("a snapshot by hand", function()
       base.unpack(reply.body)
     )
     assert.is_nil(w.n1.disk.snapshot)
-    local again = ask(w.n2) -- nothing has been applied since
+    local again = ask(w.n2) -- Nothing has been applied since the first.
     w:settle()
     assert.same(reply, w.n2.replies[again])
     assert.equal(1, w.n2.host:status().snapshot.taken)
   end)
 
-  it("waits for one that begins after it was asked for", function()
+  it("waits for a snapshot that begins after the request", function()
     local w <close> = lone { snapshot_log_bytes = 1 << 30 }
     write(w, 3)
     local first = ask(w.n1)
-    w.n1:turn() -- begins
+    w.n1:turn() -- The first snapshot begins.
     local second
     w.n1.held = true
     w.n1:submit "between"
@@ -338,7 +333,7 @@ describe("a snapshot by hand", function()
     assert.equal(2, w.n1.host:status().snapshot.taken)
   end)
 
-  it("of a node that has nothing yet is refused", function()
+  it("is rejected by an uninitialized node", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     local request_id = ask(w.n1)
@@ -346,7 +341,7 @@ describe("a snapshot by hand", function()
     assert.equal("unavailable", w.n1.replies[request_id].code)
   end)
 
-  it("is told when there is no space, and tried again by itself", function()
+  it("fails if the disk is full, and automatic snapshots resume after disk_retry_ms", function()
     local w <close> = lone()
     write(w, 3)
     for _, where in ipairs { "begin", "write", "finish" } do
@@ -367,19 +362,19 @@ describe("a snapshot by hand", function()
       w:settle()
       assert.is_nil(w.n1.disk.snapshot)
     end
-    write(w, 60) -- not before disk_retry_ms
+    write(w, 60) -- No snapshot begins before disk_retry_ms.
     assert.is_nil(w.n1.disk.snapshot)
     w:advance(600)
     write(w, 1)
     assert.is_truthy(w.n1.disk.snapshot)
   end)
 
-  it("is given up when the node stops, and those who wait are told", function()
+  it("fails with shutting_down if the node stops, and the snapshot is abandoned", function()
     local w <close> = lone { snapshot_log_bytes = 1 << 30 }
     write(w, 60, 8000)
     local request_id = ask(w.n1)
     w.n1:turn()
-    assert.is_nil(job(w.n1, "finish")) -- no more than a few writes ahead of the disk
+    assert.is_nil(job(w.n1, "finish")) -- The snapshot is only a few writes ahead of the disk.
     w.n1.host:stop()
     w.n1:turn()
     assert.is_truthy(job(w.n1, "abort"))
@@ -392,7 +387,7 @@ describe("a snapshot by hand", function()
 end)
 
 describe("a leader's snapshot", function()
-  -- n3 was away for longer than the log is kept.
+  -- Returns a cluster in which n3 is isolated, and needs entries that the leader has compacted.
   local function left_behind(settings)
     local w = three(settings)
     write(w, 5)
@@ -402,7 +397,7 @@ describe("a leader's snapshot", function()
     return w
   end
 
-  it("brings a follower back that was away for longer than the log is kept", function()
+  it("brings a follower up to date that needs compacted entries", function()
     local w <close> = left_behind()
     w:heal "n3"
     for _ = 1, 50 do
@@ -428,7 +423,7 @@ describe("a leader's snapshot", function()
     assert.equal(w.n1.host:status().chain, w.n3.host:status().chain)
   end)
 
-  it("tells a command that was proposed and is covered by it that nobody knows", function()
+  it("ends a deposed leader's command that it covers with an error", function()
     local w <close> = three()
     write(w, 5)
     w:isolate "n1"
@@ -448,7 +443,7 @@ describe("a leader's snapshot", function()
     assert.is_true(reply.code == "timeout" or reply.code == "unavailable", reply.code)
   end)
 
-  it("makes one's own needless: it is given up", function()
+  it("replaces a snapshot that the follower is taking itself", function()
     local w <close> = left_behind {
       snapshot_log_bytes = 2000,
       trailing_entries = 2,
@@ -476,7 +471,7 @@ describe("a leader's snapshot", function()
     assert.is_truthy(w.n3.replies[request_id])
   end)
 
-  it("is offered again when the follower has no capacity for it", function()
+  it("is sent again if the follower's disk is full", function()
     local w <close> = left_behind()
     w.n3.held = true
     w:heal "n3"
@@ -504,7 +499,7 @@ describe("a snapshot being taken", function()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
     w.n1:turn()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
-    w.n1:work(2) -- it has begun, and the first is written
+    w.n1:work(2) -- The snapshot has begun, and its first piece is written.
     assert.equal(AHEAD - 1, #jobs(w.n1, "write"))
     w.n1:turn()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
@@ -516,14 +511,14 @@ describe("a snapshot being taken", function()
     assert.equal(60, #w.n1.machine.commands)
   end)
 
-  it("is written in pieces that are worth it", function()
+  it("is written in pieces of at least 64 KiB", function()
     local w <close> = large()
     for _, one in ipairs(jobs(w.n1, "write")) do
       assert.is_true(#one.bytes >= PIECE and #one.bytes < PIECE + 2 * SLICE, #one.bytes)
     end
   end)
 
-  it("is due at exactly so many bytes of the log", function()
+  it("begins at exactly snapshot_log_bytes", function()
     local before
     do
       local w <close> = support.lone()
@@ -537,7 +532,7 @@ describe("a snapshot being taken", function()
     end
   end)
 
-  it("waits for the app: before that there is nothing to keep", function()
+  it("does not begin before the app is installed", function()
     local w <close> = world.new { nodes = 1, settings = { snapshot_log_bytes = 1 } }
     w.n1:start()
     for _ = 1, 20 do
@@ -548,31 +543,28 @@ describe("a snapshot being taken", function()
     assert.is_true(jobs(w.n1, "begin")[1].meta.index >= 2)
   end)
 
-  it(
-    "that was refused is tried again at the end of disk_retry_ms, to the microsecond",
-    function()
-      local w <close> = support.lone { snapshot_log_bytes = 500, disk_retry_ms = 300 }
-      w.n1.held = true
-      for i = 1, 10 do
-        w.n1:submit("put " .. i .. ("x"):rep(60))
-        w.n1:persist()
-        if #jobs(w.n1, "begin") > 0 then break end
-      end
-      local refused = jobs(w.n1, "begin")[1]
-      local from = w.now
-      done(w.n1, refused, { code = "disk_full" })
-      w.n1.jobs = {}
-      w.now = from + 299999
-      w.n1:turn()
-      assert.equal(0, #w.n1.jobs)
-      w.now = from + 300000
-      w.n1:turn()
-      assert.equal(1, #jobs(w.n1, "begin"))
-      assert.equal(1, w.n1:logged "no space for a snapshot")
+  it("is retried exactly disk_retry_ms after the disk was full", function()
+    local w <close> = support.lone { snapshot_log_bytes = 500, disk_retry_ms = 300 }
+    w.n1.held = true
+    for i = 1, 10 do
+      w.n1:submit("put " .. i .. ("x"):rep(60))
+      w.n1:persist()
+      if #jobs(w.n1, "begin") > 0 then break end
     end
-  )
+    local refused = jobs(w.n1, "begin")[1]
+    local from = w.now
+    done(w.n1, refused, { code = "disk_full" })
+    w.n1.jobs = {}
+    w.now = from + 299999
+    w.n1:turn()
+    assert.equal(0, #w.n1.jobs)
+    w.now = from + 300000
+    w.n1:turn()
+    assert.equal(1, #jobs(w.n1, "begin"))
+    assert.equal(1, w.n1:logged "no space for a snapshot")
+  end)
 
-  it("makes nothing of reports about one that was given up", function()
+  it("ignores reports about an earlier snapshot that was abandoned", function()
     local w <close> = large()
     local old = jobs(w.n1, "write")
     done(w.n1, jobs(w.n1, "begin")[1], { code = "unavailable" })
@@ -589,12 +581,12 @@ describe("a snapshot being taken", function()
     assert.equal(0, w.n1.host:status().snapshot.taken)
     w:settle()
     assert.equal(1, w.n1.host:status().snapshot.taken)
-    done(w.n1, old[1]) -- nor when none is being taken
+    done(w.n1, old[1]) -- They are also ignored when no snapshot is being taken.
     done(w.n1, { kind = "finish", token = 0 }, { offset = 5 })
     assert.equal(1, w.n1.host:status().snapshot.taken)
   end)
 
-  it("says why it is not", function()
+  it("fails with a message that gives the reason", function()
     local w, request_id = large()
     done(w.n1, jobs(w.n1, "begin")[1], { code = "unavailable" })
     local code, body = w.n1:reply_to(request_id)
@@ -610,7 +602,7 @@ describe("a snapshot being taken", function()
     w.n1:crash()
   end)
 
-  it("ends the node with the disk, whatever was being done there", function()
+  it("stops the node if any snapshot job fails with an I/O error", function()
     for _, kind in ipairs { "begin", "write", "finish", "read", "receive", "install" } do
       local w = large()
       done(w.n1, { kind = kind, token = 77 }, { code = "io_error", text = "it broke" })
@@ -619,77 +611,71 @@ describe("a snapshot being taken", function()
     end
   end)
 
-  it(
-    "may be given up among the sessions, or in the machine's state, and taken again",
-    function()
-      local w <close> = support.lone()
-      local session, sequence = sessions.key "a key"
-      w.n1:submit("put keyed", { kind = "keyed", session = session, sequence = sequence })
+  it("can be abandoned in the sessions or in the app's state, and taken again", function()
+    local w <close> = support.lone()
+    local session, sequence = sessions.key "a key"
+    w.n1:submit("put keyed", { kind = "keyed", session = session, sequence = sequence })
+    w:settle()
+    for i = 1, 40 do
+      session, sequence = sessions.key("key " .. i)
+      w.n1.on_apply = function() return ("r"):rep(8000) end
+      w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
       w:settle()
-      for i = 1, 40 do
-        session, sequence = sessions.key("key " .. i)
-        w.n1.on_apply = function() return ("r"):rep(8000) end
-        w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
-        w:settle()
-      end
-      w.n1.on_apply = nil
-      write(w, 60, 8000)
-      for stage = 0, 8 do
-        w.n1:admin "snapshot"
-        w.n1:turn()
-        for _ = 1, stage do
-          done(w.n1, table.remove(w.n1.jobs, 2))
-          w.n1:turn()
-        end
-        done(w.n1, jobs(w.n1, "write")[1], { code = "disk_full" })
-        assert.is_true(#jobs(w.n1, "abort") == 1 or #jobs(w.n1, "finish") == 1)
-        w.n1.jobs = {}
-      end
-      w.n1:run_admin "snapshot"
-      local open = w.n1.host:status().sessions
-      w.n1:restart()
-      w:elect "n1"
-      assert.same(open, w.n1.host:status().sessions)
-      assert.equal(41, open.keys)
-      session, sequence = sessions.key "key 7"
-      local request_id =
-        w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
-      w:settle()
-      assert.equal(("r"):rep(8000), w.n1.replies[request_id].body)
     end
-  )
-
-  it(
-    "is not one's own to ask of others, and no command of the app's is taken for it",
-    function()
-      local w <close> = world.cluster { nodes = 3, settings = NEVER }
-      local asked = base.pack { "snapshot", base.object {} }
-      local command = w.n2:submit(asked)
-      w:settle()
-      assert.equal("ok", w.n2.replies[command].code)
-      for body, code in pairs {
-        [base.pack { "snapshot" }] = "bad_request",
-        [base.pack { "snapshots", base.object {} }] = "no_such_command",
-        [base.pack { 7, base.object {} }] = "bad_request",
-        [base.pack "snapshot"] = "bad_request",
-        [base.pack { "snapshot", base.object {}, 1 }] = "bad_request",
-      } do
-        local request_id = w.n2:submit(body, { kind = "admin" })
-        w:settle()
-        assert.equal(code, w.n2.replies[request_id].code)
-      end
-      w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = asked })
+    w.n1.on_apply = nil
+    write(w, 60, 8000)
+    for stage = 0, 8 do
+      w.n1:admin "snapshot"
       w.n1:turn()
-      local reply =
-        w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
-      assert.equal("no_such_command", reply.code)
-      for _, node in ipairs(w.nodes) do
-        assert.is_nil(node.disk.snapshot)
+      for _ = 1, stage do
+        done(w.n1, table.remove(w.n1.jobs, 2))
+        w.n1:turn()
       end
+      done(w.n1, jobs(w.n1, "write")[1], { code = "disk_full" })
+      assert.is_true(#jobs(w.n1, "abort") == 1 or #jobs(w.n1, "finish") == 1)
+      w.n1.jobs = {}
     end
-  )
+    w.n1:run_admin "snapshot"
+    local open = w.n1.host:status().sessions
+    w.n1:restart()
+    w:elect "n1"
+    assert.same(open, w.n1.host:status().sessions)
+    assert.equal(41, open.keys)
+    session, sequence = sessions.key "key 7"
+    local request_id =
+      w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
+    w:settle()
+    assert.equal(("r"):rep(8000), w.n1.replies[request_id].body)
+  end)
 
-  it("waits until this node is restored, and is refused before there is anything", function()
+  it("is started only by a well-formed, local admin request", function()
+    local w <close> = world.cluster { nodes = 3, settings = NEVER }
+    local asked = base.pack { "snapshot", base.object {} }
+    local command = w.n2:submit(asked)
+    w:settle()
+    assert.equal("ok", w.n2.replies[command].code)
+    for body, code in pairs {
+      [base.pack { "snapshot" }] = "bad_request",
+      [base.pack { "snapshots", base.object {} }] = "no_such_command",
+      [base.pack { 7, base.object {} }] = "bad_request",
+      [base.pack "snapshot"] = "bad_request",
+      [base.pack { "snapshot", base.object {}, 1 }] = "bad_request",
+    } do
+      local request_id = w.n2:submit(body, { kind = "admin" })
+      w:settle()
+      assert.equal(code, w.n2.replies[request_id].code)
+    end
+    w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = asked })
+    w.n1:turn()
+    local reply =
+      w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
+    assert.equal("no_such_command", reply.code)
+    for _, node in ipairs(w.nodes) do
+      assert.is_nil(node.disk.snapshot)
+    end
+  end)
+
+  it("waits for a restore to finish, and is rejected before any entry is applied", function()
     local w <close> = support.lone()
     write(w, 10)
     w.n1:run_admin "snapshot"
@@ -710,7 +696,7 @@ describe("a snapshot being taken", function()
     assert.equal("unavailable", (v.n1:reply_to(early)))
   end)
 
-  it("leaves the core alone once the node has stopped taking part", function()
+  it("reports nothing to the Raft core once that is shut down", function()
     local w <close> = support.lone()
     write(w, 3)
     w.n1.held = true
@@ -721,7 +707,7 @@ describe("a snapshot being taken", function()
     w.now = w.now + 6000000
     w.n1.host:timer()
     w.n1:turn()
-    assert.equal(0, w.n1.stopped) -- the disk is still at work
+    assert.equal(0, w.n1.stopped) -- A write is still pending.
     local steps = w.n1:counters().steps
     done(w.n1, { kind = "read", token = 5 }, { bytes = "x" })
     done(w.n1, { kind = "receive", token = 5 }, { offset = 1 })
@@ -752,24 +738,21 @@ describe("a follower that installs a snapshot", function()
     error "no snapshot arrives"
   end
 
-  it(
-    "neither takes a snapshot nor answers a request for one until the state is complete",
-    function()
-      local w <close> = installing()
-      local request_id = w.n3:admin "snapshot"
-      repeat
-        w.n3:turn()
-        assert.same({ 0 }, { job_count(w.n3, "begin"), w.n3:answer(request_id) })
-        w.n3:work(1)
-        local status = w.n3.host:status()
-        assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
-      until not status.snapshot.restoring
+  it("neither takes a snapshot nor answers a request for one until it has finished", function()
+    local w <close> = installing()
+    local request_id = w.n3:admin "snapshot"
+    repeat
       w.n3:turn()
-      assert.equal("ok", (w.n3:reply_to(request_id)))
-    end
-  )
+      assert.same({ 0 }, { job_count(w.n3, "begin"), w.n3:answer(request_id) })
+      w.n3:work(1)
+      local status = w.n3.host:status()
+      assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
+    until not status.snapshot.restoring
+    w.n3:turn()
+    assert.equal("ok", (w.n3:reply_to(request_id)))
+  end)
 
-  it("keeps the queries left from an earlier turn until the state is complete", function()
+  it("delays the queries left from an earlier iteration until it has finished", function()
     local w <close> = installing()
     w.n3.on_query = function() w:pass(1) end
     w.n3:query("first", { stale = true })

@@ -3,7 +3,7 @@ local divergence = require "host.divergence_support"
 local support = require "host.snapshot_support"
 local world = require "host.world"
 
--- The machine of these specs reports 1000 bytes of state for each command, whatever its size.
+-- The state machine of these specs reports 1000 bytes of state for each command, whatever its size.
 local RESERVE, LARGE_DISK = 16000, 1 << 30
 
 -- Starts three nodes on large disks. They take no snapshots unless space is short.

@@ -1,10 +1,10 @@
--- The system tree: what is replicated beside the app's state.
+-- Tests the system tree, which holds the replicated data other than the app's state.
 local base = require "native.base"
 local formats = require "native.formats"
 local world = require "host.world"
 
-describe("a setting that the cluster's first entry does not have", function()
-  it("is the table's, as on every node, whatever this one was started with", function()
+describe("a replicated setting that the INIT entry lacks", function()
+  it("has its default value, whatever the node was started with", function()
     local w <close> = world.lone()
     local initial = w.n1.machine.settings
     w.n1:crash()
@@ -28,8 +28,8 @@ describe("a setting that the cluster's first entry does not have", function()
   end)
 end)
 
-describe("an app whose bundle says no name", function()
-  it("is named after all its bytes", function()
+describe("an app whose bundle has no valid hash", function()
+  it("is identified by the hash of all its bytes", function()
     for _, bundle in ipairs { "\x81\xA5files\x80", "\x80", "\x81\xA4hash\xC3" } do
       local w <close> = world.lone { bundle = bundle }
       assert.equal(("%016x"):format(base.hash(bundle)), w.n1.host:status().app.hash)
@@ -49,7 +49,7 @@ describe("revoked tokens", function()
     } do
       assert.equal(code, (w.n1:run_admin("revoke", { name = name })))
     end
-    w.n1:admin("config", { session_window = 7 }) -- revokes nothing
+    w.n1:admin("config", { session_window = 7 }) -- This revokes nothing.
     w:advance(150)
     w.n2:run_admin "snapshot"
     w.n2:restart()
@@ -61,7 +61,7 @@ describe("revoked tokens", function()
     end
   end)
 
-  it("are a text in a change of settings, or are left out", function()
+  it("are encoded as an optional string in a change of settings", function()
     assert.equal("\x80", formats.settings_encode {})
     assert.is_nil((formats.settings_decode(base.pack { revoked = 7 })))
     assert.is_nil((formats.settings_decode "\x82\xA7revoked\xA1a\x01\xA1b"))
