@@ -329,18 +329,18 @@ static int snapshot_done(lua_State *L)
     return finish(world, 0);
 }
 
-/* host:tables_done(job.handle, {index=, size=, bytes=}): the job has succeeded. */
-static int tables_done(lua_State *L)
+/* host:sql_done(job.handle, {index=, size=, bytes=}): the job has succeeded. */
+static int sql_done(lua_State *L)
 {
     struct world *world = check_world(L);
-    struct tables_job job;
+    struct sql_job job;
     const struct slice handle = check_slice(L, 2);
     luaL_argcheck(L, handle.size == sizeof job, 2, "not the handle of a job");
     memcpy(&job, handle.data, sizeof job);
-    struct tables_report report = {.position.index = field_u64(L, 3, "index"),
-                                   .size = field_u64(L, 3, "size")};
+    struct sql_report report = {.position.index = field_u64(L, 3, "index"),
+                                .size = field_u64(L, 3, "size")};
     buffer_append_slice(&report.bytes, field_slice(L, 3, "bytes"));
-    host_tables_done(world->host, &job, &report);
+    host_sql_done(world->host, &job, &report);
     buffer_deinit(&report.bytes);
     return finish(world, 0);
 }
@@ -765,7 +765,7 @@ int luaopen_native_host(lua_State *L)
         {"persisted", persisted},
         {"bootstrapped", bootstrapped},
         {"snapshot_done", snapshot_done},
-        {"tables_done", tables_done},
+        {"tables_done", sql_done},
         {"disk_limit", disk_limit},
         {"disk_measured", disk_measured},
         {"log_read", log_read},

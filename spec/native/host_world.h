@@ -215,20 +215,20 @@ static inline void port_measure_disk(void *context, const struct host_release *r
     call(context, 1, 0);
 }
 
-/* Lua gets the fields that it needs, and the whole job as `handle`, for host:tables_done. */
-static inline void port_tables(void *context, const struct tables_job *job)
+/* Lua gets the fields that it needs, and the whole job as `handle`, for host:sql_done. */
+static inline void port_tables(void *context, const struct sql_job *job)
 {
     static const char *const kinds[] = {
-        [TABLES_OPEN] = "open",    [TABLES_WRITE] = "write",     [TABLES_DISCARD] = "discard",
-        [TABLES_ADOPT] = "adopt",  [TABLES_RESTORE] = "restore", [TABLES_READ] = "read",
-        [TABLES_THAW] = "thaw",    [TABLES_RECEIVE] = "receive", [TABLES_CHECK] = "check",
-        [TABLES_DELETE] = "delete"};
+        [SQL_OPEN] = "open",    [SQL_WRITE] = "write",     [SQL_DISCARD] = "discard",
+        [SQL_ADOPT] = "adopt",  [SQL_RESTORE] = "restore", [SQL_READ] = "read",
+        [SQL_THAW] = "thaw",    [SQL_RECEIVE] = "receive", [SQL_CHECK] = "check",
+        [SQL_DELETE] = "delete"};
     lua_State *L = begin(context, PORTS, "tables");
-    struct tables_job handle = *job;
+    struct sql_job handle = *job;
     handle.bytes = (struct slice){0};
     lua_newtable(L);
     set_text(L, "kind", kinds[job->kind]);
-    set_boolean(L, "of_backup", job->file == TABLES_OF_BACKUP);
+    set_boolean(L, "of_backup", job->file == SQL_OF_BACKUP);
     set_u64(L, "offset", job->offset);
     set_u64(L, "size", job->size);
     set_slice(L, "bytes", job->bytes);

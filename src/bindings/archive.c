@@ -6,7 +6,7 @@
  *       Returns the XXH3 hash of the bytes. The default seed is 0.
  *   check_format(level) -> true
  *       Fails unless this program reads backups of that format level.
- *   meta(bytes, without_tables) -> { bytes, chain, has_tables, index, size, state_hash, term }
+ *   meta(bytes, without_tables) -> { bytes, chain, has_sql_tables, index, size, state_hash, term }
  *       Decodes a snapshot's meta (raft/snapshot_meta.h). With `without_tables`, the result and its
  *       `bytes` describe the same snapshot without SQL tables.
  *   check_log(bytes, index, chain) -> { size, index, chain, unusual, problem, foreign }
@@ -47,8 +47,8 @@
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "script/bundle.h"
-#include "store/tables/reader.h"
-#include "store/tables/tables.h"
+#include "store/sql/reader.h"
+#include "store/sql/tables.h"
 
 #define CONTENTS     "moonclave.archive.contents"
 #define PIECE_BYTES  (1u << 20)
@@ -196,13 +196,13 @@ static int decode_meta(lua_State *L)
     struct error error;
     if (raft_snapshot_meta_decode(check_slice(L, 1), &meta, &error) != ERROR_OK)
         return push_failure(L, &error);
-    meta.has_tables &= !lua_toboolean(L, 2);
+    meta.has_sql_tables &= !lua_toboolean(L, 2);
     raft_snapshot_meta_encode(&meta, &encoded);
     lua_newtable(L);
     push_buffer(L, &encoded);
     lua_setfield(L, -2, "bytes");
     set_u64(L, "chain", meta.chain);
-    set_boolean(L, "has_tables", meta.has_tables);
+    set_boolean(L, "has_tables", meta.has_sql_tables);
     set_u64(L, "index", meta.index);
     set_u64(L, "size", meta.size);
     set_u64(L, "state_hash", meta.state_hash);
@@ -221,11 +221,11 @@ static int select_rows(lua_State *L)
 {
     const char *folder = luaL_checkstring(L, 1);
     struct slice select = push_encoded(L, 2), why = {0};
-    struct tables_reader *reader = tables_reader_new(folder);
+    struct sql_reader *reader = sql_reader_new(folder);
     struct select_outcome outcome;
     struct error error;
-    tables_reader_select(reader, select, RESULT_BYTES, &outcome);
-    tables_reader_free(reader);
+    sql_reader_select(reader, select, RESULT_BYTES, &outcome);
+    sql_reader_free(reader);
     push_buffer(L, &outcome.body);
     if (outcome.code == ERROR_OK) return push_data(L, check_slice(L, -1));
     (void)mp_get_string(check_slice(L, -1), "message", &why);
@@ -235,12 +235,11 @@ static int select_rows(lua_State *L)
 
 static int check_database(lua_State *L)
 {
-    struct store_tables *tables =
-        store_tables_new(&(struct store_tables_options){.folder = luaL_checkstring(L, 1)});
-    struct tables_report report;
-    store_tables_run(tables, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_OWN},
-                     &report);
-    store_tables_free(tables);
+    struct store_sql *tables =
+        store_sql_new(&(struct store_sql_options){.folder = luaL_checkstring(L, 1)});
+    struct sql_report report;
+    store_sql_run(tables, &(struct sql_job){.kind = SQL_CHECK, .file = SQL_OWN}, &report);
+    store_sql_free(tables);
     return push_outcome(L, report.error.code, &report.error);
 }
 

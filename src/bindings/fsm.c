@@ -12,7 +12,7 @@
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"
-#include "store/tables/reader.h"
+#include "store/sql/reader.h"
 
 static void keep_line(void *context, const char *text)
 {
@@ -234,7 +234,7 @@ static int machine_changes(lua_State *L)
     return 1 + push_slice(L, bytes);
 }
 
-/* machine:check_select(statement): what tables_check_select says about it on the app's tables; or
+/* machine:check_select(statement): what sql_check_select says about it on the app's tables; or
  * nil, code, text */
 static int machine_check_select(lua_State *L)
 {
@@ -242,7 +242,7 @@ static int machine_check_select(lua_State *L)
     struct buffer out = {0};
     struct error error;
     (void)mp_map_get(fsm_sql(check_machine(L, 1)->fsm), "tables", &schema);
-    enum error_code code = tables_check_select(schema, sql, &out, &error);
+    enum error_code code = sql_check_select(schema, sql, &out, &error);
     push_buffer(L, &out);
     return code == ERROR_OK ? push_data(L, check_slice(L, -1)) : push_failure(L, &error);
 }

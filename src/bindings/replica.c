@@ -46,7 +46,7 @@
 #include "script/values.h"
 #include "state/state.h"
 #include "store/snapshot/backup.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <sys/stat.h>
 
@@ -312,14 +312,13 @@ static int upgrade(lua_State *L)
 static void write_rows(struct replica *replica, const char *folder, struct slice rows)
 {
     struct host_applied applied = host_applied(replica->host);
-    const struct tables_job write = {
-        .kind = TABLES_WRITE, .position = {applied.index, applied.state_hash}, .bytes = rows};
-    struct store_tables *tables =
-        store_tables_new(&(struct store_tables_options){.folder = folder});
-    struct tables_report report;
-    store_tables_run(tables, &(struct tables_job){.kind = TABLES_OPEN}, &report);
-    if (report.error.code == ERROR_OK) store_tables_run(tables, &write, &report);
-    store_tables_free(tables);
+    const struct sql_job write = {
+        .kind = SQL_WRITE, .position = {applied.index, applied.state_hash}, .bytes = rows};
+    struct store_sql *tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+    struct sql_report report;
+    store_sql_run(tables, &(struct sql_job){.kind = SQL_OPEN}, &report);
+    if (report.error.code == ERROR_OK) store_sql_run(tables, &write, &report);
+    store_sql_free(tables);
     replica->error = report.error;
 }
 
@@ -405,7 +404,7 @@ static int write_backup(lua_State *L)
                                     .chain = host->apply->log_chain,
                                     .configuration = buffer_slice(&replica->configuration),
                                     .configuration_index = replica->configuration_index,
-                                    .has_tables = host->has_sql};
+                                    .has_sql_tables = host->has_sql};
     snapshot_begin_parts(host);
     for (bool more = true; more;)
         more = snapshot_encode(host, &state);
@@ -413,7 +412,7 @@ static int write_backup(lua_State *L)
     head.meta.size = state.size;
     bool written = write_part(file, &head, fmemopen(state.data, state.size, "rb"));
     buffer_deinit(&state);
-    if (!written || !head.meta.has_tables) return luaL_fileresult(L, written, NULL);
+    if (!written || !head.meta.has_sql_tables) return luaL_fileresult(L, written, NULL);
     if (stat(tables, &rows) != 0) return luaL_fileresult(L, false, tables);
     head.meta.size = (uint64_t)rows.st_size;
     return luaL_fileresult(L, write_part(file, &head, fopen(tables, "rb")), NULL);

@@ -9,7 +9,7 @@
 #include "node/node.h"
 #include "script/library.h"
 #include "script/sandbox/math.h"
-#include "store/tables/reader.h"
+#include "store/sql/reader.h"
 #include "worker/pool.h"
 
 #include <assert.h>
@@ -170,7 +170,7 @@ int cli_main(int argc, char **argv)
         return EXIT_USAGE;
     }
     numbers_verify();
-    tables_reader_limit_memory();
+    sql_reader_limit_memory();
     if (argc > 0) note_program(argv[0]);
     mp_write_map(&options, 1);
     mp_write_text(&options, "words");

@@ -165,15 +165,14 @@ void host_snapshot_done(struct host *host, const struct host_snapshot_report *re
     leave(host);
 }
 
-void host_tables_done(struct host *host, const struct tables_job *job,
-                      const struct tables_report *report)
+void host_sql_done(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     if (!enter(host)) return;
     host_now(host);
-    if (job->kind <= TABLES_RESTORE)
-        tables_reported(host, job, report);
-    else if (job->file == TABLES_QUEUE && job->kind == TABLES_RECEIVE)
-        tables_queued(host, job, report);
+    if (job->kind <= SQL_RESTORE)
+        sql_reported(host, job, report);
+    else if (job->file == SQL_QUEUE && job->kind == SQL_RECEIVE)
+        sql_queued(host, job, report);
     else
         copies_reported(host, job, report);
     leave(host);
@@ -464,8 +463,8 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->timers_due_ms = MACHINE_NEVER;
     skips_init(host, &options->crash_marker);
     divergence_init(host->divergence, options);
-    host->tables->exists[TABLES_INCOMING] = host->tables->exists[TABLES_QUEUE] = true;
-    host->tables->exists[TABLES_OF_BACKUP] = options->has_upload;
+    host->tables->exists[SQL_INCOMING] = host->tables->exists[SQL_QUEUE] = true;
+    host->tables->exists[SQL_OF_BACKUP] = options->has_upload;
     bootstrap_init(host, options);
     background_init(host);
     return host;
@@ -494,7 +493,7 @@ void host_free(struct host *host)
     memory_free(host->skips->list);
     memory_free(host->members);
     memory_free(host->roster->contacts);
-    tables_free_changes(host->tables);
+    sql_free_changes(host->tables);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
     buffer_deinit(&host->first_configuration);

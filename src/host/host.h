@@ -146,8 +146,8 @@ struct host_ports {
     /* Starts a job on snapshot files, which completes with host_snapshot_done. */
     void (*snapshot)(void *context, const struct host_snapshot_job *job);
     /* Starts a job on the file of the SQL tables, and copies it. It completes with
-     * host_tables_done. Null means that this host keeps no rows. */
-    void (*tables)(void *context, const struct tables_job *job);
+     * host_sql_done. Null means that this host keeps no rows. */
+    void (*tables)(void *context, const struct sql_job *job);
     /* Measures the disk after all writes and jobs given so far, and completes with
      * host_disk_measured. One measurement is pending at most. Null means that the node has no
      * free-space threshold. */
@@ -292,14 +292,13 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
 void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries,
                    size_t count, enum error_code code, const struct error *error);
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
-void host_tables_done(struct host *host, const struct tables_job *job,
-                      const struct tables_report *report);
+void host_sql_done(struct host *host, const struct sql_job *job, const struct sql_report *report);
 /* `free_bytes` is UINT64_MAX if the disk cannot be measured. */
 void host_disk_measured(struct host *host, uint64_t free_bytes);
 
 /* ---- the SQL tables (sql/tables.c) ---- */
 /* Ports may call these functions, because they do not enter the host. */
-struct host_tables {
+struct host_sql {
     bool declared; /* the app has or has had tables */
     /* the file belongs to the state, and is not ahead of it. A read must begin and end while it
      * is */
@@ -312,14 +311,14 @@ struct host_tables {
     uint64_t generation;               /* changes when the file is replaced */
     uint64_t copied_bytes, copy_bytes; /* of the copy that is being fetched; 0: none */
 };
-#define TABLES_LOST_ADVICE \
+#define SQL_LOST_ADVICE \
     "If none does, start the members that are down. If no member has the rows, start a new " \
     "cluster and restore a " \
     "backup"
-struct host_tables host_tables(const struct host *host);
+struct host_sql host_sql(const struct host *host);
 /* A backup begins (+1), goes on (0) or ends (-1) reading the copy that the answer to its request
  * has named. */
-void host_tables_hold(struct host *host, uint64_t copy, int change);
+void host_sql_hold(struct host *host, uint64_t copy, int change);
 
 /* ---- the background ---- */
 void host_background_done(struct host *host);

@@ -285,7 +285,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
     mp_put_hex(&map, "state_hash", host_applied(host).state_hash);
     mp_put_boolean(&map, "stopping", host->stop.stage != STOP_NONE);
-    const struct host_tables tables = host_tables(host);
+    const struct host_sql tables = host_sql(host);
     mp_put_text(&map, "tables",
                 tables.lacking    ? "lacking"
                 : tables.full     ? "full"

@@ -9,7 +9,7 @@
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/policy.h"
-#include "store/tables/reader.h"
+#include "store/sql/reader.h"
 
 static void log_script_line(void *component, const char *text)
 {
@@ -94,7 +94,7 @@ enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, st
     if (code != ERROR_TIMEOUT) code = ERROR_OK;
     while (has_queries && code == ERROR_OK && mp_read_string(&all, &name) &&
            mp_read_string(&all, &sql)) {
-        if (tables_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
+        if (sql_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
         code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s", (int)name.size,
                          (const char *)name.data, why.text);
     }

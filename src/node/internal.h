@@ -37,8 +37,8 @@ struct node {
     struct log_thread *log_thread;
     struct snapshot_thread *snapshot_thread;
     struct machine_thread *machine_thread;
-    struct tables_thread *tables_thread; /* null until the app has SQL tables */
-    volatile uint64_t *crash_marker;     /* the mapped page; null: there is none */
+    struct sql_thread *sql_thread;   /* null until the app has SQL tables */
+    volatile uint64_t *crash_marker; /* the mapped page; null: there is none */
     struct fsm *fsm;
     struct host *host;
     struct server *server;
@@ -112,12 +112,12 @@ void machine_thread_wait(void *node);           /* host_ports.background_wait */
 void machine_thread_collect(struct node *node); /* tells the host if the job has returned */
 void machine_thread_close(struct node *node);   /* no job may be running */
 
-/* ---- disk/tables_thread.c ---- */
-void tables_thread_submit(void *node, const struct tables_job *job);     /* host_ports.tables */
-void tables_thread_collect(struct node *node);                           /* passes on the reports */
-void tables_thread_select(void *node, const struct host_select *select); /* host_ports.select */
-void tables_thread_cancel_select(void *node, uint64_t token); /* host_ports.cancel_select */
-void tables_thread_close(struct node *node);
+/* ---- disk/sql_thread.c ---- */
+void sql_thread_submit(void *node, const struct sql_job *job);        /* host_ports.tables */
+void sql_thread_collect(struct node *node);                           /* passes on the reports */
+void sql_thread_select(void *node, const struct host_select *select); /* host_ports.select */
+void sql_thread_cancel_select(void *node, uint64_t token);            /* host_ports.cancel_select */
+void sql_thread_close(struct node *node);
 
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);
@@ -163,7 +163,7 @@ void backups_unpin(struct node *node, raft_index before);
 /* is this the token of a read for a backup? Then backups_read takes the report */
 bool backups_own(uint64_t token);
 void backups_read(struct node *node, const struct host_snapshot_report *report);
-void backups_read_tables(struct node *node, uint64_t token, const struct tables_report *report);
+void backups_read_tables(struct node *node, uint64_t token, const struct sql_report *report);
 
 /* ---- peer/outgoing.c, peer/incoming.c: the connections between nodes ---- */
 void peers_open(struct node *node);

@@ -16,7 +16,7 @@
 #include "script/library.h"
 #include "script/monitor.h"
 #include "script/policy.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -137,7 +137,7 @@ static void woken(void *context)
     log_thread_collect(node->log_thread);
     snapshot_thread_report(node->snapshot_thread);
     machine_thread_collect(node);
-    tables_thread_collect(node);
+    sql_thread_collect(node);
 }
 
 /* ---- stopping ---- */
@@ -270,7 +270,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .seed = random_number(),
         .crash_marker = crash_marker_open(node),
         .consistency = divergence_marker_read(node),
-        .has_upload = store_tables_exist(options->data, TABLES_OF_BACKUP),
+        .has_upload = store_sql_exist(options->data, SQL_OF_BACKUP),
         .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
@@ -294,7 +294,7 @@ static void close_all(struct node *node)
     peers_close(node);
     overview_close(node);
     trim_close(node);
-    tables_thread_close(node);
+    sql_thread_close(node);
     snapshot_thread_stop(node->snapshot_thread);
     log_thread_stop(node->log_thread);
     host_free(node->host);
@@ -385,14 +385,14 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
                                           .trailing_entries =
                                               node->options->settings.trailing_entries};
     struct error error;
-    store_tables_set_temporary_folder(options.folder);
+    store_sql_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
     if (code == ERROR_OK && store_identity(node->store)->cluster == 0 &&
-        store_tables_exist(options.folder, TABLES_OWN))
+        store_sql_exist(options.folder, SQL_OWN))
         code = error_set(&error, ERROR_USAGE,
                          "%s has SQL tables, but no log that they belong to: move %s* away",
-                         options.folder, TABLES_FILE);
+                         options.folder, SQL_FILE);
     node->exposed = store_is_exposed(options.folder);
     if (!node->options->temporary_data) node->volatile_data = store_why_volatile(options.folder);
     enum exit_status status = code == ERROR_OK ? run(node, bundle) : print_error(&error);

@@ -20,7 +20,7 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
     assert(meta->configuration.size <= UINT32_MAX);
     uint8_t header[RAFT_SNAPSHOT_META_HEADER_SIZE] = {0};
     header[AT_FORMAT] = FORMAT_LEVEL;
-    header[AT_TABLES] = meta->has_tables;
+    header[AT_TABLES] = meta->has_sql_tables;
     const uint64_t fields[] = {meta->index,
                                meta->term,
                                meta->chain,
@@ -61,7 +61,7 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
         *fields[i] = get_u64(at + AT_FIELDS + 8 * i);
     meta->configuration = configuration;
-    meta->has_tables = at[AT_TABLES] != 0;
+    meta->has_sql_tables = at[AT_TABLES] != 0;
     return ERROR_OK;
 }
 
@@ -71,7 +71,8 @@ bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a,
     return a->index == b->index && a->term == b->term && a->chain == b->chain &&
            a->system_hash == b->system_hash && a->state_hash == b->state_hash &&
            a->size == b->size && a->configuration_index == b->configuration_index &&
-           a->has_tables == b->has_tables && slice_equal(a->configuration, b->configuration);
+           a->has_sql_tables == b->has_sql_tables &&
+           slice_equal(a->configuration, b->configuration);
 }
 
 uint64_t raft_chunk_checksum(uint64_t offset, struct slice bytes)

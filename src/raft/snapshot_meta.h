@@ -3,7 +3,7 @@
  * configuration:
  *
  *    0  u8   format level          40  u64  state_hash
- *    1  u24  1: has_tables, or 0   48  u64  size of the data
+ *    1  u24  1: has_sql_tables, or 0   48  u64  size of the data
  *    4  u32  0                     56  u64  configuration_index
  *    8  u64  index                 64  u32  configuration size
  *   16  u64  term                  68  u32  0

@@ -162,7 +162,7 @@ struct raft_snapshot_meta {
     uint64_t size;        /* bytes of data; 0 at index 0 */
     raft_index configuration_index;
     struct slice configuration; /* encoded, as of index; empty in an uninitialized node */
-    bool has_tables;            /* the state has SQL tables, whose rows are not in the snapshot */
+    bool has_sql_tables;        /* the state has SQL tables, whose rows are not in the snapshot */
 };
 
 /* A run of entries of one term. */

@@ -23,7 +23,7 @@ static uint64_t patience_us(const struct sim *sim)
     uint64_t state = sim->snapshot_bytes; /* a snapshot may have to be sent in chunks */
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
     /* and a copy of the SQL tables */
-    if (sim->tables_bytes > 0) pieces += 20 + sim->tables_bytes / 4096;
+    if (sim->sql_bytes > 0) pieces += 20 + sim->sql_bytes / 4096;
     uint64_t transit_us = links_slowest_us(sim, 2 * state + longest * (plan->padding_max + 100));
     return 60 * plan->slowest_us + 2 * plan->late_max_us + transit_us +
            2 * trip * (longest + 20 + 2 * pieces);

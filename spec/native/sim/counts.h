@@ -31,9 +31,9 @@
     X(store_rots_dropped) X(store_tears_dropped) /* a node goes on without its last batch */ \
     X(store_runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
     /* the files of SQL tables */ \
-    X(tables_checked) X(tables_ahead) X(tables_damaged) X(tables_copied) X(tables_restored) \
-    X(tables_queued) /* more rows than would hold up commands */ \
-    X(tables_lost)   /* on all members */ \
+    X(sql_checked) X(sql_ahead) X(sql_damaged) X(sql_copied) X(sql_restored) \
+    X(sql_queued) /* more rows than would hold up commands */ \
+    X(sql_lost)   /* on all members */ \
     /* divergence.c, poison.c and copies.c */ \
     X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) \
     X(divergences_chosen) \

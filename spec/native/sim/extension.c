@@ -50,7 +50,7 @@ static void handle_tables(struct sim *sim, struct sim_event *event)
     struct sim_node *node = &sim->nodes[event->node];
     sim_handle(sim, event);
     if (event->number >= 2 || !node->host) return;
-    const struct tables_work *work = node->disk.tables.lanes[event->number].queue;
+    const struct sql_work *work = node->disk.tables.lanes[event->number].queue;
     rows_written(node, &work->job, &work->report);
 }
 

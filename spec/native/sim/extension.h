@@ -307,8 +307,8 @@ void divergence_see_node(struct sim_node *node);
 /* ---- rows.c: the SQL tables ---- */
 
 void rows_changed(struct sim_node *node, raft_index index, struct slice changes);
-void rows_written(struct sim_node *node, const struct tables_job *job,
-                  const struct tables_report *report);
+void rows_written(struct sim_node *node, const struct sql_job *job,
+                  const struct sql_report *report);
 void rows_offered(struct sim_node *node);
 void rows_selected(struct sim_node *node, raft_index applied);
 void rows_free(struct sim *sim);
@@ -316,7 +316,7 @@ void rows_damage(struct sim_node *node); /* may damage the file of an ended proc
 bool rows_are_lacking(const struct sim *sim);
 bool rows_are_lost(struct sim *sim);
 /* the file as it is in a backup */
-void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out);
+void rows_make_file(struct sim *sim, struct sql_position position, struct buffer *out);
 
 /* ---- node.c: what is put between a host and the simulator ---- */
 

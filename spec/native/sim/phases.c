@@ -237,7 +237,7 @@ void phases_check(struct sim *sim)
             members_check_end(sim);
             sim->over = true;
         } else if (late && rows_are_lost(sim)) {
-            COUNT(sim, tables_lost);
+            COUNT(sim, sql_lost);
             sim->over = true;
         } else if (late && is_blocked(sim)) {
             COUNT(sim, store_runs_blocked);

@@ -18,9 +18,9 @@
 
 enum { STEP_BEGIN, STEP_CHUNK, STEP_COMMIT, STEP_ABORT, STEP_TABLES };
 
-#define TRIES              10
-#define AT_ONCE_US         1000
-#define TABLES_PIECE_BYTES 1500
+#define TRIES           10
+#define AT_ONCE_US      1000
+#define SQL_PIECE_BYTES 1500
 
 static void push(struct sim *sim, uint64_t delay_us, enum extension_event number);
 static void consider(struct sim *sim);
@@ -95,9 +95,9 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
     size_t at =
         (size_t)draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
     if (it->damaged) it->bytes.data[at] ^= (uint8_t)(1u << draw(sim, STREAM_RESTORES, 8));
-    it->meta.has_tables = it->meta.has_tables && chance(sim, STREAM_RESTORES, 850);
-    if (!it->meta.has_tables) return;
-    rows_make_file(sim, (struct tables_position){it->meta.index, it->meta.state_hash}, &it->tables);
+    it->meta.has_sql_tables = it->meta.has_sql_tables && chance(sim, STREAM_RESTORES, 850);
+    if (!it->meta.has_sql_tables) return;
+    rows_make_file(sim, (struct sql_position){it->meta.index, it->meta.state_hash}, &it->tables);
     it->step = STEP_TABLES;
     it->receiver = it->receivers = 0;
 }
@@ -125,7 +125,7 @@ static void over(struct sim *sim)
 
 /* ---- one step ---- */
 
-static bool has_tables(void *context, const struct raft_id *id)
+static bool has_sql_tables(void *context, const struct raft_id *id)
 {
     struct sim *sim = context;
     return sim->extra->restores.receivers >> node_find(sim, id)->number & 1;
@@ -141,18 +141,17 @@ static void send_tables(struct sim *sim)
          it->receiver++, it->offset = 0) {
         if (!node_up(&sim->nodes[it->receiver])) continue;
         size_t left = it->tables.size - it->offset;
-        sim_admin_send(sim,
-                       &(struct sim_admin_request){
-                           .action = ACTION_RESTORE,
-                           .subject = SIM_NOBODY,
-                           .node = it->receiver,
-                           .timeout_ms = (uint32_t)(sim->plan.election_us / 1000),
-                           .restore = {STEP_TABLES, it->offset,
-                                       left < TABLES_PIECE_BYTES ? left : TABLES_PIECE_BYTES}});
+        sim_admin_send(sim, &(struct sim_admin_request){
+                                .action = ACTION_RESTORE,
+                                .subject = SIM_NOBODY,
+                                .node = it->receiver,
+                                .timeout_ms = (uint32_t)(sim->plan.election_us / 1000),
+                                .restore = {STEP_TABLES, it->offset,
+                                            left < SQL_PIECE_BYTES ? left : SQL_PIECE_BYTES}});
         return;
     }
     it->step = STEP_BEGIN;
-    if (leader && raft_quorum_has(node_status(leader).configuration, has_tables, sim))
+    if (leader && raft_quorum_has(node_status(leader).configuration, has_sql_tables, sim))
         push(sim, 0, EXTENSION_RESTORE_STEP);
     else
         over(sim);
@@ -167,7 +166,7 @@ static void go_on(struct sim *sim)
         send_tables(sim);
         return;
     }
-    if (it->step == STEP_COMMIT) it->rows_index = it->meta.has_tables ? it->meta.index : 0;
+    if (it->step == STEP_COMMIT) it->rows_index = it->meta.has_sql_tables ? it->meta.index : 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
         if (node_up(node) && node->disk.configuration && !node->wiped) up[count++] = n;

@@ -4,7 +4,7 @@
  * must allow the reads that the host does.
  *
  * A majority holds each row, in its files or its logs. So a run may end with nodes that lack rows
- * (`tables_lost`) only if faults have cost so many voters their files that the others are no
+ * (`sql_lost`) only if faults have cost so many voters their files that the others are no
  * majority, and no member that has the rows can follow the log.
  */
 #include "native/sim/extension.h"
@@ -14,7 +14,7 @@
 #include "host/sql/rows.h"
 #include "host/sql/internal.h"
 #include "sim/disk/vfs_lossy.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <inttypes.h>
 
@@ -90,11 +90,11 @@ static void seal(struct model_row *row, struct slice table)
         if (!has_column(table, name)) continue;
         mp_write_string(mp_put_pair(&map), name);
         mp_write_raw(&kept, value);
-        cells += tables_cell_hash(name, value);
+        cells += sql_cell_hash(name, value);
     }
     buffer_deinit(&row->cells);
     row->cells = kept;
-    row->hash = tables_row_hash(slice_text(row->table), cells);
+    row->hash = sql_row_hash(slice_text(row->table), cells);
     row->key = hash_bytes(row->table, strlen(row->table));
     mp_get_array(table, "key", &reader);
     while (next_key(&reader, row, &value))
@@ -248,23 +248,23 @@ void rows_free(struct sim *sim)
     memory_free(model);
 }
 
-void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out)
+void rows_make_file(struct sim *sim, struct sql_position position, struct buffer *out)
 {
     struct vfs_lossy *vfs = vfs_lossy_new("backup", position.index);
-    struct store_tables *store =
-        store_tables_new(&(struct store_tables_options){.folder = "/backup", .vfs = "backup"});
-    const struct tables_job write = {.kind = TABLES_WRITE,
-                                     .position = position,
-                                     .bytes = changes_up_to(sim->extra->rows, position.index),
-                                     .copy = 1};
-    struct tables_report report;
+    struct store_sql *store =
+        store_sql_new(&(struct store_sql_options){.folder = "/backup", .vfs = "backup"});
+    const struct sql_job write = {.kind = SQL_WRITE,
+                                  .position = position,
+                                  .bytes = changes_up_to(sim->extra->rows, position.index),
+                                  .copy = 1};
+    struct sql_report report;
     struct slice file = {0};
     vfs_lossy_seed_sqlite(vfs);
-    store_tables_run(store, &(struct tables_job){.kind = TABLES_OPEN}, &report);
-    store_tables_run(store, &write, &report);
-    vfs_lossy_file_read(vfs, "/backup/" TABLES_FILE, &file);
+    store_sql_run(store, &(struct sql_job){.kind = SQL_OPEN}, &report);
+    store_sql_run(store, &write, &report);
+    vfs_lossy_file_read(vfs, "/backup/" SQL_FILE, &file);
     buffer_append_slice(out, file);
-    store_tables_free(store);
+    store_sql_free(store);
     vfs_lossy_seed_sqlite(NULL);
     vfs_lossy_free(vfs);
 }
@@ -272,62 +272,61 @@ void rows_make_file(struct sim *sim, struct tables_position position, struct buf
 /* ---- the checks ---- */
 
 /* A node also needs a copy if it was not sent the file of a backup that is restored. */
-static void follow_upload(struct extension_disk *extra, const struct tables_job *job,
-                          const struct tables_report *report)
+static void follow_upload(struct extension_disk *extra, const struct sql_job *job,
+                          const struct sql_report *report)
 {
-    if (job->file == TABLES_OF_BACKUP && job->kind != TABLES_DELETE)
-        extra->tables_upload = report->position.index;
-    if (job->kind != TABLES_RESTORE || job->from.index == 0) return;
-    if (report->error.code == ERROR_CORRUPT && extra->tables_upload != job->from.index)
-        extra->tables_harmed = true;
+    if (job->file == SQL_OF_BACKUP && job->kind != SQL_DELETE)
+        extra->sql_upload = report->position.index;
+    if (job->kind != SQL_RESTORE || job->from.index == 0) return;
+    if (report->error.code == ERROR_CORRUPT && extra->sql_upload != job->from.index)
+        extra->sql_harmed = true;
 }
 
-void rows_written(struct sim_node *node, const struct tables_job *job,
-                  const struct tables_report *report)
+void rows_written(struct sim_node *node, const struct sql_job *job, const struct sql_report *report)
 {
     struct sim *sim = node->sim;
-    struct sim_tables *tables = &node->disk.tables;
+    struct sim_sql *tables = &node->disk.tables;
     const struct raft_snapshot_meta *snapshot = &node->disk.snapshots.meta;
-    struct tables_digest file;
+    struct sql_digest file;
     const struct fetch *fetch = &node->host->tables->fetch;
-    if (job->file == TABLES_INCOMING && (fetch->stage == FETCH_NONE || fetch->round != job->token))
+    if (job->file == SQL_INCOMING && (fetch->stage == FETCH_NONE || fetch->round != job->token))
         return; /* The copy was given up, perhaps because a piece could not be written. */
     follow_upload(node->disk.extra, job, report);
-    if (job->file == TABLES_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
-        COUNT(sim, tables_queued);
-    if ((job->kind == TABLES_DISCARD || report->error.code == ERROR_CORRUPT) &&
-        !node->disk.extra->tables_harmed)
+    if (job->file == SQL_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
+        COUNT(sim, sql_queued);
+    if ((job->kind == SQL_DISCARD || report->error.code == ERROR_CORRUPT) &&
+        !node->disk.extra->sql_harmed)
         violate(sim, node, "rows_sound",
                 "a file of tables is taken for damaged without a cause: %s", report->error.text);
-    if (job->kind > TABLES_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
-    if (store_tables_digest(store_tables_connection(tables->store), &file) != 0 ||
+    if (job->kind > SQL_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
+    if (store_sql_digest(store_sql_connection(tables->store), &file) != 0 ||
         file.hash != hash_after(sim, file.position.index))
         violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64,
                 file.rows, file.position.index);
-    if (snapshot->has_tables && file.position.index < snapshot->index &&
-        !node->disk.extra->tables_harmed)
+    if (snapshot->has_sql_tables && file.position.index < snapshot->index &&
+        !node->disk.extra->sql_harmed)
         violate(sim, node, "rows_durable",
                 "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
                 file.position.index, snapshot->index);
-    COUNT(sim, tables_checked);
-    if (job->kind == TABLES_OPEN && file.position.index > snapshot->index) COUNT(sim, tables_ahead);
-    if (job->kind == TABLES_ADOPT) COUNT(sim, tables_copied);
-    if (job->kind == TABLES_RESTORE && file.rows > 0) COUNT(sim, tables_restored);
+    COUNT(sim, sql_checked);
+    if (job->kind == SQL_OPEN && file.position.index > snapshot->index) COUNT(sim, sql_ahead);
+    if (job->kind == SQL_ADOPT) COUNT(sim, sql_copied);
+    if (job->kind == SQL_RESTORE && file.rows > 0) COUNT(sim, sql_restored);
     /* A copy may come from a node that does not know yet that its state is wrong. */
-    if (job->kind == TABLES_ADOPT)
-        node->disk.extra->tables_harmed =
+    if (job->kind == SQL_ADOPT)
+        node->disk.extra->sql_harmed =
             file.position.hash != history_at(sim, file.position.index)->host_state;
 }
 
 void rows_offered(struct sim_node *node)
 {
-    struct sim_tables *tables = &node->disk.tables;
+    struct sim_sql *tables = &node->disk.tables;
     struct sim *sim = node->sim;
     if (sim->options.manual) return;
     /* A repair does not sync the file, because its rows are wrong. */
     if (machine_is_wrong(node) || host_divergence(node->host)->consistency == HOST_DIVERGED)
-        node->disk.extra->tables_harmed = true;
-    struct host_tables shown = host_tables(node->host);
+        node->disk.extra->sql_harmed = true;
+    struct host_sql shown = host_sql(node->host);
     if (!shown.readable) return;
     if (tables->index > host_applied(node->host).index ||
         (tables->index < shown.reached &&
@@ -358,20 +357,20 @@ void rows_damage(struct sim_node *node)
         sim->plan.weight[FAULT_bit_rot] + sim->plan.weight[FAULT_crash] == 0)
         return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (sim->nodes[n].disk.extra->tables_harmed) return;
+        if (sim->nodes[n].disk.extra->sql_harmed) return;
         if (&sim->nodes[n] != node && node_up(&sim->nodes[n]))
-            others_have |= host_tables(sim->nodes[n].host).readable;
+            others_have |= host_sql(sim->nodes[n].host).readable;
     }
     if (!others_have || (sim->options.trim.kinds >> FAULT_bit_rot & 1) ||
-        !chance(sim, STREAM_TABLES, 100))
+        !chance(sim, STREAM_SQL, 100))
         return;
     TRACE(sim, node, "the file of its tables is damaged");
-    COUNT(sim, tables_damaged);
-    node->disk.extra->tables_harmed = true;
-    vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE);
-    if (chance(sim, STREAM_TABLES, 500)) return;
-    vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE "-wal");
-    vfs_lossy_file_write(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE,
+    COUNT(sim, sql_damaged);
+    node->disk.extra->sql_harmed = true;
+    vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE);
+    if (chance(sim, STREAM_SQL, 500)) return;
+    vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE "-wal");
+    vfs_lossy_file_write(vfs, SIM_SQL_FOLDER "/" SQL_FILE,
                          slice_text("This is not a database of SQLite."));
 }
 
@@ -379,7 +378,7 @@ bool rows_are_lacking(const struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        if (node->disk.extra->tables_harmed && node_up(node) && host_tables(node->host).lacking)
+        if (node->disk.extra->sql_harmed && node_up(node) && host_sql(node->host).lacking)
             return true;
     }
     return false;
@@ -388,14 +387,14 @@ bool rows_are_lacking(const struct sim *sim)
 static bool is_unharmed(void *sim, const struct raft_id *id)
 {
     const struct sim_node *node = node_find(sim, id);
-    return !node->wiped && !node->idle && !node->disk.extra->tables_harmed;
+    return !node->wiped && !node->idle && !node->disk.extra->sql_harmed;
 }
 
 /* Does this node have the rows of its state, and a log that the others can continue from this index
  * on? */
 static bool can_supply(struct sim_node *node, raft_index base)
 {
-    if (node->wiped || !node_up(node) || !host_raft(node->host) || host_tables(node->host).lacking)
+    if (node->wiped || !node_up(node) || !host_raft(node->host) || host_sql(node->host).lacking)
         return false;
     if (host_divergence(node->host)->consistency == HOST_DIVERGED) return false;
     raft_term term = ledger_record(&node->sim->extra->ledger, base)->committed_term;

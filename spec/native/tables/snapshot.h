@@ -28,7 +28,7 @@ static inline struct raft_snapshot_meta check_meta(lua_State *L, int table)
     struct raft_snapshot_meta meta = {0};
     luaL_checktype(L, table, LUA_TTABLE);
     check_fields(L, table, meta_fields, &meta);
-    meta.has_tables = field_boolean(L, table, "has_tables");
+    meta.has_sql_tables = field_boolean(L, table, "has_tables");
     return meta;
 }
 
@@ -36,7 +36,7 @@ static inline void push_meta(lua_State *L, const struct raft_snapshot_meta *meta
 {
     lua_createtable(L, 0, 9);
     push_fields(L, meta_fields, meta);
-    if (meta->has_tables) set_boolean(L, "has_tables", true);
+    if (meta->has_sql_tables) set_boolean(L, "has_tables", true);
 }
 
 #endif

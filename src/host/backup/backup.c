@@ -90,10 +90,10 @@ void backup_answer(struct host *host, struct waiter *waiter)
         arrive_again(host, waiter);
         return;
     }
-    uint64_t size, copy = tables_copy_at(host, snapshots->index, &size);
+    uint64_t size, copy = sql_copy_at(host, snapshots->index, &size);
     bool has_rows = backup_needs_rows(host, waiter);
     if (has_rows && copy == 0) {
-        if (host->applied == snapshots->index) tables_freeze(host);
+        if (host->applied == snapshots->index) sql_freeze(host);
         if (waiter->deadline_us > host->now_us + FREEZE_US ||
             host->now_us < waiter->arrived_us + FREEZE_US / 8)
             suspend(host, waiter, retry_at(host));

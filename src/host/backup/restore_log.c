@@ -247,7 +247,7 @@ static void take_over(struct host *host, const struct raft_entry *entry,
              "the state of index %" PRIu64 " of cluster %016" PRIx64
              " is restored at index %" PRIu64,
              staged->meta.index, staged->cluster, entry->index);
-    tables_take_backup(host, &staged->meta);
+    sql_take_backup(host, &staged->meta);
     restore_drop(host);
     host->staged->sweeps = host->machine.stage_sweep != NULL;
     app_runs(host);

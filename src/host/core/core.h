@@ -180,7 +180,7 @@ struct host {
     bool sql_full;        /* the last write to their file has found the disk full */
     bool lacks_rows;      /* nothing is applied until a copy of that file has arrived */
     bool holds_offers;    /* a follower is fetching that file for the snapshot that it is offered */
-    uint64_t sql_changed; /* a tables_bit for each changed table; live queries reset the set */
+    uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
 
     /* The state of each topic. Its internal.h defines the struct, so other topics cannot use it. */
     struct apply *apply; /* replica/ */
@@ -194,8 +194,8 @@ struct host {
     struct roster *roster;
     struct requests *requests;
     struct divergence *divergence;
-    struct tables *tables; /* sql/ */
-    struct staged *staged; /* backup/ */
+    struct sql_file_state *tables; /* sql/ */
+    struct staged *staged;         /* backup/ */
 };
 
 /* Returns whether the core takes events. */

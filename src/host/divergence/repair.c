@@ -233,7 +233,7 @@ void repair_stored(struct host *host)
     assert(host->snapshots->index == repair->apply_limit && repair->offset == repair->meta.size);
     host->divergence->repaired_index = repair->apply_limit;
     repair_end(host);
-    tables_discard(host, "its rows come from a wrong state");
+    sql_discard(host, "its rows come from a wrong state");
     restore_begin(host, &host->snapshots->meta);
     host->divergence->report.repairs++;
     divergence_set_consistency(host, HOST_REPAIRED);

@@ -443,7 +443,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     host->applied_term = entry->term;
     host->applied = entry->index;
     if (host->timers_firing) timers_end(host);
-    tables_applied(host, entry->index);
+    sql_applied(host, entry->index);
     timers_update(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;
@@ -504,7 +504,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
     if (timed && host->applied < host->committed) host_now(host);
     while (host->applied < host->committed && !over && !host->dead && !host->restoring &&
            !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
-           repair_lets_apply(host->divergence, host->applied + 1) && tables_let_apply(host)) {
+           repair_lets_apply(host->divergence, host->applied + 1) && sql_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;
@@ -530,7 +530,7 @@ static bool apply_or_defer(struct host *host, uint64_t until_us)
 {
     struct apply *apply = host->apply;
     if (apply->reported >= host->committed || machine_busy(host) ||
-        host->background.yield_until_us != 0 || !tables_let_apply(host))
+        host->background.yield_until_us != 0 || !sql_let_apply(host))
         return false;
     bool many = host->committed >= host->applied + APPLY_BATCH_MIN;
     apply->deferred = until_us > 0 && (many || apply->was_long) && !apply->deferred;

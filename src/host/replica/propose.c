@@ -141,7 +141,7 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
 static bool propose_commands(struct host *host)
 {
     host->batch->awaits_commits = false;
-    if (host->role == RAFT_LEADER && !tables_let_propose(host)) return false;
+    if (host->role == RAFT_LEADER && !sql_let_propose(host)) return false;
     size_t count = gather(host);
     if (count == 0) {
         host->batch->awaits_commits =

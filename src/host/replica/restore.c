@@ -58,7 +58,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     buffer_clear(&host->snapshots->newest);
     raft_snapshot_meta_encode(meta, &host->snapshots->newest);
     divergence_start_from(host->divergence, meta);
-    tables_start_from(host, meta);
+    sql_start_from(host, meta);
     host->app_loaded = false;
     host->app_error.code = ERROR_OK;
     host->applied_term = 0;

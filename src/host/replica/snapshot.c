@@ -153,7 +153,7 @@ static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
     bool asked = host->waiters.lists[WAITER_SNAPSHOT].count > 0 &&
-                 (!rows_are_asked(host) || tables_may_back_up(host));
+                 (!rows_are_asked(host) || sql_may_back_up(host));
     if (asked) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
@@ -161,7 +161,7 @@ static bool is_due(const struct host *host, bool idle)
     if (space_wants_snapshot(host) || repair_wants_snapshot(host)) return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     /* the log does not have a backup's rows */
-    if (tables_restored_index(host) > snapshots->index) return true;
+    if (sql_restored_index(host) > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t min = host->settings.snapshot_log_bytes;
     if (min < snapshots->size) min = snapshots->size;
@@ -194,8 +194,8 @@ void snapshot_open(struct host *host)
     raft_snapshot_prepare(host->raft, host->applied, &snapshots->meta, &snapshots->configuration);
     assert(snapshots->meta.chain == 0 || snapshots->meta.chain == host->apply->log_chain);
     snapshots->meta.chain = host->apply->log_chain;
-    snapshots->meta.has_tables = host->has_sql;
-    if (rows_are_asked(host)) tables_freeze(host);
+    snapshots->meta.has_sql_tables = host->has_sql;
+    if (rows_are_asked(host)) sql_freeze(host);
     snapshots->stage = SNAPSHOT_WRITING;
     snapshots->encoded = false;
     snapshots->token = ++host->apply->tokens | APPLY_TOKEN;
@@ -307,7 +307,7 @@ bool snapshot_poll(struct host *host)
     bool more = snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded &&
                 snapshots->given < AHEAD && write_slice(host);
     /* A finished snapshot lets the log go, which is the only other place that has the rows. */
-    if (snapshots->stage == SNAPSHOT_WRITING && tables_sync(host, snapshots->meta.index) &&
+    if (snapshots->stage == SNAPSHOT_WRITING && sql_sync(host, snapshots->meta.index) &&
         snapshots->encoded)
         finish(host);
     return more;
@@ -403,7 +403,7 @@ void snapshot_store(struct host *host, struct slice bytes, const struct raft_sna
     if (last == NULL) return;
     snapshots->meta.system_hash = last->system_hash;
     snapshots->meta.state_hash = last->state_hash;
-    snapshots->meta.has_tables = last->has_tables;
+    snapshots->meta.has_sql_tables = last->has_sql_tables;
     finish(host);
 }
 

@@ -80,7 +80,7 @@ bool space_wants_snapshot(const struct host *host)
 static uint64_t threshold(const struct host *host)
 {
     uint64_t next = host->space.next_bytes, reserve = host->settings.disk_reserve_bytes;
-    uint64_t unused = tables_unused_bytes(host);
+    uint64_t unused = sql_unused_bytes(host);
     if (host->space.incoming_failed && host->space.incoming_bytes > next)
         next = host->space.incoming_bytes;
     return next + next / 8 + reserve - (unused < reserve / 2 ? unused : reserve / 2);

@@ -312,7 +312,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
     switch (waiter->state) {
     case WAITER_ARRIVED: return "no leader could take it in time: it was not done";
     case WAITER_COMMAND:
-        return tables_let_propose(host)
+        return sql_let_propose(host)
                    ? "the leader was still waiting for its disk or for earlier commands: it was "
                      "not done"
                    : "the leader's SQL tables were still behind its log: it was not done";

@@ -37,8 +37,7 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
                         uint64_t offset)
 {
     struct frozen *frozen = &host->tables->frozen;
-    struct tables_job job = {
-        .kind = TABLES_READ, .copy = frozen->copy, .offset = offset, .token = round};
+    struct sql_job job = {.kind = SQL_READ, .copy = frozen->copy, .offset = offset, .token = round};
     job.size = host->settings.snapshot_chunk_bytes > PIECE_BYTES_MIN
                    ? host->settings.snapshot_chunk_bytes
                    : PIECE_BYTES_MIN;
@@ -47,7 +46,7 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
     memcpy(job.peer, to->text, sizeof job.peer);
     for (; job.offset < job.end; job.offset += job.size) {
         frozen->reading = round;
-        tables_submit(host, &job);
+        sql_submit(host, &job);
     }
 }
 
@@ -62,9 +61,9 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
         send_gone(host, to, round);
         return;
     }
-    if (tables_offer(host) == 0 || host->stop.stage != STOP_NONE) return;
+    if (sql_offer(host) == 0 || host->stop.stage != STOP_NONE) return;
     if (copy == 0 && (frozen->copy == 0 || frozen->index < min)) {
-        if (tables_offer(host) >= min) host->tables->to_freeze = min;
+        if (sql_offer(host) >= min) host->tables->to_freeze = min;
         return;
     }
     frozen->asked_us = host->now_us;
@@ -74,14 +73,13 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
         read_window(host, to, round, note_number(note, "offset"));
 }
 
-static void send_piece(struct host *host, const struct tables_job *job,
-                       const struct tables_report *report)
+static void send_piece(struct host *host, const struct sql_job *job,
+                       const struct sql_report *report)
 {
     struct frozen *frozen = &host->tables->frozen;
     const struct raft_id to = raft_id_of(job->peer);
     if (frozen->reading == job->token && job->offset + job->size >= job->end) frozen->reading = 0;
-    if (report->error.code != ERROR_OK || job->copy != frozen->copy || tables_offer(host) == 0)
-        return;
+    if (report->error.code != ERROR_OK || job->copy != frozen->copy || sql_offer(host) == 0) return;
     struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), buffer_slice(&report->bytes));
     mp_put_u64(&note, "copy", job->copy);
@@ -100,9 +98,10 @@ static void send_piece(struct host *host, const struct tables_job *job,
  * it has acknowledged. The leader repeats its offer meanwhile. */
 bool copies_admit(struct host *host, const struct raft_message *message)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
-    if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_tables || host->ports.tables == NULL)
+    if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_sql_tables ||
+        host->ports.tables == NULL)
         return true;
     if (message->term < host->term || meta->index <= host->committed ||
         tables->synced >= meta->index)
@@ -118,7 +117,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
 /* Returns the least index of a copy that this node has use for, or 0 if it needs none. */
 static raft_index needed(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     const struct fetch *fetch = &tables->fetch;
     raft_index own = host->applied > tables->base ? host->applied : tables->base;
     bool offered = fetch->offered > tables->synced && fetch->offered > host->committed &&
@@ -205,7 +204,7 @@ static bool accept_copy(struct host *host, struct slice note)
              "%s the SQL tables at index %" PRIu64 " from %s, %" PRIu64 " bytes",
              fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text,
              fetch->size);
-    tables_submit(host, &(struct tables_job){.kind = TABLES_DELETE, .file = TABLES_ASIDE});
+    sql_submit(host, &(struct sql_job){.kind = SQL_DELETE, .file = SQL_ASIDE});
     if (!fits) give_up(host, timeouts_us(host, COPY_TIMEOUTS));
     return fits;
 }
@@ -213,10 +212,10 @@ static bool accept_copy(struct host *host, struct slice note)
 static void take_piece(struct host *host, const struct raft_id *from, struct slice note)
 {
     struct fetch *fetch = &host->tables->fetch;
-    struct tables_job job = {.kind = TABLES_RECEIVE,
-                             .file = TABLES_INCOMING,
-                             .offset = note_number(note, "offset"),
-                             .token = fetch->round};
+    struct sql_job job = {.kind = SQL_RECEIVE,
+                          .file = SQL_INCOMING,
+                          .offset = note_number(note, "offset"),
+                          .token = fetch->round};
     if (fetch->stage != FETCH_RECEIVING || note_number(note, "round") != fetch->round ||
         !raft_id_equal(from, &fetch->source))
         return;
@@ -232,12 +231,12 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
     fetch->again_us = retry_at(host);
     fetch->moved_us = host->now_us;
     fetch->writing++;
-    tables_submit(host, &job);
+    sql_submit(host, &job);
     if (fetch->offset < fetch->size) return;
     fetch->stage = FETCH_CHECKING;
     fetch->writing++;
-    tables_submit(host, &(struct tables_job){
-                            .kind = TABLES_CHECK, .file = TABLES_INCOMING, .token = fetch->round});
+    sql_submit(host,
+               &(struct sql_job){.kind = SQL_CHECK, .file = SQL_INCOMING, .token = fetch->round});
 }
 
 /* A node that is far behind may know its leader only in an earlier incarnation. */
@@ -254,8 +253,7 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
         serve(host, &id, note);
 }
 
-static void received(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report)
+static void received(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     assert(host->tables->fetch.writing > 0);
     struct fetch *fetch = &host->tables->fetch;
@@ -269,29 +267,28 @@ static void received(struct host *host, const struct tables_job *job,
                                                      : "",
                  report->error.text);
         give_up(host, timeouts_us(host, 1));
-    } else if (job->kind == TABLES_CHECK) {
+    } else if (job->kind == SQL_CHECK) {
         fetch->index = report->position.index;
         fetch->stage = FETCH_CHECKED;
     }
 }
 
-void copies_reported(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report)
+void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     enum error_code code = report->error.code;
     if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE &&
         code != ERROR_CORRUPT)
         host_fatal(host, &report->error);
-    else if (job->kind == TABLES_READ)
+    else if (job->kind == SQL_READ)
         send_piece(host, job, report);
-    else if (job->kind != TABLES_THAW && job->kind != TABLES_DELETE)
-        (job->file == TABLES_OF_BACKUP ? upload_reported : received)(host, job, report);
+    else if (job->kind != SQL_THAW && job->kind != SQL_DELETE)
+        (job->file == SQL_OF_BACKUP ? upload_reported : received)(host, job, report);
 }
 
 /* The copy replaces the file only if it is at least as recent as both the file and the state. */
 static void adopt(struct host *host)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     struct fetch *fetch = &tables->fetch;
     bool applied =
         fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->base;
@@ -299,12 +296,12 @@ static void adopt(struct host *host)
     if (!applied || fetch->index < tables->file.index) return;
     host_log(host, LOG_LEVEL_INFO, "has a copy of the SQL tables at index %" PRIu64, fetch->index);
     fetch->attempts = 0;
-    tables_submit(host, &(struct tables_job){.kind = TABLES_ADOPT});
+    sql_submit(host, &(struct sql_job){.kind = SQL_ADOPT});
 }
 
 void copies_poll(struct host *host)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     struct fetch *fetch = &tables->fetch;
     if (!tables->active || !host_runs(host)) return;
     if (host->holds_offers != (host->now_us < tables->hold_until_us)) {
@@ -312,7 +309,7 @@ void copies_poll(struct host *host)
         core_adjust(host);
     }
     if (tables->to_freeze != 0 && !tables->busy) {
-        if (tables->frozen.index < tables->to_freeze) tables_freeze(host);
+        if (tables->frozen.index < tables->to_freeze) sql_freeze(host);
         tables->to_freeze = 0;
     }
     raft_index min = needed(host);

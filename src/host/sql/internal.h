@@ -11,7 +11,7 @@ struct selects {
     uint64_t token;              /* the last one used */
 };
 
-struct tables {
+struct sql_file_state {
     struct selects selects;
     bool active; /* this node needs the file */
 
@@ -19,20 +19,20 @@ struct tables {
     bool open, busy;
     bool verified; /* the state has passed the file's position, with the same hash */
     bool discards; /* the file is wrong, and is set aside next */
-    struct tables_position file;
+    struct sql_position file;
     raft_index synced;
     uint64_t unused_bytes; /* within the file */
     /* no write that can wait begins before the first, and no job before the second */
     uint64_t next_write_us, again_us;
     uint64_t generation;
     /* this other file may exist, and is deleted when it is no longer used */
-    bool exists[TABLES_FILES];
+    bool exists[SQL_FILES];
 
     /* The file must have the entries up to `base`. The changes of those applied since are, oldest
      * first, in `batch`, in the queue on the disk, and in `pending`. */
     raft_index base;
     struct buffer batch; /* is being written, or must be written again */
-    struct tables_position batch_position;
+    struct sql_position batch_position;
     struct buffer queue; /* an array of the WRITE jobs that take their changes from there */
     uint64_t queue_end;  /* the size of its file */
     bool queuing;        /* a job appends the first bytes of `pending` to it */
@@ -50,7 +50,7 @@ struct tables {
     /* A restore has replaced the state at `restored`, so the file must be replaced by the
      * backup's. */
     bool restores;
-    struct tables_position restored, backup;
+    struct sql_position restored, backup;
     /* the change that creates the app's tables, in case the backup has no file */
     struct buffer schema;
 
@@ -85,7 +85,7 @@ struct tables {
         uint64_t id, size;
         uint64_t active_us; /* the last request; 0: none since the start */
         bool busy;
-        struct tables_position checked; /* index 0: not yet */
+        struct sql_position checked; /* index 0: not yet */
         struct error error;
     } upload;
 };
@@ -95,8 +95,7 @@ struct tables {
 bool copies_admit(struct host *host, const struct raft_message *message);
 /* A slow link is delivering data from that node. */
 void copies_arriving(struct host *host, const char *from);
-void copies_reported(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report);
+void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void copies_poll(struct host *host);
 
 /* ---- selects.c ---- */
@@ -109,21 +108,18 @@ void selects_deinit(struct host *host);
 /* ---- tables.c ---- */
 bool sql_poll(struct host *host); /* Starts the SELECTs, copies and writes that are due. */
 uint64_t sql_wakes_us(const struct host *host);
-void tables_reported(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report);
-void tables_queued(struct host *host, const struct tables_job *job,
-                   const struct tables_report *report);
-void tables_free_changes(struct tables *tables);
+void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
+void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report);
+void sql_free_changes(struct sql_file_state *tables);
 /* Deletes a file once it is not used. */
-void tables_tidy(struct host *host, enum tables_file file, bool is_used);
-void tables_submit(struct host *host, const struct tables_job *job);
+void sql_tidy(struct host *host, enum sql_file file, bool is_used);
+void sql_submit(struct host *host, const struct sql_job *job);
 /* Returns the index of the copy that this node could give out now, or 0. It may be ahead of the
  * state: a leader that has restarted may commit nothing until a follower has that copy. */
-raft_index tables_offer(const struct host *host);
+raft_index sql_offer(const struct host *host);
 
 /* ---- upload.c ---- */
-void upload_reported(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report);
+void upload_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void upload_expire(struct host *host);
 
 #endif

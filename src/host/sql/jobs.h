@@ -1,7 +1,7 @@
 /*
  * Work on the file of the app's SQL tables: what the host asks for, and what the store reports.
- * Jobs are done one at a time, in the order given, except that those on TABLES_QUEUE have an order
- * of their own and wait for no others. host/sql/tables.c has the rules, and store/tables/ the
+ * Jobs are done one at a time, in the order given, except that those on SQL_QUEUE have an order
+ * of their own and wait for no others. host/sql/tables.c has the rules, and store/sql/ the
  * files.
  */
 #ifndef MOONCLAVE_HOST_SQL_JOBS_H
@@ -13,50 +13,50 @@
 
 /* The file has the rows of all entries up to `index`. `hash` is the state's after that entry. Index
  * 0: no rows. */
-struct tables_position {
+struct sql_position {
     uint64_t index, hash;
 };
 
-enum tables_file {
-    TABLES_OWN,
-    TABLES_ASIDE,     /* the node's last file, which was damaged or wrong */
-    TABLES_INCOMING,  /* another node's copy */
-    TABLES_OF_BACKUP, /* the file of a backup, before its restore */
-    TABLES_QUEUE,     /* changes that wait for a long write to end */
-    TABLES_FILES,
+enum sql_file {
+    SQL_OWN,
+    SQL_ASIDE,     /* the node's last file, which was damaged or wrong */
+    SQL_INCOMING,  /* another node's copy */
+    SQL_OF_BACKUP, /* the file of a backup, before its restore */
+    SQL_QUEUE,     /* changes that wait for a long write to end */
+    SQL_FILES,
 };
 
-enum tables_kind {
+enum sql_kind {
     /* These change the node's file, and report its position. Except after WRITE, that position is
      * durable. */
-    TABLES_OPEN, /* opens the file, or creates an empty one */
+    SQL_OPEN, /* opens the file, or creates an empty one */
     /* makes the changes in `bytes` (host/sql/rows.h) and sets `position`, in one transaction */
-    TABLES_WRITE,
-    TABLES_DISCARD, /* sets the file aside, and creates an empty one */
-    TABLES_ADOPT,   /* replaces the file by the received copy */
+    SQL_WRITE,
+    SQL_DISCARD, /* sets the file aside, and creates an empty one */
+    SQL_ADOPT,   /* replaces the file by the received copy */
     /* replaces it by the backup's file at `from`, or by a new one with `bytes`; sets `position` */
-    TABLES_RESTORE,
+    SQL_RESTORE,
 
     /* These give out the file as it was frozen by a WRITE. Later writes go on meanwhile. */
-    TABLES_READ, /* reads `size` bytes at `offset`, or fewer at the end */
-    TABLES_THAW,
+    SQL_READ, /* reads `size` bytes at `offset`, or fewer at the end */
+    SQL_THAW,
 
     /* These work on `file`. */
-    TABLES_RECEIVE, /* writes `bytes` at `offset`. Offset 0 begins a new file */
-    TABLES_CHECK,   /* syncs and checks the file, and reports its position */
-    TABLES_DELETE,
+    SQL_RECEIVE, /* writes `bytes` at `offset`. Offset 0 begins a new file */
+    SQL_CHECK,   /* syncs and checks the file, and reports its position */
+    SQL_DELETE,
 };
 
-struct tables_job {
-    enum tables_kind kind;
-    struct tables_position position, from;
+struct sql_job {
+    enum sql_kind kind;
+    struct sql_position position, from;
     struct slice bytes;
     /* WRITE: with a size, the changes are there in the queue, with this hash */
     uint64_t offset, size, checksum;
     bool sync; /* WRITE: make the file durable */
     /* WRITE: sync, and freeze the file under this number; 0: do not. READ: that number */
     uint64_t copy;
-    enum tables_file file;
+    enum sql_file file;
     uint64_t token, end;   /* for the caller */
     char peer[ID_MAX + 1]; /* for the caller */
 };
@@ -64,9 +64,9 @@ struct tables_job {
 /* DISK_FULL and UNAVAILABLE mean that the job was not done, and may be repeated. After that, only a
  * WRITE leaves the file open. CORRUPT: the job's file is damaged or missing. Any other error ends
  * the node. */
-struct tables_report {
+struct sql_report {
     struct error error;
-    struct tables_position position;
+    struct sql_position position;
     /* WRITE: bytes of the frozen file; 0: it was not frozen, because a reader was in the way */
     uint64_t size;
     bool thawed; /* WRITE: the frozen file was given up, for lack of disk space */
@@ -76,7 +76,7 @@ struct tables_report {
 };
 
 /* Sets of tables are 64 bits. Tables may share a bit. */
-static inline uint64_t tables_bit(struct slice name)
+static inline uint64_t sql_bit(struct slice name)
 {
     return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;
 }

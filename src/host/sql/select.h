@@ -40,7 +40,7 @@ struct select_outcome {
      * CORRUPT          the file is damaged */
     enum error_code code;
     struct buffer body; /* the result, or the body of an error reply */
-    uint64_t tables;    /* the tables_bit of each table that the statement may read */
+    uint64_t tables;    /* the sql_bit of each table that the statement may read */
     uint64_t took_us;   /* without the time that it has waited */
 };
 

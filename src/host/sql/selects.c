@@ -234,10 +234,10 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         struct error error;
         error_set(&error, outcome->code, "a SELECT has failed: %.*s", (int)why.size,
                   (const char *)why.data);
-        tables_discard(host, error.text);
+        sql_discard(host, error.text);
     }
     select->started = false;
-    if (!same_file || !host_tables(host).readable) return; /* selects_poll starts it again */
+    if (!same_file || !host_sql(host).readable) return; /* selects_poll starts it again */
     count(host, select, outcome);
     if (select->result != NULL)
         live_selected(host, select->result, outcome);
@@ -250,7 +250,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
  * if the state is no longer trusted. live.c ends the live results in both cases. */
 bool selects_poll(struct host *host)
 {
-    const struct host_tables tables = host_tables(host);
+    const struct host_sql tables = host_sql(host);
     /* Live queries pass on a rejection in the next iteration of the event loop. */
     const bool rejects = tables.lacking && host->tables->selects.first != NULL;
     for (struct select *select = host->tables->selects.first, *next; select != NULL && !host->dead;

@@ -26,28 +26,28 @@ void selects_cancel(struct host *host, uint64_t token);        /* An unknown tok
 void selects_expire(struct host *host, struct waiter *waiter); /* Answers it at its deadline. */
 
 /* ---- tables.c ---- */
-void tables_applied(struct host *host, raft_index index); /* Takes that entry's changes. */
+void sql_applied(struct host *host, raft_index index); /* Takes that entry's changes. */
 /* That snapshot is restored next. */
-void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta);
+void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
 /* A restore is committed. */
-void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
-void tables_discard(struct host *host, const char *why);
+void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
+void sql_discard(struct host *host, const char *why);
 /* Returns the index at which a restore has last replaced the file, or 0. */
-raft_index tables_restored_index(const struct host *host);
+raft_index sql_restored_index(const struct host *host);
 /* Returns the size of the pages in the file that deleted rows have left. */
-uint64_t tables_unused_bytes(const struct host *host);
+uint64_t sql_unused_bytes(const struct host *host);
 /* These two return false while the file is wrong, or too far behind the state. */
-bool tables_let_apply(const struct host *host);
-bool tables_let_propose(const struct host *host);
+bool sql_let_apply(const struct host *host);
+bool sql_let_propose(const struct host *host);
 /* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is
  * synced soon. */
-bool tables_sync(struct host *host, raft_index index);
+bool sql_sync(struct host *host, raft_index index);
 /* Returns whether the file can be frozen now at the applied index. */
-bool tables_may_back_up(const struct host *host);
+bool sql_may_back_up(const struct host *host);
 /* Returns the number of the copy that is frozen at exactly this index, and its size; 0: none. */
-uint64_t tables_copy_at(const struct host *host, raft_index index, uint64_t *size);
-/* Freezes the file at the index of tables_offer, unless it is busy or another copy is in use. */
-void tables_freeze(struct host *host);
+uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size);
+/* Freezes the file at the index of sql_offer, unless it is busy or another copy is in use. */
+void sql_freeze(struct host *host);
 
 /* ---- upload.c ---- */
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments);

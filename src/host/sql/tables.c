@@ -53,23 +53,23 @@
 #define SHARED_TIMEOUTS 2
 #define BACKUP_IDLE_US  60000000 /* how long a copy is kept for a backup that is not read */
 
-void tables_submit(struct host *host, const struct tables_job *job)
+void sql_submit(struct host *host, const struct sql_job *job)
 {
     /* one job at a time changes the file */
-    assert(job->kind > TABLES_RESTORE || !host->tables->busy);
-    host->tables->busy |= job->kind <= TABLES_RESTORE;
-    host->tables->open &= job->kind > TABLES_RESTORE || job->kind == TABLES_WRITE;
+    assert(job->kind > SQL_RESTORE || !host->tables->busy);
+    host->tables->busy |= job->kind <= SQL_RESTORE;
+    host->tables->open &= job->kind > SQL_RESTORE || job->kind == SQL_WRITE;
     host->ports.tables(host->ports.context, job);
 }
 
-void tables_tidy(struct host *host, enum tables_file file, bool is_used)
+void sql_tidy(struct host *host, enum sql_file file, bool is_used)
 {
     if (host->tables->exists[file] && !is_used)
-        tables_submit(host, &(struct tables_job){.kind = TABLES_DELETE, .file = file});
+        sql_submit(host, &(struct sql_job){.kind = SQL_DELETE, .file = file});
     host->tables->exists[file] = is_used;
 }
 
-void tables_free_changes(struct tables *tables)
+void sql_free_changes(struct sql_file_state *tables)
 {
     buffer_deinit(&tables->batch);
     buffer_deinit(&tables->queue);
@@ -78,24 +78,24 @@ void tables_free_changes(struct tables *tables)
 }
 
 /* Drops the unwritten changes. If the file has not reached `base`, the node then needs a copy. */
-static void forget_pending(struct tables *tables, raft_index base)
+static void forget_pending(struct sql_file_state *tables, raft_index base)
 {
-    tables_free_changes(tables);
+    sql_free_changes(tables);
     tables->counted = tables->first = 0;
     tables->queue_is_stale = tables->queuing;
     tables->base = base;
 }
 
 /* Returns whether the file is open, and has the rows of all entries up to `base`. */
-static bool is_whole(const struct tables *tables)
+static bool is_whole(const struct sql_file_state *tables)
 {
     return tables->open && !tables->discards && !tables->restores &&
            tables->file.index >= tables->base;
 }
 
-void tables_discard(struct host *host, const char *why)
+void sql_discard(struct host *host, const char *why)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (!tables->active || tables->discards) return;
     host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s",
              why);
@@ -110,7 +110,7 @@ void tables_discard(struct host *host, const char *why)
  * A diverged state proves nothing. */
 static void verify(struct host *host)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (tables->verified || !is_whole(tables) || host->restoring ||
         host->applied < tables->file.index)
         return;
@@ -118,7 +118,7 @@ static void verify(struct host *host)
     bool same = hash_at(host, tables->file.index, &hash) && hash == tables->file.hash;
     tables->verified = same || tables->file.index == 0 || state_diverged(host);
     if (!tables->verified)
-        tables_discard(host, "its rows are not those that this node's log leads to");
+        sql_discard(host, "its rows are not those that this node's log leads to");
 }
 
 static uint64_t changed_by(struct slice changes)
@@ -129,14 +129,14 @@ static uint64_t changed_by(struct slice changes)
         struct mp_reader one = mp_reader_of(change);
         bool named = mp_read_array(&one, &(uint32_t){0}) && mp_read_u64(&one, &kind) &&
                      kind != ROWS_SCHEMA && mp_read_string(&one, &name);
-        set |= named ? tables_bit(name) : UINT64_MAX;
+        set |= named ? sql_bit(name) : UINT64_MAX;
     }
     return set;
 }
 
-void tables_applied(struct host *host, raft_index index)
+void sql_applied(struct host *host, raft_index index)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     const struct machine *machine = &host->machine;
     bool asks = machine->changes != NULL && host->app_loaded;
     struct slice changes = asks ? machine->changes(machine->context, index) : (struct slice){0};
@@ -145,7 +145,7 @@ void tables_applied(struct host *host, raft_index index)
     tables->active = true;
     host->sql_changed |= changed_by(changes);
     if (tables->restores) {
-        tables->restored = (struct tables_position){index, host_applied(host).state_hash};
+        tables->restored = (struct sql_position){index, host_applied(host).state_hash};
         forget_pending(tables, index);
         buffer_append_slice(&tables->schema, changes);
     } else if (tables->open && index <= tables->file.index) {
@@ -157,23 +157,23 @@ void tables_applied(struct host *host, raft_index index)
     }
 }
 
-void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta)
+void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    struct tables *tables = host->tables;
-    host->has_sql = meta->has_tables;
-    tables->active |= meta->has_tables && host->ports.tables != NULL;
+    struct sql_file_state *tables = host->tables;
+    host->has_sql = meta->has_sql_tables;
+    tables->active |= meta->has_sql_tables && host->ports.tables != NULL;
     tables->restores = tables->verified = false;
     tables->to_sync = 0;
-    forget_pending(tables, meta->has_tables ? meta->index : 0);
+    forget_pending(tables, meta->has_sql_tables ? meta->index : 0);
 }
 
-void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
+void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    struct tables *tables = host->tables;
-    host->has_sql |= meta->has_tables;
+    struct sql_file_state *tables = host->tables;
+    host->has_sql |= meta->has_sql_tables;
     tables->restores = host->has_sql && host->ports.tables != NULL;
-    tables->backup = (struct tables_position){0};
-    if (meta->has_tables) tables->backup = (struct tables_position){meta->index, meta->state_hash};
+    tables->backup = (struct sql_position){0};
+    if (meta->has_sql_tables) tables->backup = (struct sql_position){meta->index, meta->state_hash};
 }
 
 static size_t behind_bytes(const struct host *host)
@@ -183,24 +183,24 @@ static size_t behind_bytes(const struct host *host)
 }
 
 /* The entry after a file's position waits until that file is verified. */
-bool tables_let_apply(const struct host *host)
+bool sql_let_apply(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     if (!tables->active) return true;
     return is_whole(tables) && (tables->verified || host->applied < tables->file.index) &&
            tables->counted + tables->pending.size < STALL_FACTOR * behind_bytes(host);
 }
 
-bool tables_let_propose(const struct host *host)
+bool sql_let_propose(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     return !host->lacks_rows &&
            (!tables->active || tables->counted + tables->pending.size < behind_bytes(host));
 }
 
-bool tables_sync(struct host *host, raft_index index)
+bool sql_sync(struct host *host, raft_index index)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (!host->has_sql || !tables->active || tables->synced >= index) return true;
     tables->to_sync = index;
     return false;
@@ -210,12 +210,12 @@ bool tables_sync(struct host *host, raft_index index)
 
 static bool may_write(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     return is_whole(tables) && !tables->busy && !tables->queuing &&
            host->now_us >= tables->again_us;
 }
 
-static bool has_backlog(const struct tables *tables)
+static bool has_backlog(const struct sql_file_state *tables)
 {
     return tables->batch.size > 0 || tables->queue.size > 0;
 }
@@ -226,15 +226,15 @@ static bool write_is_long(const struct host *host)
 }
 
 /* A file that is ahead of the state stays where it is. */
-static struct tables_position next_position(const struct host *host)
+static struct sql_position next_position(const struct host *host)
 {
     struct host_applied applied = host_applied(host);
     if (!host->tables->verified) return host->tables->file;
     assert(applied.index >= host->tables->file.index);
-    return (struct tables_position){applied.index, applied.state_hash};
+    return (struct sql_position){applied.index, applied.state_hash};
 }
 
-raft_index tables_offer(const struct host *host)
+raft_index sql_offer(const struct host *host)
 {
     bool offers =
         host->has_sql && is_whole(host->tables) && !host->restoring && state_trusted(host);
@@ -245,7 +245,7 @@ raft_index tables_offer(const struct host *host)
  * commands. */
 static void write_next(struct host *host, uint64_t copy)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (!has_backlog(tables)) {
         const struct buffer empty = tables->batch;
         tables->batch = tables->pending;
@@ -253,40 +253,40 @@ static void write_next(struct host *host, uint64_t copy)
         tables->batch_position = next_position(host);
         tables->counted = tables->batch.size;
     }
-    struct tables_job job = {.kind = TABLES_WRITE,
-                             .position = tables->batch_position,
-                             .bytes = buffer_slice(&tables->batch)};
+    struct sql_job job = {.kind = SQL_WRITE,
+                          .position = tables->batch_position,
+                          .bytes = buffer_slice(&tables->batch)};
     if (tables->batch.size == 0 && tables->queue.size > 0)
         memcpy(&job, tables->queue.data, sizeof job);
     job.sync = tables->to_sync > tables->synced;
     job.copy = copy;
     tables->next_write_us = host->now_us + WRITE_INTERVAL_US;
     tables->long_us = host->now_us + (timeouts_us(host, 1) / 2 << tables->long_writes);
-    tables_submit(host, &job);
+    sql_submit(host, &job);
 }
 
 /* SQLite has one writer, and builds an index or deletes a range in one statement. Meanwhile changes
  * go to the disk. */
 static void queue_pending(struct host *host)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (write_is_long(host)) tables->counted = 0;
     if (!write_is_long(host) && tables->queue.size == 0) return;
     if (tables->queuing || tables->pending.size < behind_bytes(host) / 2 ||
         host->now_us < tables->again_us)
         return;
     if (!is_whole(tables) || !tables->verified) return;
-    tables->queuing = tables->exists[TABLES_QUEUE] = true;
-    tables_submit(host, &(struct tables_job){.kind = TABLES_RECEIVE,
-                                             .file = TABLES_QUEUE,
-                                             .position = next_position(host),
-                                             .bytes = buffer_slice(&tables->pending),
-                                             .offset = tables->queue_end});
+    tables->queuing = tables->exists[SQL_QUEUE] = true;
+    sql_submit(host, &(struct sql_job){.kind = SQL_RECEIVE,
+                                       .file = SQL_QUEUE,
+                                       .position = next_position(host),
+                                       .bytes = buffer_slice(&tables->pending),
+                                       .offset = tables->queue_end});
 }
 
 static bool write_is_due(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     if (tables->to_sync > tables->synced && tables->to_sync <= host->applied) return true;
     if (tables->first == 0) return false;
     return has_backlog(tables) || host->now_us >= tables->next_write_us ||
@@ -295,17 +295,17 @@ static bool write_is_due(const struct host *host)
 
 static void start_job(struct host *host)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (tables->discards) {
-        tables_submit(host, &(struct tables_job){.kind = TABLES_DISCARD});
+        sql_submit(host, &(struct sql_job){.kind = SQL_DISCARD});
     } else if (!tables->open) {
-        tables_submit(host, &(struct tables_job){.kind = TABLES_OPEN});
+        sql_submit(host, &(struct sql_job){.kind = SQL_OPEN});
     } else if (tables->restores) {
         tables->fetch.stage = FETCH_NONE;
-        tables_submit(host, &(struct tables_job){.kind = TABLES_RESTORE,
-                                                 .position = tables->restored,
-                                                 .from = tables->backup,
-                                                 .bytes = buffer_slice(&tables->schema)});
+        sql_submit(host, &(struct sql_job){.kind = SQL_RESTORE,
+                                           .position = tables->restored,
+                                           .from = tables->backup,
+                                           .bytes = buffer_slice(&tables->schema)});
     } else if (may_write(host) && tables->verified && write_is_due(host)) {
         write_next(host, 0);
     }
@@ -321,7 +321,7 @@ static bool backups_read(const struct host *host)
 
 static void note_lack(struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     if (!tables->open || tables->restores ||
         host->lacks_rows == (tables->file.index < tables->base))
         return;
@@ -332,40 +332,40 @@ static void note_lack(struct host *host)
             host, LOG_LEVEL_WARN,
             "the SQL tables have the rows up to index %" PRIu64
             ", and the state needs them up to %" PRIu64
-            ": this node applies nothing until another member has sent a copy. " TABLES_LOST_ADVICE,
+            ": this node applies nothing until another member has sent a copy. " SQL_LOST_ADVICE,
             tables->file.index, tables->base);
 }
 
 bool sql_poll(struct host *host)
 {
-    struct tables *tables = host->tables;
-    if (tables->exists[TABLES_OF_BACKUP] && !host->dead) upload_expire(host);
+    struct sql_file_state *tables = host->tables;
+    if (tables->exists[SQL_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
     bool more = selects_poll(host);
     copies_poll(host);
-    bool waited = !tables_let_apply(host), refused = !tables_let_propose(host);
+    bool waited = !sql_let_apply(host), refused = !sql_let_propose(host);
     if (tables->restores && tables->open && !tables->discards &&
         tables->file.index >= tables->restored.index)
         tables->restores = false; /* an earlier process has done it */
     verify(host);
     if (tables->frozen.size > 0 && host->now_us >= tables->frozen.until_us && !backups_read(host)) {
         tables->frozen = (struct frozen){0};
-        tables_submit(host, &(struct tables_job){.kind = TABLES_THAW});
+        sql_submit(host, &(struct sql_job){.kind = SQL_THAW});
     }
-    tables_tidy(host, TABLES_INCOMING, tables->fetch.stage != FETCH_NONE);
+    sql_tidy(host, SQL_INCOMING, tables->fetch.stage != FETCH_NONE);
     if (!tables->busy && !tables->queuing && tables->queue.size == 0) {
-        tables_tidy(host, TABLES_QUEUE, false);
+        sql_tidy(host, SQL_QUEUE, false);
         tables->queue_end = 0;
     }
     if (!tables->busy && host->now_us >= tables->again_us) start_job(host);
     queue_pending(host);
     note_lack(host);
-    return more || (waited && tables_let_apply(host)) || (refused && tables_let_propose(host));
+    return more || (waited && sql_let_apply(host)) || (refused && sql_let_propose(host));
 }
 
 uint64_t sql_wakes_us(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     if (!tables->active) return 0;
     uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
     if (tables->first != 0 && tables->next_write_us > host->now_us)
@@ -380,10 +380,9 @@ uint64_t sql_wakes_us(const struct host *host)
 
 /* While the queue is written, commands may add half as many bytes as leave it. So it becomes
  * empty. */
-static void written(struct host *host, const struct tables_job *job,
-                    const struct tables_report *report)
+static void written(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     buffer_clear(&tables->batch);
     if (job->size > 0 && tables->queue.size > 0) buffer_consume(&tables->queue, sizeof *job);
     tables->counted -=
@@ -406,30 +405,29 @@ static void written(struct host *host, const struct tables_job *job,
 
 /* No entry begins while the file is closed. So the file has all unwritten changes or none, or
  * another history. */
-static void opened(struct host *host, const struct tables_job *job,
-                   const struct tables_report *report)
+static void opened(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     tables->open = true;
     tables->file = report->position;
-    if (job->kind == TABLES_DISCARD) tables->discards = false;
-    if (job->kind == TABLES_RESTORE && job->from.index != 0) {
+    if (job->kind == SQL_DISCARD) tables->discards = false;
+    if (job->kind == SQL_RESTORE && job->from.index != 0) {
         tables->upload = (struct upload){0};
-        tables->exists[TABLES_OF_BACKUP] = false;
+        tables->exists[SQL_OF_BACKUP] = false;
     }
     tables->synced = tables->discards ? 0 : report->position.index;
     tables->generation++;
     bool has_pending = tables->first != 0 && tables->file.index >= tables->first;
-    if (job->kind != TABLES_OPEN || tables->file.index != tables->base) tables->verified = false;
+    if (job->kind != SQL_OPEN || tables->file.index != tables->base) tables->verified = false;
     if (has_pending) forget_pending(tables, host->applied);
 }
 
-static void refused(struct host *host, const struct tables_job *job, const struct error *error)
+static void refused(struct host *host, const struct sql_job *job, const struct error *error)
 {
-    struct tables *tables = host->tables;
-    if (error->code == ERROR_CORRUPT && job->kind != TABLES_DISCARD) {
-        if (job->kind == TABLES_RESTORE) tables->restores = false;
-        tables_discard(host, error->text);
+    struct sql_file_state *tables = host->tables;
+    if (error->code == ERROR_CORRUPT && job->kind != SQL_DISCARD) {
+        if (job->kind == SQL_RESTORE) tables->restores = false;
+        sql_discard(host, error->text);
     } else if (error->code == ERROR_DISK_FULL || error->code == ERROR_UNAVAILABLE) {
         if (!host->sql_full)
             host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s",
@@ -440,15 +438,14 @@ static void refused(struct host *host, const struct tables_job *job, const struc
     }
 }
 
-void tables_reported(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report)
+void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     assert(host->tables->busy);
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     tables->busy = false;
     if (report->error.code != ERROR_OK)
         refused(host, job, &report->error);
-    else if (job->kind == TABLES_WRITE)
+    else if (job->kind == SQL_WRITE)
         written(host, job, report);
     else
         opened(host, job, report);
@@ -458,24 +455,23 @@ void tables_reported(struct host *host, const struct tables_job *job,
     if (report->thawed)
         host_log(host, LOG_LEVEL_WARN,
                  "stops sending the SQL tables, because their WAL would fill the disk");
-    if (job->kind != TABLES_WRITE || tables->frozen.size == 0 || report->thawed)
+    if (job->kind != SQL_WRITE || tables->frozen.size == 0 || report->thawed)
         tables->frozen = (struct frozen){0};
     verify(host);
 }
 
-void tables_queued(struct host *host, const struct tables_job *job,
-                   const struct tables_report *report)
+void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     assert(host->tables->queuing);
-    struct tables *tables = host->tables;
+    struct sql_file_state *tables = host->tables;
     if (report->error.code != ERROR_OK) {
         refused(host, job, &report->error);
     } else if (!tables->queue_is_stale) {
-        const struct tables_job write = {.kind = TABLES_WRITE,
-                                         .position = job->position,
-                                         .offset = job->offset,
-                                         .size = job->bytes.size,
-                                         .checksum = hash_bytes(job->bytes.data, job->bytes.size)};
+        const struct sql_job write = {.kind = SQL_WRITE,
+                                      .position = job->position,
+                                      .offset = job->offset,
+                                      .size = job->bytes.size,
+                                      .checksum = hash_bytes(job->bytes.data, job->bytes.size)};
         buffer_append(&tables->queue, &write, sizeof write);
         buffer_consume(&tables->pending, write.size);
         tables->queue_end += write.size;
@@ -492,32 +488,32 @@ static bool may_freeze(const struct host *host)
     const struct frozen *frozen = &host->tables->frozen;
     bool asked = frozen->asked_us != 0 &&
                  host->now_us < frozen->asked_us + timeouts_us(host, SHARED_TIMEOUTS);
-    return may_write(host) && !has_backlog(host->tables) && tables_offer(host) != 0 &&
+    return may_write(host) && !has_backlog(host->tables) && sql_offer(host) != 0 &&
            (frozen->copy == 0 || (!asked && !backups_read(host)));
 }
 
-void tables_freeze(struct host *host)
+void sql_freeze(struct host *host)
 {
     struct frozen *frozen = &host->tables->frozen;
-    if (!may_freeze(host) || (frozen->copy != 0 && frozen->index == tables_offer(host))) return;
+    if (!may_freeze(host) || (frozen->copy != 0 && frozen->index == sql_offer(host))) return;
     *frozen =
-        (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = tables_offer(host)};
+        (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = sql_offer(host)};
     write_next(host, frozen->copy);
 }
 
-bool tables_may_back_up(const struct host *host)
+bool sql_may_back_up(const struct host *host)
 {
     return may_freeze(host) && host->tables->verified;
 }
 
-uint64_t tables_copy_at(const struct host *host, raft_index index, uint64_t *size)
+uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size)
 {
     const struct frozen *frozen = &host->tables->frozen;
     *size = frozen->size;
     return frozen->size > 0 && frozen->index == index && !host->tables->discards ? frozen->copy : 0;
 }
 
-void host_tables_hold(struct host *host, uint64_t copy, int change)
+void host_sql_hold(struct host *host, uint64_t copy, int change)
 {
     struct frozen *frozen = &host->tables->frozen;
     if (frozen->copy != copy) return;
@@ -527,21 +523,21 @@ void host_tables_hold(struct host *host, uint64_t copy, int change)
 
 /* ---- readers ---- */
 
-raft_index tables_restored_index(const struct host *host)
+raft_index sql_restored_index(const struct host *host)
 {
     return host->tables->restored.index;
 }
 
-uint64_t tables_unused_bytes(const struct host *host)
+uint64_t sql_unused_bytes(const struct host *host)
 {
     return host->tables->unused_bytes;
 }
 
-struct host_tables host_tables(const struct host *host)
+struct host_sql host_sql(const struct host *host)
 {
-    const struct tables *tables = host->tables;
+    const struct sql_file_state *tables = host->tables;
     bool readable = is_whole(tables) && tables->verified && !host->restoring && state_trusted(host);
-    return (struct host_tables){
+    return (struct host_sql){
         .declared = host->has_sql,
         .readable = readable,
         .lacking = host->lacks_rows,

@@ -18,7 +18,7 @@
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct upload *upload = &host->tables->upload;
-    struct tables_job job = {.kind = TABLES_RECEIVE, .file = TABLES_OF_BACKUP};
+    struct sql_job job = {.kind = SQL_RECEIVE, .file = SQL_OF_BACKUP};
     uint64_t id = 0;
     bool valid = mp_get_u64(arguments, "id", &id) && mp_get_u64(arguments, "offset", &job.offset) &&
                  mp_get_string(arguments, "bytes", &job.bytes) && id != 0 &&
@@ -40,21 +40,20 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
                                   : upload->checked.index != 0) {
         answer_number(host, waiter, "bytes", upload->size);
     } else if (host->space.below) {
-        tables_tidy(host, TABLES_OF_BACKUP, false);
+        sql_tidy(host, SQL_OF_BACKUP, false);
         error_set(&upload->error, ERROR_DISK_FULL,
                   "this node's disk has no space for the SQL tables of the backup");
         answer_error(host, waiter, upload->error.code, upload->error.text);
     } else {
-        if (job.bytes.size == 0) job.kind = TABLES_CHECK;
-        upload->busy = host->tables->exists[TABLES_OF_BACKUP] = true;
+        if (job.bytes.size == 0) job.kind = SQL_CHECK;
+        upload->busy = host->tables->exists[SQL_OF_BACKUP] = true;
         upload->checked.index = 0;
-        tables_submit(host, &job);
+        sql_submit(host, &job);
         suspend(host, waiter, waiter->deadline_us);
     }
 }
 
-void upload_reported(struct host *host, const struct tables_job *job,
-                     const struct tables_report *report)
+void upload_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     struct upload *upload = &host->tables->upload;
     upload->busy = false;
@@ -64,11 +63,10 @@ void upload_reported(struct host *host, const struct tables_job *job,
     host->route_again = true;
     if (report->error.code != ERROR_OK) upload->error = report->error;
     if (report->error.code == ERROR_CORRUPT ||
-        (job->kind == TABLES_CHECK && report->error.code == ERROR_OK &&
-         report->position.index == 0))
+        (job->kind == SQL_CHECK && report->error.code == ERROR_OK && report->position.index == 0))
         error_set(&upload->error, ERROR_BAD_REQUEST,
                   "the SQL tables of the backup are damaged: %.400s", report->error.text);
-    if (upload->error.code != ERROR_OK) tables_tidy(host, TABLES_OF_BACKUP, false);
+    if (upload->error.code != ERROR_OK) sql_tidy(host, SQL_OF_BACKUP, false);
 }
 
 /* A node that is behind may still find in the log the restore that needs the file. */
@@ -82,14 +80,15 @@ void upload_expire(struct host *host)
     host_log(host, LOG_LEVEL_INFO,
              "deletes tables.restore, because no restore has used it for an hour");
     *upload = (struct upload){0};
-    tables_tidy(host, TABLES_OF_BACKUP, false);
+    sql_tidy(host, SQL_OF_BACKUP, false);
 }
 
 enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,
                              struct error *error)
 {
-    const struct tables_position *checked = &host->tables->upload.checked;
-    if (!meta->has_tables || (checked->index == meta->index && checked->hash == meta->state_hash))
+    const struct sql_position *checked = &host->tables->upload.checked;
+    if (!meta->has_sql_tables ||
+        (checked->index == meta->index && checked->hash == meta->state_hash))
         return ERROR_OK;
     return error_set(
         error, ERROR_CONFLICT,

@@ -47,7 +47,7 @@ struct backup {
     struct backup_writer writer;
     uint64_t copy; /* of the SQL tables, while the host keeps it for this backup; 0: none */
     struct backup_writer tables;
-    struct buffer tables_head;
+    struct buffer sql_head;
     struct buffer bytes; /* not yet sent to the client; begins with the head */
 };
 
@@ -55,8 +55,7 @@ static void set_stage(struct backup *backup, enum stage stage)
 {
     backup->stage = stage;
     backup->idle_since_ms = net_loop_ms(backup->node->net);
-    if (backup->copy != 0)
-        host_tables_hold(backup->node->host, backup->copy, stage < DONE ? 0 : -1);
+    if (backup->copy != 0) host_sql_hold(backup->node->host, backup->copy, stage < DONE ? 0 : -1);
     if (stage >= DONE) backup->copy = 0;
     if (stage < DONE || !backup->pinned) return;
     snapshot_thread_unpin(backup->node->snapshot_thread, backup->index);
@@ -120,7 +119,7 @@ void backup_end(struct backup *backup)
     LIST_REMOVE(backup, link);
     set_stage(backup, DONE);
     buffer_deinit(&backup->bytes);
-    buffer_deinit(&backup->tables_head);
+    buffer_deinit(&backup->sql_head);
     memory_free(backup);
 }
 
@@ -170,8 +169,8 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
     struct backup_head tables = head;
     if (read_number(reply->body, "tables_copy", &backup->copy) &&
         read_number(reply->body, "tables_size", &tables.meta.size)) {
-        host_tables_hold(backup->node->host, backup->copy, +1);
-        backup_write_begin(&backup->tables, &tables, &backup->tables_head);
+        host_sql_hold(backup->node->host, backup->copy, +1);
+        backup_write_begin(&backup->tables, &tables, &backup->sql_head);
     }
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "bytes",
@@ -213,11 +212,11 @@ void backup_next(struct backup *backup)
         snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry,
                                  backup->last, PIECE_BYTES);
     else if (backup->writer.offset == backup->writer.size)
-        tables_thread_submit(node, &(struct tables_job){.kind = TABLES_READ,
-                                                        .token = begin_read(backup),
-                                                        .copy = backup->copy,
-                                                        .offset = backup->tables.offset,
-                                                        .size = PIECE_BYTES});
+        sql_thread_submit(node, &(struct sql_job){.kind = SQL_READ,
+                                                  .token = begin_read(backup),
+                                                  .copy = backup->copy,
+                                                  .offset = backup->tables.offset,
+                                                  .size = PIECE_BYTES});
     else
         snapshot_thread_submit(node->snapshot_thread,
                                &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
@@ -322,7 +321,7 @@ static struct backup *reader_of(struct node *node, uint64_t token)
     return backup;
 }
 
-void backups_read_tables(struct node *node, uint64_t token, const struct tables_report *report)
+void backups_read_tables(struct node *node, uint64_t token, const struct sql_report *report)
 {
     struct backup *backup = reader_of(node, token);
     if (report->error.code == ERROR_IO) node_fatal(node, &report->error);
@@ -332,7 +331,7 @@ void backups_read_tables(struct node *node, uint64_t token, const struct tables_
         return;
     }
     if (backup->tables.offset == 0)
-        buffer_append_slice(&backup->bytes, buffer_slice(&backup->tables_head));
+        buffer_append_slice(&backup->bytes, buffer_slice(&backup->sql_head));
     backup_write(&backup->tables, buffer_slice(&report->bytes), &backup->bytes);
     answer_bytes(backup, backup->tables.offset == backup->tables.size ? DONE : READY, ERROR_OK,
                  NULL);

@@ -14,7 +14,7 @@
 #include "node/disk/select_threads.h"
 
 #include "base/memory.h"
-#include "store/tables/reader.h"
+#include "store/sql/reader.h"
 
 #include <assert.h>
 #include <sys/queue.h>
@@ -40,7 +40,7 @@ TAILQ_HEAD(jobs, job);
 struct thread {
     struct select_threads *all;
     uv_thread_t id;
-    struct tables_reader *reader;
+    struct sql_reader *reader;
     struct job *job; /* null: the thread is idle */
 };
 
@@ -104,7 +104,7 @@ static void run(struct thread *thread, struct job *job)
     all->running++;
     if (job->is_long) begin_long(all, job);
     uv_mutex_unlock(&all->mutex);
-    tables_reader_select(thread->reader, job->select.bytes, job->select.bytes_max, &job->outcome);
+    sql_reader_select(thread->reader, job->select.bytes, job->select.bytes_max, &job->outcome);
     job->outcome.took_us = net_now_us() - job->began_us;
     uv_mutex_lock(&all->mutex);
     all->running--;
@@ -148,7 +148,7 @@ static void watch(struct select_threads *all, const struct thread *thread)
     }
     if (job->is_guest && all->long_running == all->guests) job->yields = true;
     if (job->cancelled || job->yields || ran_us >= job->select.ms_max * 1000)
-        tables_reader_interrupt(thread->reader);
+        sql_reader_interrupt(thread->reader);
 }
 
 static void tick(uv_timer_t *timer)
@@ -180,7 +180,7 @@ struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, cons
     if (status == 0) status = uv_cond_init(&all->ran);
     for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS;
          thread++) {
-        *thread = (struct thread){.all = all, .reader = tables_reader_new(folder)};
+        *thread = (struct thread){.all = all, .reader = sql_reader_new(folder)};
         status = uv_thread_create_ex(&thread->id, &options, thread_main, thread);
     }
     assert(status == 0);
@@ -221,7 +221,7 @@ void select_threads_cancel(struct select_threads *all, uint64_t token)
     for (struct thread *thread = all->threads; thread < all->threads + THREADS; thread++) {
         if (thread->job == NULL || thread->job->select.token != token) continue;
         thread->job->cancelled = true;
-        tables_reader_interrupt(thread->reader);
+        sql_reader_interrupt(thread->reader);
     }
     uv_mutex_unlock(&all->mutex);
 }
@@ -248,10 +248,10 @@ void select_threads_exclude(struct select_threads *all, bool excluded)
          thread++) {
         while (thread->job != NULL) {
             thread->job->yields = true;
-            tables_reader_interrupt(thread->reader);
+            sql_reader_interrupt(thread->reader);
             uv_cond_timedwait(&all->ran, &all->mutex, TICK_MS * UINT64_C(1000000));
         }
-        tables_reader_close(thread->reader);
+        sql_reader_close(thread->reader);
     }
     uv_cond_broadcast(&all->changed);
     uv_mutex_unlock(&all->mutex);
@@ -281,7 +281,7 @@ void select_threads_close(struct select_threads *all)
     uv_mutex_unlock(&all->mutex);
     for (size_t i = 0; i < THREADS; i++) {
         uv_thread_join(&all->threads[i].id);
-        tables_reader_free(all->threads[i].reader);
+        sql_reader_free(all->threads[i].reader);
     }
     uv_cond_destroy(&all->changed);
     uv_cond_destroy(&all->ran);

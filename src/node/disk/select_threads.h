@@ -15,7 +15,7 @@ struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, cons
 /* Ends all SELECTs without a report, and closes their connections. The memory is freed when the
  * loop next runs. */
 void select_threads_close(struct select_threads *threads);
-/* For the writer: see exclude_readers and make_way in store/tables/tables.h. */
+/* For the writer: see exclude_readers and make_way in store/sql/tables.h. */
 void select_threads_exclude(struct select_threads *threads, bool excluded);
 bool select_threads_make_way(struct select_threads *threads);
 

@@ -66,7 +66,7 @@ bool agreement_caught_up(const struct sim_node *node, const struct sim_node *lea
     if (agreement_ticks(leader)) last = before_ticks(leader, last);
     if (!has_all(node, last, agreement_ticks(leader)))
         return agreement_missing(node->sim, node, "has not applied everything");
-    struct host_tables tables = host_tables(node->host);
+    struct host_sql tables = host_sql(node->host);
     if (at_end && tables.declared &&
         (agreement_ticks(leader) ? !tables.readable : tables.reached < last))
         return agreement_missing(node->sim, node, "has not written all rows");

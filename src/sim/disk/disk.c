@@ -35,7 +35,7 @@ void disk_deinit(struct sim_disk *disk)
     memory_free(disk->ops);
     blob_unref(disk->configuration);
     snapshots_deinit(&disk->snapshots);
-    tables_deinit(&disk->tables);
+    sql_deinit(&disk->tables);
 }
 
 static void intend_log(struct sim_disk *disk)

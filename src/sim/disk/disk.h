@@ -62,25 +62,25 @@ struct sim_snapshots {
     uint64_t report_us;
 };
 
-#define SIM_TABLES_FOLDER "/tables"
+#define SIM_SQL_FOLDER "/tables"
 
 /* A queued job on the SQL tables. */
-struct tables_work {
-    struct tables_job job;
+struct sql_work {
+    struct sql_job job;
     struct buffer bytes; /* a copy of the job's */
-    struct tables_report report;
+    struct sql_report report;
 };
 
 /* A node's SQL tables (tables.c). */
-struct sim_tables {
+struct sim_sql {
     struct vfs_lossy *vfs; /* null: the node has never had tables */
     char name[24];         /* of the VFS */
     /* of this process */
-    struct store_tables *store; /* null: it has given no job yet */
-    struct tables_lane {
-        struct tables_work *queue;
+    struct store_sql *store; /* null: it has given no job yet */
+    struct sql_lane {
+        struct sql_work *queue;
         size_t count, capacity;
-    } lanes[2];       /* the second has the jobs on TABLES_QUEUE */
+    } lanes[2];       /* the second has the jobs on SQL_QUEUE */
     raft_index index; /* that the file has reached */
 };
 
@@ -92,7 +92,7 @@ struct sim_disk {
     struct sim_log log;
     raft_index committed; /* as noted along with the writes */
     struct sim_snapshots snapshots;
-    struct sim_tables tables;
+    struct sim_sql tables;
     enum host_consistency consistency; /* what the host has recorded about its state */
     /* of this process */
     struct sim_disk_op *ops; /* a queue */
@@ -145,9 +145,9 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
                     size_t bytes_max);
 
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job);
-void tables_note(void *context, const struct tables_job *job);
-void tables_end_process(struct sim_node *node);
-void tables_deinit(struct sim_tables *tables);
+void sql_note(void *context, const struct sql_job *job);
+void sql_end_process(struct sim_node *node);
+void sql_deinit(struct sim_sql *tables);
 void disk_report_free(void *report); /* the data of a DISK_REPORT */
 
 struct slice disk_configuration(const struct sim_disk *disk); /* the first one; empty: none */

@@ -6,7 +6,7 @@
 
 #include "base/memory.h"
 #include "sim/disk/vfs_lossy.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -20,59 +20,59 @@ static void schedule(struct sim_node *node, unsigned lane)
 {
     struct sim *sim = node->sim;
     uint64_t delay_us =
-        draw_between(sim, STREAM_TABLES, sim->plan.write_min_us, sim->plan.write_max_us);
-    if (sim->phase == PHASE_SAFETY && !sim->options.manual && chance(sim, STREAM_TABLES, 20))
+        draw_between(sim, STREAM_SQL, sim->plan.write_min_us, sim->plan.write_max_us);
+    if (sim->phase == PHASE_SAFETY && !sim->options.manual && chance(sim, STREAM_SQL, 20))
         delay_us +=
-            draw(sim, STREAM_TABLES, DRAW_ONE(sim, STREAM_TABLES, 1, 2, 8) * sim->plan.election_us);
+            draw(sim, STREAM_SQL, DRAW_ONE(sim, STREAM_SQL, 1, 2, 8) * sim->plan.election_us);
     world_push_to(node, delay_us, EVENT_TABLES, lane);
 }
 
-void tables_note(void *context, const struct tables_job *job)
+void sql_note(void *context, const struct sql_job *job)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
-    struct sim_tables *tables = &node->disk.tables;
+    struct sim_sql *tables = &node->disk.tables;
     if (!tables->vfs) {
         static unsigned made; /* names are global in SQLite, and no run depends on them */
         snprintf(tables->name, sizeof tables->name, "tables-%u", ++made);
-        tables->vfs = vfs_lossy_new(tables->name, draw(node->sim, STREAM_TABLES, UINT64_MAX));
+        tables->vfs = vfs_lossy_new(tables->name, draw(node->sim, STREAM_SQL, UINT64_MAX));
     }
     if (!tables->store)
-        tables->store = store_tables_new(&(struct store_tables_options){.folder = SIM_TABLES_FOLDER,
-                                                                        .context = tables->vfs,
-                                                                        .vfs = tables->name,
-                                                                        .rename = rename_file});
-    struct tables_lane *lane = &tables->lanes[job->file == TABLES_QUEUE];
+        tables->store = store_sql_new(&(struct store_sql_options){.folder = SIM_SQL_FOLDER,
+                                                                  .context = tables->vfs,
+                                                                  .vfs = tables->name,
+                                                                  .rename = rename_file});
+    struct sql_lane *lane = &tables->lanes[job->file == SQL_QUEUE];
     lane->queue = memory_grow(lane->queue, lane->count, &lane->capacity, sizeof *lane->queue);
-    struct tables_work *work = &lane->queue[lane->count++];
-    *work = (struct tables_work){.job = *job};
+    struct sql_work *work = &lane->queue[lane->count++];
+    *work = (struct sql_work){.job = *job};
     buffer_append_slice(&work->bytes, job->bytes);
     work->job.bytes = buffer_slice(&work->bytes);
-    if (lane->count == 1) schedule(node, job->file == TABLES_QUEUE);
-    if (node->sim->tables_bytes <= vfs_lossy_size(tables->vfs))
-        node->sim->tables_bytes = vfs_lossy_size(tables->vfs) + 1;
+    if (lane->count == 1) schedule(node, job->file == SQL_QUEUE);
+    if (node->sim->sql_bytes <= vfs_lossy_size(tables->vfs))
+        node->sim->sql_bytes = vfs_lossy_size(tables->vfs) + 1;
 }
 
-static void work_free(struct tables_work *work)
+static void work_free(struct sql_work *work)
 {
     buffer_deinit(&work->bytes);
     buffer_deinit(&work->report.bytes);
 }
 
-static void run(struct sim_node *node, struct tables_work *work)
+static void run(struct sim_node *node, struct sql_work *work)
 {
     struct sim *sim = node->sim;
-    struct sim_tables *tables = &node->disk.tables;
-    enum vfs_lossy_fault fault = (enum vfs_lossy_fault)DRAW_ONE(sim, STREAM_TABLES, VFS_LOSSY_CRASH,
+    struct sim_sql *tables = &node->disk.tables;
+    enum vfs_lossy_fault fault = (enum vfs_lossy_fault)DRAW_ONE(sim, STREAM_SQL, VFS_LOSSY_CRASH,
                                                                 VFS_LOSSY_FULL, VFS_LOSSY_ERROR);
-    bool faulty = sim->phase == PHASE_SAFETY && sim->plan.tables_fail;
-    bool strikes = faulty && chance(sim, STREAM_TABLES, work->job.kind == TABLES_ADOPT ? 200 : 15);
-    vfs_lossy_fail(tables->vfs, fault, strikes ? 1 + draw(sim, STREAM_TABLES, 24) : 0);
+    bool faulty = sim->phase == PHASE_SAFETY && sim->plan.sql_fail;
+    bool strikes = faulty && chance(sim, STREAM_SQL, work->job.kind == SQL_ADOPT ? 200 : 15);
+    vfs_lossy_fail(tables->vfs, fault, strikes ? 1 + draw(sim, STREAM_SQL, 24) : 0);
     vfs_lossy_quota(tables->vfs, node->disk.full_until_us > sim->world.now_us
                                      ? vfs_lossy_size(tables->vfs) + 1
                                      : 0);
     vfs_lossy_seed_sqlite(tables->vfs);
-    store_tables_run(tables->store, &work->job, &work->report);
+    store_sql_run(tables->store, &work->job, &work->report);
     vfs_lossy_seed_sqlite(NULL);
     vfs_lossy_fail(tables->vfs, fault, 0);
     const struct error *error = &work->report.error;
@@ -85,49 +85,49 @@ static void run(struct sim_node *node, struct tables_work *work)
         return;
     }
     if (error->code == ERROR_IO && strikes) node->expects_fatal = true;
-    if (work->job.kind <= TABLES_RESTORE && error->code == ERROR_OK)
+    if (work->job.kind <= SQL_RESTORE && error->code == ERROR_OK)
         tables->index = work->report.position.index;
-    world_push_to(node, draw(sim, STREAM_TABLES, sim->plan.report_max_us + 1), EVENT_TABLES,
-                  2 + (work->job.file == TABLES_QUEUE));
+    world_push_to(node, draw(sim, STREAM_SQL, sim->plan.report_max_us + 1), EVENT_TABLES,
+                  2 + (work->job.file == SQL_QUEUE));
 }
 
 /* The event's number is a lane whose first job is done next, or 2 more if that job is reported. */
-void tables_on_event(struct sim *sim, struct sim_event *event)
+void sql_on_event(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    struct tables_lane *lane = &node->disk.tables.lanes[event->number % 2];
+    struct sql_lane *lane = &node->disk.tables.lanes[event->number % 2];
     if (event->number < 2) {
         run(node, &lane->queue[0]);
         return;
     }
-    struct tables_work work = lane->queue[0];
+    struct sql_work work = lane->queue[0];
     memmove(lane->queue, lane->queue + 1, --lane->count * sizeof work);
     if (lane->count > 0) schedule(node, event->number % 2);
     node_enter(node);
-    host_tables_done(node->host, &work.job, &work.report);
+    host_sql_done(node->host, &work.job, &work.report);
     work_free(&work);
     node_leave(node);
 }
 
 /* Any crash may be a power cut for the tables. That is consistent with the log's disk, which keeps
  * its reported writes after a kill and after a power cut alike. */
-void tables_end_process(struct sim_node *node)
+void sql_end_process(struct sim_node *node)
 {
-    struct sim_tables *tables = &node->disk.tables;
+    struct sim_sql *tables = &node->disk.tables;
     if (!tables->store) return;
-    uint64_t kind = draw(node->sim, STREAM_TABLES, 3);
+    uint64_t kind = draw(node->sim, STREAM_SQL, 3);
     if (!node->stopped && kind == 0) vfs_lossy_kill(tables->vfs);
     if (!node->stopped && kind > 0)
         vfs_lossy_power_cut(tables->vfs, kind == 1 ? VFS_LOSSY_LOSE_ALL : VFS_LOSSY_LOSE_SOME);
-    store_tables_free(tables->store);
+    store_sql_free(tables->store);
     tables->store = NULL;
-    for (struct tables_lane *lane = tables->lanes; lane < tables->lanes + 2; lane++) {
+    for (struct sql_lane *lane = tables->lanes; lane < tables->lanes + 2; lane++) {
         while (lane->count > 0)
             work_free(&lane->queue[--lane->count]);
     }
 }
 
-void tables_deinit(struct sim_tables *tables)
+void sql_deinit(struct sim_sql *tables)
 {
     vfs_lossy_free(tables->vfs);
     memory_free(tables->lanes[0].queue);

@@ -58,7 +58,7 @@ void admin_on_submit(struct sim *sim, struct sim_event *event)
     struct mp_map arguments = mp_map_begin(&body);
     if (bundle.size > 0) {
         mp_write_string(mp_put(&arguments, "bundle"), bundle);
-        if (sim->tables_bytes > 0) mp_put_boolean(&arguments, "drop_data", true);
+        if (sim->sql_bytes > 0) mp_put_boolean(&arguments, "drop_data", true);
     }
     TRACE(sim, node, "an operator asks for a %s", action);
     node_enter(node);

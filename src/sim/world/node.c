@@ -43,7 +43,7 @@ static void restart(struct sim_node *node)
 void node_free_host(struct sim_node *node)
 {
     disk_crash(node);
-    tables_end_process(node);
+    sql_end_process(node);
     clients_node_died(node);
     admin_node_died(node);
     network_node_died(node);
@@ -288,7 +288,7 @@ const struct host_ports node_ports = {
     .bootstrap = port_bootstrap,
     .log_read = disk_note_read,
     .snapshot = port_snapshot,
-    .tables = tables_note,
+    .tables = sql_note,
     .select = selects_note,
     .cancel_select = selects_note_cancel,
     .send = port_send,

@@ -192,7 +192,7 @@ static void draw_faults(struct sim *sim)
             plan->hides_refusals =
                 !options->manual && plan->weight[i] == 0 && options->seed % 2 == 1;
         if (strcmp(kind->name, "crash_midway") == 0)
-            plan->tables_fail =
+            plan->sql_fail =
                 !options->manual && plan->weight[i] > 0 && !(options->trim.kinds >> i & 1);
     }
 }

@@ -7,19 +7,18 @@
 #include "sim/internal.h"
 
 #include "sim/disk/vfs_lossy.h"
-#include "store/tables/reader.h"
-#include "store/tables/tables.h"
+#include "store/sql/reader.h"
+#include "store/sql/tables.h"
 
 void selects_note(void *context, const struct host_select *select)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
     struct sim *sim = node->sim;
-    struct sim_tables *tables = &node->disk.tables;
+    struct sim_sql *tables = &node->disk.tables;
     struct select_outcome outcome;
     vfs_lossy_seed_sqlite(tables->vfs);
-    tables_select_on(store_tables_connection(tables->store), select->bytes, select->bytes_max,
-                     &outcome);
+    sql_select_on(store_sql_connection(tables->store), select->bytes, select->bytes_max, &outcome);
     vfs_lossy_seed_sqlite(NULL);
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
           error_name(outcome.code));

@@ -34,7 +34,7 @@
     X(ADMIN, admin_on_submit, true)         /* a deploy or snapshot request arrives at its node */ \
     X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */ \
     X(FRONT, node_on_front, true)           /* for the test kit's front (struct sim_front) */ \
-    X(TABLES, tables_on_event, true)        /* a job on the SQL tables is done, or reported */ \
+    X(TABLES, sql_on_event, true)        /* a job on the SQL tables is done, or reported */ \
     X(SELECTED, selects_on_event, true)     /* a SELECT is reported */
 /* clang-format on */
 
@@ -88,7 +88,7 @@ enum sim_stream {
     STREAM_LINKS,
     STREAM_LONG_CALLS,
     STREAM_CAPACITY,
-    STREAM_TABLES,
+    STREAM_SQL,
     STREAM_SELECTS,
     STREAMS
 };
@@ -167,7 +167,7 @@ struct sim_plan {
     uint64_t fault_min_us, fault_max_us;
     unsigned weight[SIM_FAULTS_MAX]; /* by row of sim_extension.faults; 0: not in this seed */
     bool hides_refusals;             /* nodes do not learn that a connection was refused */
-    bool tables_fail;                /* the files of SQL tables meet crashes and I/O errors */
+    bool sql_fail;                   /* the files of SQL tables meet crashes and I/O errors */
     /* Only the extension uses these. They share their random streams with the fields above.
      */
     unsigned spares;     /* nodes that operators may add; 0: there are no operators */

@@ -50,8 +50,8 @@ struct extension_disk {
     bool snapshot_lost; /* a snapshot's damage has been found, and is beyond repair */
 
     /* The SQL tables. */
-    bool tables_harmed;       /* a fault has cost the node its file, and it has no copy yet */
-    raft_index tables_upload; /* of the backup whose file the node has checked */
+    bool sql_harmed;       /* a fault has cost the node its file, and it has no copy yet */
+    raft_index sql_upload; /* of the backup whose file the node has checked */
 };
 
 /* ---- store.c, files.c ---- */

@@ -1,6 +1,6 @@
 /* Turns the changes of host/sql/rows.h into SQL. The machine has checked them, so they are read
  * without checks. */
-#include "store/tables/internal.h"
+#include "store/sql/internal.h"
 
 #include "base/memory.h"
 #include "host/sql/rows.h"
@@ -133,7 +133,7 @@ static void append_columns(struct buffer *sql, struct slice name, struct slice o
     }
 }
 
-int store_tables_migrate(sqlite3 *db, struct slice from, struct slice to)
+int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
 {
     struct buffer sql = {0};
     struct slice name, table;
@@ -158,7 +158,7 @@ int store_tables_migrate(sqlite3 *db, struct slice from, struct slice to)
     return result;
 }
 
-void tables_set_schema(struct tables_writer *writer, struct slice schema)
+void sql_set_schema(struct sql_writer *writer, struct slice schema)
 {
     for (size_t i = 0; i < writer->put_count; i++) {
         sqlite3_finalize(writer->puts[i].statement);
@@ -169,11 +169,11 @@ void tables_set_schema(struct tables_writer *writer, struct slice schema)
     buffer_append_slice(&writer->schema, schema);
 }
 
-static int change_schema(struct tables_writer *writer, struct slice schema)
+static int change_schema(struct sql_writer *writer, struct slice schema)
 {
     sqlite3_stmt *statement = NULL;
-    int result = store_tables_migrate(writer->db, buffer_slice(&writer->schema), schema);
-    tables_set_schema(writer, schema);
+    int result = store_sql_migrate(writer->db, buffer_slice(&writer->schema), schema);
+    sql_set_schema(writer, schema);
     if (result == SQLITE_OK)
         result = sqlite3_prepare_v2(writer->db, "UPDATE _moonclave SET schema = ?", -1, &statement,
                                     NULL);
@@ -227,9 +227,9 @@ static int prepare(sqlite3 *db, struct buffer *sql, sqlite3_stmt **statement)
     return result;
 }
 
-static int prepare_put(struct tables_writer *writer, struct slice wanted)
+static int prepare_put(struct sql_writer *writer, struct slice wanted)
 {
-    struct tables_put put = {0};
+    struct sql_put put = {0};
     struct slice table = {0}, column;
     struct buffer sql = {0};
     struct mp_reader tables = inside(buffer_slice(&writer->schema));
@@ -255,7 +255,7 @@ static int prepare_put(struct tables_writer *writer, struct slice wanted)
     return SQLITE_OK;
 }
 
-static int put_row(struct tables_writer *writer, struct slice name, struct mp_reader *values,
+static int put_row(struct sql_writer *writer, struct slice name, struct mp_reader *values,
                    uint32_t count)
 {
     size_t at = 0;
@@ -283,7 +283,7 @@ static void append_range(struct buffer *sql, struct slice table, struct mp_reade
 }
 
 /* Only some builds of SQLite have DELETE with LIMIT. */
-static int delete_rows(struct tables_writer *writer, struct slice name, bool expires,
+static int delete_rows(struct sql_writer *writer, struct slice name, bool expires,
                        struct mp_reader *values, uint32_t count, int64_t rows_max)
 {
     const struct slice table = find_table(buffer_slice(&writer->schema), name);
@@ -306,8 +306,7 @@ static int delete_rows(struct tables_writer *writer, struct slice name, bool exp
     return result;
 }
 
-int tables_change(struct tables_writer *writer, struct slice changes, size_t *done,
-                  int64_t rows_max)
+int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, int64_t rows_max)
 {
     int result = SQLITE_OK;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {

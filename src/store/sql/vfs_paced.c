@@ -5,7 +5,7 @@
  * copy was sent, that sync has gigabytes to write. The log's writes would wait behind it for
  * seconds, and a leader would step down.
  */
-#include "store/tables/internal.h"
+#include "store/sql/internal.h"
 
 #include <assert.h>
 #include <pthread.h>
@@ -105,7 +105,7 @@ static void register_vfs(void)
     assert(result == SQLITE_OK);
 }
 
-const char *tables_paced_vfs(void)
+const char *sql_paced_vfs(void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once(&once, register_vfs);

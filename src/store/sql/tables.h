@@ -2,7 +2,7 @@
  * The file of the app's SQL tables, and its only writer, which does the jobs of host/sql/jobs.h. A
  * node runs it on a thread, and the simulator on a virtual disk. The host decides what is written,
  * synced and copied. Calls are synchronous, and are made by one thread at a time, except that
- * another thread may do the jobs on TABLES_QUEUE.
+ * another thread may do the jobs on SQL_QUEUE.
  *
  * These files are in the data folder:
  *
@@ -17,20 +17,20 @@
  * - tables.damaged, with -wal, is a file that was set aside. It stays until another node sends a
  *   copy.
  */
-#ifndef MOONCLAVE_STORE_TABLES_TABLES_H
-#define MOONCLAVE_STORE_TABLES_TABLES_H
+#ifndef MOONCLAVE_STORE_SQL_TABLES_H
+#define MOONCLAVE_STORE_SQL_TABLES_H
 
 #include "host/sql/jobs.h"
 
 #include <stdatomic.h>
 
-#define TABLES_FILE "tables.db"
+#define SQL_FILE "tables.db"
 
 struct sqlite3;
-struct store_tables;
+struct store_sql;
 
-struct store_tables_options {
-    const char *folder; /* borrowed until store_tables_free, like the other pointers */
+struct store_sql_options {
+    const char *folder; /* borrowed until store_sql_free, like the other pointers */
     void *context;
     /* Called with true before the file is closed, replaced, opened, or changed in several
      * transactions, and before a checkpoint that cannot wait. It must return only when this process
@@ -51,50 +51,49 @@ struct store_tables_options {
 };
 
 /* Creates the writer. No file is opened until the first job. */
-struct store_tables *store_tables_new(const struct store_tables_options *options);
-void store_tables_free(struct store_tables *tables); /* Null is allowed. */
+struct store_sql *store_sql_new(const struct store_sql_options *options);
+void store_sql_free(struct store_sql *tables); /* Null is allowed. */
 
 /* Does a job and fills in the report. The caller frees report->bytes. */
-void store_tables_run(struct store_tables *tables, const struct tables_job *job,
-                      struct tables_report *report);
+void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report);
 
 /* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if
  * the file is closed. */
-struct sqlite3 *store_tables_connection(struct store_tables *tables);
+struct sqlite3 *store_sql_connection(struct store_sql *tables);
 
 /* Changes the tables of a database from one schema (host/sql/rows.h) to another. An empty slice
  * is a schema without tables. Returns SQLite's result code. */
-int store_tables_migrate(struct sqlite3 *db, struct slice from, struct slice to);
+int store_sql_migrate(struct sqlite3 *db, struct slice from, struct slice to);
 
 /* A summary of a file. The hash is the sum of the rows' hashes, so it does not depend on the file's
  * layout. */
-struct tables_digest {
-    struct tables_position position;
+struct sql_digest {
+    struct sql_position position;
     uint64_t rows, hash;
 };
 
-static inline uint64_t tables_cell_hash(struct slice column, struct slice msgpack)
+static inline uint64_t sql_cell_hash(struct slice column, struct slice msgpack)
 {
     return hash_seeded(msgpack.data, msgpack.size, hash_bytes(column.data, column.size));
 }
 
 /* `cells` is the sum of the hashes of the row's cells that are not NULL. */
-static inline uint64_t tables_row_hash(struct slice table, uint64_t cells)
+static inline uint64_t sql_row_hash(struct slice table, uint64_t cells)
 {
     return hash_seeded(table.data, table.size, cells);
 }
 
 /* Returns SQLite's result code. */
-int store_tables_digest(struct sqlite3 *db, struct tables_digest *digest);
+int store_sql_digest(struct sqlite3 *db, struct sql_digest *digest);
 /* Checks and reads the whole file of a stopped node, and changes nothing. Fails with CORRUPT or
  * IO. */
-enum error_code store_tables_inspect(const char *folder, struct tables_digest *digest,
-                                     struct error *error);
+enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
+                                  struct error *error);
 
 /* Returns whether a folder on the system's file system has this file. */
-bool store_tables_exist(const char *folder, enum tables_file file);
+bool store_sql_exist(const char *folder, enum sql_file file);
 /* Makes SQLite keep this process's temporary files in a folder. Call it once, before other threads
  * use SQLite. */
-void store_tables_set_temporary_folder(const char *folder);
+void store_sql_set_temporary_folder(const char *folder);
 
 #endif

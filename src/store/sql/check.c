@@ -1,5 +1,5 @@
 /* Reads a whole file of tables, for `doctor` and for the simulator. */
-#include "store/tables/internal.h"
+#include "store/sql/internal.h"
 
 static void write_value(struct buffer *out, sqlite3_stmt *row, int column)
 {
@@ -14,7 +14,7 @@ static void write_value(struct buffer *out, sqlite3_stmt *row, int column)
     }
 }
 
-static int add_rows(sqlite3 *db, const char *table, struct tables_digest *digest)
+static int add_rows(sqlite3 *db, const char *table, struct sql_digest *digest)
 {
     struct buffer value = {0};
     sqlite3_stmt *row;
@@ -26,22 +26,21 @@ static int add_rows(sqlite3 *db, const char *table, struct tables_digest *digest
             if (sqlite3_column_type(row, i) == SQLITE_NULL) continue;
             buffer_clear(&value);
             write_value(&value, row, i);
-            cells +=
-                tables_cell_hash(slice_text(sqlite3_column_name(row, i)), buffer_slice(&value));
+            cells += sql_cell_hash(slice_text(sqlite3_column_name(row, i)), buffer_slice(&value));
         }
         digest->rows++;
-        digest->hash += tables_row_hash(slice_text(table), cells);
+        digest->hash += sql_row_hash(slice_text(table), cells);
     }
     sqlite3_free(sql);
     buffer_deinit(&value);
     return result != SQLITE_OK ? result : sqlite3_finalize(row);
 }
 
-int store_tables_digest(sqlite3 *db, struct tables_digest *digest)
+int store_sql_digest(sqlite3 *db, struct sql_digest *digest)
 {
     sqlite3_stmt *names;
-    *digest = (struct tables_digest){0};
-    int result = tables_read_position(db, &digest->position, NULL);
+    *digest = (struct sql_digest){0};
+    int result = sql_read_position(db, &digest->position, NULL);
     if (result != SQLITE_OK) return result;
     result = sqlite3_prepare_v2(
         db, "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '_*'", -1,

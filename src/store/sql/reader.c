@@ -4,14 +4,14 @@
  * be read: SQLite does not ask about all reads, and the file has only the app's rows, their schema
  * and a log position.
  */
-#include "store/tables/reader.h"
+#include "store/sql/reader.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
 #include "host/sql/rows.h"
 #include "store/file.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -40,9 +40,9 @@
 /* the sum of the precisions in one format: about a tenth of a second */
 #define PRINTF_DIGITS_MAX (1 << 24)
 
-struct tables_reader {
+struct sql_reader {
     const char *path;     /* null: the connection is borrowed */
-    sqlite3_mutex *mutex; /* guards changes of `db` against tables_reader_interrupt */
+    sqlite3_mutex *mutex; /* guards changes of `db` against sql_reader_interrupt */
     sqlite3 *db;          /* null: not open */
     sqlite3 *plain;      /* an empty database, on which SQLite's own functions run for call_plain */
     bool is_restricted;  /* the connection has the authorizer */
@@ -88,7 +88,7 @@ static void *limited_realloc(void *block, int size)
     return block;
 }
 
-void tables_reader_limit_memory(void)
+void sql_reader_limit_memory(void)
 {
     int status = sqlite3_config(SQLITE_CONFIG_GETMALLOC, &allocator);
     sqlite3_mem_methods limited = allocator;
@@ -99,7 +99,7 @@ void tables_reader_limit_memory(void)
     assert(status == SQLITE_OK);
 }
 
-static int compile(struct tables_reader *reader, const char *text, size_t size,
+static int compile(struct sql_reader *reader, const char *text, size_t size,
                    sqlite3_stmt **statement, const char **rest)
 {
     spare_bytes = &reader->spare_bytes;
@@ -108,7 +108,7 @@ static int compile(struct tables_reader *reader, const char *text, size_t size,
     return status;
 }
 
-static int step(struct tables_reader *reader, sqlite3_stmt *statement)
+static int step(struct sql_reader *reader, sqlite3_stmt *statement)
 {
     spare_bytes = &reader->spare_bytes;
     int status = sqlite3_step(statement);
@@ -184,7 +184,7 @@ static void finalize_call(void *call)
     sqlite3_finalize(call);
 }
 
-static int bound_functions(struct tables_reader *reader)
+static int bound_functions(struct sql_reader *reader)
 {
     static const struct {
         const char *name;
@@ -224,7 +224,7 @@ static int authorize(void *context, int action, const char *first, const char *s
                      const char *database, const char *view)
 {
     (void)first, (void)database, (void)view;
-    struct tables_reader *reader = context;
+    struct sql_reader *reader = context;
     const bool reads =
         action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ;
     const char *denied = reads || action == SQLITE_FUNCTION ? NULL : ONLY_SELECT;
@@ -237,7 +237,7 @@ static int authorize(void *context, int action, const char *first, const char *s
     return denied != NULL ? SQLITE_DENY : SQLITE_OK;
 }
 
-static void set_connection(struct tables_reader *reader, sqlite3 *db)
+static void set_connection(struct sql_reader *reader, sqlite3 *db)
 {
     sqlite3_mutex_enter(reader->mutex);
     sqlite3_close(reader->db);
@@ -247,7 +247,7 @@ static void set_connection(struct tables_reader *reader, sqlite3 *db)
 
 /* Some releases ask the authorizer for a write when they first use json_each, so that happens
  * before it is set. */
-static int restrict_connection(struct tables_reader *reader)
+static int restrict_connection(struct sql_reader *reader)
 {
     static const char *kept[] = {"json_each", "json_tree", NULL};
     sqlite3 *db = reader->db;
@@ -262,7 +262,7 @@ static int restrict_connection(struct tables_reader *reader)
     return status;
 }
 
-static int open_connection(struct tables_reader *reader)
+static int open_connection(struct sql_reader *reader)
 {
     sqlite3 *db = NULL;
     int status =
@@ -276,15 +276,15 @@ static int open_connection(struct tables_reader *reader)
     return bound_functions(reader);
 }
 
-struct tables_reader *tables_reader_new(const char *folder)
+struct sql_reader *sql_reader_new(const char *folder)
 {
-    struct tables_reader *reader = memory_zero(1, sizeof *reader);
-    reader->path = store_name_in(folder, TABLES_FILE);
+    struct sql_reader *reader = memory_zero(1, sizeof *reader);
+    reader->path = store_name_in(folder, SQL_FILE);
     reader->mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_FAST);
     return reader;
 }
 
-void tables_reader_close(struct tables_reader *reader)
+void sql_reader_close(struct sql_reader *reader)
 {
     set_connection(reader, NULL);
     sqlite3_close(reader->plain);
@@ -292,15 +292,15 @@ void tables_reader_close(struct tables_reader *reader)
     reader->is_restricted = false;
 }
 
-void tables_reader_free(struct tables_reader *reader)
+void sql_reader_free(struct sql_reader *reader)
 {
-    tables_reader_close(reader);
+    sql_reader_close(reader);
     sqlite3_mutex_free(reader->mutex);
     sqlite3_free_filename((char *)(uintptr_t)reader->path);
     memory_free(reader);
 }
 
-void tables_reader_interrupt(struct tables_reader *reader)
+void sql_reader_interrupt(struct sql_reader *reader)
 {
     sqlite3_mutex_enter(reader->mutex);
     if (reader->db != NULL) sqlite3_interrupt(reader->db);
@@ -310,7 +310,7 @@ void tables_reader_interrupt(struct tables_reader *reader)
 /* ---- a statement ---- */
 
 /* COMMAND_FAILED stands for every mistake in the statement. */
-static enum error_code fail(const struct tables_reader *reader, int status, struct error *error)
+static enum error_code fail(const struct sql_reader *reader, int status, struct error *error)
 {
     const char *text = reader->db != NULL ? sqlite3_errmsg(reader->db) : sqlite3_errstr(status);
     switch (status & 0xff) {
@@ -336,7 +336,7 @@ static enum error_code fail(const struct tables_reader *reader, int status, stru
 }
 
 /* The caller finalizes *statement, also after an error. */
-static enum error_code prepare(struct tables_reader *reader, struct slice sql, size_t bytes_max,
+static enum error_code prepare(struct sql_reader *reader, struct slice sql, size_t bytes_max,
                                sqlite3_stmt **statement, struct error *error)
 {
     const char *text = (const char *)sql.data, *rest = NULL;
@@ -383,7 +383,7 @@ static uint64_t named_tables(sqlite3 *db, struct slice sql)
         word[size] = 0;
         if (size > 0 && sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL,
                                                       NULL) != SQLITE_ERROR)
-            set |= tables_bit(slice_text(word));
+            set |= sql_bit(slice_text(word));
     }
     return set;
 }
@@ -423,7 +423,7 @@ static enum error_code find_argument(struct slice select, const char *name, int 
     return ERROR_OK;
 }
 
-static enum error_code bind(struct tables_reader *reader, sqlite3_stmt *statement, int number,
+static enum error_code bind(struct sql_reader *reader, sqlite3_stmt *statement, int number,
                             struct slice select, struct error *error)
 {
     const char *name = sqlite3_bind_parameter_name(statement, number);
@@ -518,7 +518,7 @@ static void write_row(sqlite3_stmt *statement, const struct column *columns, boo
     }
 }
 
-static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *statement,
+static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *statement,
                                     bool as_maps, size_t bytes_max, struct buffer *out,
                                     struct error *error)
 {
@@ -555,8 +555,8 @@ static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *
     return code;
 }
 
-void tables_reader_select(struct tables_reader *reader, struct slice select, size_t bytes_max,
-                          struct select_outcome *outcome)
+void sql_reader_select(struct sql_reader *reader, struct slice select, size_t bytes_max,
+                       struct select_outcome *outcome)
 {
     struct slice sql = {0}, name = {0};
     struct error error;
@@ -588,18 +588,18 @@ static int end_now(void *context)
     return 1;
 }
 
-void tables_select_on(sqlite3 *db, struct slice select, size_t bytes_max,
-                      struct select_outcome *outcome)
+void sql_select_on(sqlite3 *db, struct slice select, size_t bytes_max,
+                   struct select_outcome *outcome)
 {
     const int length_max = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, -1);
     sqlite3_progress_handler(db, SIMULATED_STEPS_MAX, end_now, NULL);
-    tables_reader_select(&(struct tables_reader){.db = db}, select, bytes_max, outcome);
+    sql_reader_select(&(struct sql_reader){.db = db}, select, bytes_max, outcome);
     sqlite3_progress_handler(db, 0, NULL, NULL);
     sqlite3_set_authorizer(db, NULL, NULL);
     sqlite3_limit(db, SQLITE_LIMIT_LENGTH, length_max);
 }
 
-static enum error_code write_plan(struct tables_reader *reader, sqlite3_stmt *statement,
+static enum error_code write_plan(struct sql_reader *reader, sqlite3_stmt *statement,
                                   struct buffer *out, struct error *error)
 {
     sqlite3_stmt *plan = NULL;
@@ -612,14 +612,14 @@ static enum error_code write_plan(struct tables_reader *reader, sqlite3_stmt *st
     return code;
 }
 
-enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out,
-                                    struct error *error)
+enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
+                                 struct error *error)
 {
-    struct tables_reader reader = {0};
+    struct sql_reader reader = {0};
     struct column columns[COLUMNS_MAX];
     sqlite3_stmt *statement = NULL;
     int status = sqlite3_open(":memory:", &reader.db);
-    if (status == SQLITE_OK) status = store_tables_migrate(reader.db, (struct slice){0}, schema);
+    if (status == SQLITE_OK) status = store_sql_migrate(reader.db, (struct slice){0}, schema);
     enum error_code code = status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error)
                                                : fail(&reader, status, error);
     if (code == ERROR_OK) code = list_columns(statement, true, columns, error);

@@ -1,44 +1,42 @@
 /* What the files of this folder share. Functions that return an int return SQLite's result code. */
-#ifndef MOONCLAVE_STORE_TABLES_INTERNAL_H
-#define MOONCLAVE_STORE_TABLES_INTERNAL_H
+#ifndef MOONCLAVE_STORE_SQL_INTERNAL_H
+#define MOONCLAVE_STORE_SQL_INTERNAL_H
 
 #include "base/msgpack/mp.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <sqlite3.h>
 
 /* The statement that puts a row into a table. The slices are parts of the schema. */
-struct tables_put {
+struct sql_put {
     struct slice name;
     sqlite3_stmt *statement;
     struct buffer is_blob; /* a byte for each column */
 };
 
 /* A connection, with the schema that its file has. */
-struct tables_writer {
+struct sql_writer {
     sqlite3 *db; /* null: closed */
     struct buffer schema;
-    struct tables_put *puts;
+    struct sql_put *puts;
     size_t put_count, put_capacity;
 };
 
 /* ---- tables.c ---- */
 /* Reads the row of `_moonclave`. `writer` gets the schema, unless it is null. */
-int tables_read_position(sqlite3 *db, struct tables_position *position,
-                         struct tables_writer *writer);
+int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_writer *writer);
 
 /* ---- changes.c ---- */
 /* Makes the changes from the offset *done on, within the caller's transaction, and advances it past
  * those that are complete. Stops after rows_max rows, also within a delete, unless that is
  * INT64_MAX. */
-int tables_change(struct tables_writer *writer, struct slice changes, size_t *done,
-                  int64_t rows_max);
+int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, int64_t rows_max);
 /* Also finalizes all statements. */
-void tables_set_schema(struct tables_writer *writer, struct slice schema);
+void sql_set_schema(struct sql_writer *writer, struct slice schema);
 
 /* ---- vfs_paced.c ---- */
 /* Returns the name of a VFS over SQLite's default one, which keeps the disk from being busy for
  * long at a time. */
-const char *tables_paced_vfs(void);
+const char *sql_paced_vfs(void);
 
 #endif

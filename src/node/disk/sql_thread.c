@@ -7,28 +7,28 @@
 
 #include "base/memory.h"
 #include "node/disk/select_threads.h"
-#include "store/tables/tables.h"
+#include "store/sql/tables.h"
 
 #include <assert.h>
 
 struct work {
     STAILQ_ENTRY(work) link;
-    struct tables_job job; /* its bytes follow the struct */
-    struct tables_report report;
+    struct sql_job job; /* its bytes follow the struct */
+    struct sql_report report;
 };
 
 STAILQ_HEAD(work_list, work);
 
 struct lane {
-    struct tables_thread *thread;
+    struct sql_thread *thread;
     uv_thread_t id;
     uv_cond_t has_work;
     struct work_list queue;
 };
 
-struct tables_thread {
+struct sql_thread {
     struct net *net;
-    struct store_tables *tables; /* only the lanes use it */
+    struct store_sql *tables; /* only the lanes use it */
     struct select_threads *readers;
     atomic_bool stopping;
 
@@ -40,7 +40,7 @@ struct tables_thread {
 static void lane_main(void *context)
 {
     struct lane *lane = context;
-    struct tables_thread *thread = lane->thread;
+    struct sql_thread *thread = lane->thread;
     uv_mutex_lock(&thread->mutex);
     while (!atomic_load(&thread->stopping)) {
         struct work *work = STAILQ_FIRST(&lane->queue);
@@ -50,7 +50,7 @@ static void lane_main(void *context)
         }
         STAILQ_REMOVE_HEAD(&lane->queue, link);
         uv_mutex_unlock(&thread->mutex);
-        store_tables_run(thread->tables, &work->job, &work->report);
+        store_sql_run(thread->tables, &work->job, &work->report);
         uv_mutex_lock(&thread->mutex);
         STAILQ_INSERT_TAIL(&thread->done, work, link);
         net_wake(thread->net);
@@ -68,17 +68,16 @@ static bool make_way(void *readers)
     return select_threads_make_way(readers);
 }
 
-static struct tables_thread *start(struct node *node)
+static struct sql_thread *start(struct node *node)
 {
-    struct tables_thread *thread = memory_zero(1, sizeof *thread);
+    struct sql_thread *thread = memory_zero(1, sizeof *thread);
     thread->net = node->net;
     thread->readers = select_threads_new(&node->loop, node->net, node->options->data);
-    thread->tables =
-        store_tables_new(&(struct store_tables_options){.folder = node->options->data,
-                                                        .context = thread->readers,
-                                                        .exclude_readers = exclude_readers,
-                                                        .make_way = make_way,
-                                                        .stopping = &thread->stopping});
+    thread->tables = store_sql_new(&(struct store_sql_options){.folder = node->options->data,
+                                                               .context = thread->readers,
+                                                               .exclude_readers = exclude_readers,
+                                                               .make_way = make_way,
+                                                               .stopping = &thread->stopping});
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     for (struct lane *lane = thread->lanes; status == 0 && lane < thread->lanes + 2; lane++) {
@@ -91,12 +90,12 @@ static struct tables_thread *start(struct node *node)
     return thread;
 }
 
-void tables_thread_submit(void *context, const struct tables_job *job)
+void sql_thread_submit(void *context, const struct sql_job *job)
 {
     struct node *node = context;
-    if (node->tables_thread == NULL) node->tables_thread = start(node);
-    struct tables_thread *thread = node->tables_thread;
-    struct lane *lane = &thread->lanes[job->file == TABLES_QUEUE];
+    if (node->sql_thread == NULL) node->sql_thread = start(node);
+    struct sql_thread *thread = node->sql_thread;
+    struct lane *lane = &thread->lanes[job->file == SQL_QUEUE];
     struct work *work = memory_alloc(sizeof *work + job->bytes.size);
     *work = (struct work){.job = *job};
     if (job->bytes.size > 0)
@@ -107,14 +106,14 @@ void tables_thread_submit(void *context, const struct tables_job *job)
     uv_mutex_unlock(&thread->mutex);
 }
 
-void tables_thread_select(void *node, const struct host_select *select)
+void sql_thread_select(void *node, const struct host_select *select)
 {
-    select_threads_submit(((struct node *)node)->tables_thread->readers, select);
+    select_threads_submit(((struct node *)node)->sql_thread->readers, select);
 }
 
-void tables_thread_cancel_select(void *node, uint64_t token)
+void sql_thread_cancel_select(void *node, uint64_t token)
 {
-    select_threads_cancel(((struct node *)node)->tables_thread->readers, token);
+    select_threads_cancel(((struct node *)node)->sql_thread->readers, token);
 }
 
 static void free_first(struct work_list *list)
@@ -126,9 +125,9 @@ static void free_first(struct work_list *list)
 }
 
 /* The host names a peer in each of its reads. The other reads are for backups. */
-void tables_thread_collect(struct node *node)
+void sql_thread_collect(struct node *node)
 {
-    struct tables_thread *thread = node->tables_thread;
+    struct sql_thread *thread = node->sql_thread;
     struct work_list done = STAILQ_HEAD_INITIALIZER(done);
     if (thread == NULL) return;
     select_threads_collect(thread->readers, node->host);
@@ -136,17 +135,17 @@ void tables_thread_collect(struct node *node)
     STAILQ_CONCAT(&done, &thread->done);
     uv_mutex_unlock(&thread->mutex);
     for (const struct work *work; (work = STAILQ_FIRST(&done)) != NULL; free_first(&done)) {
-        if (work->job.kind == TABLES_READ && work->job.peer[0] == 0)
+        if (work->job.kind == SQL_READ && work->job.peer[0] == 0)
             backups_read_tables(node, work->job.token, &work->report);
         else
-            host_tables_done(node->host, &work->job, &work->report);
+            host_sql_done(node->host, &work->job, &work->report);
     }
 }
 
 /* Unfinished jobs are dropped. That loses nothing, because the log still has their rows. */
-void tables_thread_close(struct node *node)
+void sql_thread_close(struct node *node)
 {
-    struct tables_thread *thread = node->tables_thread;
+    struct sql_thread *thread = node->sql_thread;
     if (thread == NULL) return;
     atomic_store(&thread->stopping, true);
     for (struct lane *lane = thread->lanes; lane < thread->lanes + 2; lane++) {
@@ -159,10 +158,10 @@ void tables_thread_close(struct node *node)
             free_first(&lane->queue);
     }
     select_threads_close(thread->readers);
-    store_tables_free(thread->tables);
+    store_sql_free(thread->tables);
     while (!STAILQ_EMPTY(&thread->done))
         free_first(&thread->done);
     uv_mutex_destroy(&thread->mutex);
     memory_free(thread);
-    node->tables_thread = NULL;
+    node->sql_thread = NULL;
 }

@@ -6,7 +6,7 @@
  * database file alone has all rows, and it does not change until the next one. That is how the file
  * is frozen: its bytes are a copy, while writes go on in the WAL.
  */
-#include "store/tables/internal.h"
+#include "store/sql/internal.h"
 
 #include "base/memory.h"
 #include "store/file.h"
@@ -34,14 +34,14 @@
 #define ROW_PAGES      8 /* that changing one row may write, with its indexes */
 #define STEP_PAGES_MIN 256
 
-static const char *const file_names[TABLES_FILES] = {
-    TABLES_FILE, "tables.damaged", "tables.incoming", "tables.restore", "tables.queue"};
+static const char *const file_names[SQL_FILES] = {SQL_FILE, "tables.damaged", "tables.incoming",
+                                                  "tables.restore", "tables.queue"};
 
-struct store_tables {
-    struct store_tables_options options;
+struct store_sql {
+    struct store_sql_options options;
     sqlite3_vfs *vfs;
-    const char *names[TABLES_FILES];
-    struct tables_writer writer;
+    const char *names[SQL_FILES];
+    struct sql_writer writer;
     /* the length of the WAL now, and at the last checkpoint that could not empty it */
     int wal_pages, tried_pages;
     uint64_t copy, copy_size; /* the frozen file; copy 0: none */
@@ -70,29 +70,29 @@ static int execute(sqlite3 *db, const char *sql)
 
 static int is_stopping(void *context)
 {
-    const struct store_tables *tables = context;
+    const struct store_sql *tables = context;
     return tables->options.stopping != NULL && atomic_load(tables->options.stopping);
 }
 
 /* This hook also turns off automatic checkpoints. */
 static int committed(void *context, sqlite3 *db, const char *name, int pages)
 {
-    struct store_tables *tables = context;
+    struct store_sql *tables = context;
     (void)db, (void)name;
     tables->wal_pages = pages;
     if (pages < tables->tried_pages) tables->tried_pages = 0;
     return SQLITE_OK;
 }
 
-static int connect(struct store_tables *tables, enum tables_file file, sqlite3 **db)
+static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
 {
     bool simulated = tables->options.vfs != NULL;
     int result = sqlite3_open_v2(tables->names[file], db, STORE_CREATE | SQLITE_OPEN_NOMUTEX,
-                                 simulated ? tables->options.vfs : tables_paced_vfs());
+                                 simulated ? tables->options.vfs : sql_paced_vfs());
     if (result != SQLITE_OK) return result;
     sqlite3_progress_handler(*db, PROGRESS_STEPS, is_stopping, tables);
     sqlite3_busy_timeout(*db, simulated ? 0 : FREEZE_WAIT_MS);
-    if (simulated || file != TABLES_OWN) result = execute(*db, "PRAGMA locking_mode = EXCLUSIVE");
+    if (simulated || file != SQL_OWN) result = execute(*db, "PRAGMA locking_mode = EXCLUSIVE");
     if (simulated && result == SQLITE_OK)
         result = execute(*db, "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY");
     if (result != SQLITE_OK) return result;
@@ -102,19 +102,18 @@ static int connect(struct store_tables *tables, enum tables_file file, sqlite3 *
              "secure_delete = FAST");
 }
 
-int tables_read_position(sqlite3 *db, struct tables_position *position,
-                         struct tables_writer *writer)
+int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_writer *writer)
 {
     sqlite3_stmt *row;
     int result = sqlite3_prepare_v2(db, "SELECT log_index, state_hash, schema FROM _moonclave", -1,
                                     &row, NULL);
     if (result == SQLITE_OK) result = sqlite3_step(row);
     if (result == SQLITE_ROW) {
-        *position = (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0),
-                                             (uint64_t)sqlite3_column_int64(row, 1)};
+        *position = (struct sql_position){(uint64_t)sqlite3_column_int64(row, 0),
+                                          (uint64_t)sqlite3_column_int64(row, 1)};
         const void *schema = sqlite3_column_blob(row, 2);
         if (writer != NULL)
-            tables_set_schema(writer, slice_of(schema, (size_t)sqlite3_column_bytes(row, 2)));
+            sql_set_schema(writer, slice_of(schema, (size_t)sqlite3_column_bytes(row, 2)));
     }
     sqlite3_finalize(row);
     return result == SQLITE_ROW ? SQLITE_OK : result == SQLITE_DONE ? SQLITE_CORRUPT : result;
@@ -122,7 +121,7 @@ int tables_read_position(sqlite3 *db, struct tables_position *position,
 
 /* SQLite neither writes nor syncs a commit that changes no byte. `commits` makes sure that there is
  * one. */
-static int write_position(sqlite3 *db, struct tables_position position)
+static int write_position(sqlite3 *db, struct sql_position position)
 {
     char sql[160];
     snprintf(sql, sizeof sql,
@@ -141,7 +140,7 @@ static int create_position(sqlite3 *db)
             "_moonclave); COMMIT");
 }
 
-static int checkpoint(struct store_tables *tables, int mode, int wait_ms)
+static int checkpoint(struct store_sql *tables, int mode, int wait_ms)
 {
     sqlite3 *db = tables->writer.db;
     sqlite3_busy_timeout(db, tables->options.vfs != NULL ? 0 : wait_ms);
@@ -152,9 +151,9 @@ static int checkpoint(struct store_tables *tables, int mode, int wait_ms)
     return result;
 }
 
-static void close_own(struct store_tables *tables, bool checkpoints)
+static void close_own(struct store_sql *tables, bool checkpoints)
 {
-    tables_set_schema(&tables->writer, (struct slice){0});
+    sql_set_schema(&tables->writer, (struct slice){0});
     if (tables->writer.db != NULL && !checkpoints)
         sqlite3_db_config(tables->writer.db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     sqlite3_close(tables->writer.db);
@@ -166,26 +165,26 @@ static void close_own(struct store_tables *tables, bool checkpoints)
 /* What a killed process wrote may be in the page cache only, even after a sync that failed. The
  * checkpoint writes it again. If another program is reading, the commit after it still syncs the
  * WAL. */
-static enum error_code open_own(struct store_tables *tables, struct tables_report *report)
+static enum error_code open_own(struct store_sql *tables, struct sql_report *report)
 {
     assert(tables->writer.db == NULL);
     assert(tables->copy == 0);
-    struct tables_writer *writer = &tables->writer;
-    int result = connect(tables, TABLES_OWN, &writer->db);
+    struct sql_writer *writer = &tables->writer;
+    int result = connect(tables, SQL_OWN, &writer->db);
     if (result == SQLITE_OK) sqlite3_wal_hook(writer->db, committed, tables);
     if (result == SQLITE_OK) result = create_position(writer->db);
-    if (result == SQLITE_OK) result = tables_read_position(writer->db, &report->position, writer);
+    if (result == SQLITE_OK) result = sql_read_position(writer->db, &report->position, writer);
     if (result == SQLITE_OK) {
         result = checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, CHECKPOINT_WAIT_MS);
         if (result == SQLITE_OK || result == SQLITE_BUSY)
             result = write_position(writer->db, report->position);
     }
-    enum error_code code = failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
+    enum error_code code = failure(tables->names[SQL_OWN], writer->db, result, &report->error);
     if (code != ERROR_OK) close_own(tables, false);
     return code;
 }
 
-static void exclude_readers(struct store_tables *tables, bool excluded)
+static void exclude_readers(struct store_sql *tables, bool excluded)
 {
     if (tables->options.exclude_readers != NULL)
         tables->options.exclude_readers(tables->options.context, excluded);
@@ -193,14 +192,14 @@ static void exclude_readers(struct store_tables *tables, bool excluded)
 
 /* The file is read through SQLite's own descriptor, because closing another one would release
  * SQLite's locks. */
-static struct store_file own_file(struct store_tables *tables)
+static struct store_file own_file(struct store_sql *tables)
 {
-    struct store_file file = {.name = tables->names[TABLES_OWN]};
+    struct store_file file = {.name = tables->names[SQL_OWN]};
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_FILE_POINTER, &file.handle);
     return file;
 }
 
-static uint64_t select_number(struct store_tables *tables, const char *sql)
+static uint64_t select_number(struct store_sql *tables, const char *sql)
 {
     sqlite3_stmt *row;
     sqlite3_prepare_v2(tables->writer.db, sql, -1, &row, NULL);
@@ -210,7 +209,7 @@ static uint64_t select_number(struct store_tables *tables, const char *sql)
 }
 
 /* Returns UINT64_MAX if the free space is not known. */
-static uint64_t free_space(const struct store_tables *tables)
+static uint64_t free_space(const struct store_sql *tables)
 {
     return tables->options.vfs == NULL ? store_free_bytes(tables->options.folder) : UINT64_MAX;
 }
@@ -225,7 +224,7 @@ static uint64_t free_space(const struct store_tables *tables)
 
 /* Returns the number of pages after which a transaction should end, or 0 if the disk has space for
  * any. */
-static int64_t step_pages(struct store_tables *tables)
+static int64_t step_pages(struct store_sql *tables)
 {
     struct store_file file = own_file(tables);
     uint64_t size, free_bytes = free_space(tables);
@@ -240,7 +239,7 @@ static int pages_written(sqlite3 *db, bool resets)
     return pages;
 }
 
-static int keep_unfinished(sqlite3 *db, struct tables_position position, struct slice changes,
+static int keep_unfinished(sqlite3 *db, struct sql_position position, struct slice changes,
                            size_t done)
 {
     const uint64_t values[] = {position.index, position.hash,
@@ -263,7 +262,7 @@ static int keep_unfinished(sqlite3 *db, struct tables_position position, struct 
     return result != SQLITE_OK ? result : ended;
 }
 
-static int next_transaction(struct store_tables *tables, struct tables_position position,
+static int next_transaction(struct store_sql *tables, struct sql_position position,
                             struct slice changes, size_t done)
 {
     sqlite3 *db = tables->writer.db;
@@ -280,7 +279,7 @@ static int next_transaction(struct store_tables *tables, struct tables_position 
 }
 
 /* Begins and ends within a transaction, which is nearly always the same one. */
-static int change_in_steps(struct store_tables *tables, struct tables_position position,
+static int change_in_steps(struct store_sql *tables, struct sql_position position,
                            struct slice changes)
 {
     sqlite3 *db = tables->writer.db;
@@ -288,8 +287,8 @@ static int change_in_steps(struct store_tables *tables, struct tables_position p
     pages_written(db, true);
     for (size_t done = tables->done; result == SQLITE_OK;) {
         const int64_t pages = step_pages(tables);
-        result = tables_change(&tables->writer, changes, &done,
-                               pages > 0 ? pages / ROW_PAGES : INT64_MAX);
+        result =
+            sql_change(&tables->writer, changes, &done, pages > 0 ? pages / ROW_PAGES : INT64_MAX);
         if (result != SQLITE_OK || done >= changes.size) break;
         result = is_stopping(tables) ? SQLITE_INTERRUPT : sqlite3_db_cacheflush(db);
         if (result == SQLITE_OK && pages_written(db, false) >= pages)
@@ -304,20 +303,20 @@ static int change_in_steps(struct store_tables *tables, struct tables_position p
 
 /* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if
  * this connection has emptied it. */
-static bool is_in_place(struct store_tables *tables)
+static bool is_in_place(struct store_sql *tables)
 {
     int moved = 0;
     struct stat wal;
     if (tables->options.vfs != NULL) return true;
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_HAS_MOVED, &moved);
-    if (stat(sqlite3_filename_wal(tables->names[TABLES_OWN]), &wal) != 0)
+    if (stat(sqlite3_filename_wal(tables->names[SQL_OWN]), &wal) != 0)
         return !moved && errno != ENOENT;
     return !moved && (wal.st_size > 0 || tables->wal_pages == 0);
 }
 
-static int commit(struct store_tables *tables, const struct tables_job *job, struct slice changes)
+static int commit(struct store_sql *tables, const struct sql_job *job, struct slice changes)
 {
-    struct tables_writer *writer = &tables->writer;
+    struct sql_writer *writer = &tables->writer;
     int result = execute(writer->db, job->sync || job->copy != 0
                                          ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
                                          : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
@@ -330,7 +329,7 @@ static int commit(struct store_tables *tables, const struct tables_job *job, str
  * needs space for the new pages a second time, so the copy is given up while they still fit.
  * SELECTs must yield, because a node that rejects rows for lack of space would make no other
  * attempt. */
-static enum error_code reclaim_wal(struct store_tables *tables, struct tables_report *report)
+static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *report)
 {
     uint64_t size = select_number(tables, "PRAGMA page_count") * PAGE_BYTES;
     if (tables->copy != 0 && size <= tables->copy_size + free_space(tables) / 2) return ERROR_OK;
@@ -340,15 +339,15 @@ static enum error_code reclaim_wal(struct store_tables *tables, struct tables_re
     int result = checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, INSIST_WAIT_MS);
     exclude_readers(tables, tables->unfinished);
     if (result == SQLITE_BUSY || result == SQLITE_FULL) return ERROR_OK;
-    return failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+    return failure(tables->names[SQL_OWN], NULL, result, &report->error);
 }
 
 /* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always
  * overlap would keep the WAL growing, so it waits a little for them. */
-static enum error_code after_commit(struct store_tables *tables, const struct tables_job *job,
-                                    struct tables_report *report)
+static enum error_code after_commit(struct store_sql *tables, const struct sql_job *job,
+                                    struct sql_report *report)
 {
-    if ((tables->copy != 0 || job->kind == TABLES_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
+    if ((tables->copy != 0 || job->kind == SQL_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
         (uint64_t)tables->wal_pages * PAGE_BYTES > free_space(tables) / 2)
         return reclaim_wal(tables, report);
     int due =
@@ -356,14 +355,14 @@ static enum error_code after_commit(struct store_tables *tables, const struct ta
     if (job->copy == 0 && (tables->copy != 0 || tables->wal_pages < due)) return ERROR_OK;
     bool insists = job->copy == 0 && tables->tried_pages > 0 && tables->options.make_way != NULL;
     if (insists && !tables->options.make_way(tables->options.context)) return ERROR_OK;
-    int mode = job->kind == TABLES_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
+    int mode = job->kind == SQL_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
     int result = job->copy != 0
                      ? checkpoint(tables, SQLITE_CHECKPOINT_FULL, FREEZE_WAIT_MS)
                      : checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
     if (result == SQLITE_BUSY || result == SQLITE_FULL || result == SQLITE_INTERRUPT)
         return ERROR_OK;
     if (result != SQLITE_OK || job->copy == 0)
-        return failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+        return failure(tables->names[SQL_OWN], NULL, result, &report->error);
     struct store_file file = own_file(tables);
     enum error_code code = store_file_size(&file, &tables->copy_size, &report->error);
     tables->copy = job->copy;
@@ -372,11 +371,11 @@ static enum error_code after_commit(struct store_tables *tables, const struct ta
 }
 
 /* The queue is not synced, because the next process gets these changes from the log again. */
-static enum error_code read_queue(struct store_tables *tables, const struct tables_job *job,
-                                  struct tables_report *report)
+static enum error_code read_queue(struct store_sql *tables, const struct sql_job *job,
+                                  struct sql_report *report)
 {
     struct store_file file;
-    const char *name = tables->names[TABLES_QUEUE];
+    const char *name = tables->names[SQL_QUEUE];
     buffer_reserve(&report->bytes, job->size);
     report->bytes.size = job->size;
     bool read =
@@ -389,18 +388,18 @@ static enum error_code read_queue(struct store_tables *tables, const struct tabl
                      name);
 }
 
-/* Does a TABLES_WRITE job. If an undamaged file rejects a statement, it would fail on every node.
+/* Does a SQL_WRITE job. If an undamaged file rejects a statement, it would fail on every node.
  * That is reported as INTERNAL and not as CORRUPT, so that the nodes do not all set their files
  * aside. */
-static enum error_code write_own(struct store_tables *tables, const struct tables_job *job,
-                                 struct tables_report *report)
+static enum error_code write_own(struct store_sql *tables, const struct sql_job *job,
+                                 struct sql_report *report)
 {
-    struct tables_writer *writer = &tables->writer;
+    struct sql_writer *writer = &tables->writer;
     /* The host has forgotten the last copy, even if this write fails. */
     if (job->copy != 0) tables->copy = 0;
     if (!is_in_place(tables))
         return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved",
-                         tables->names[TABLES_OWN]);
+                         tables->names[SQL_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
     int result = commit(tables, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes);
     report->position = job->position;
@@ -410,24 +409,24 @@ static enum error_code write_own(struct store_tables *tables, const struct table
         exclude_readers(tables, false);
     }
     if (result == SQLITE_OK) return after_commit(tables, job, report);
-    enum error_code code = failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
+    enum error_code code = failure(tables->names[SQL_OWN], writer->db, result, &report->error);
     if (code == ERROR_CORRUPT && result != SQLITE_CORRUPT && result != SQLITE_NOTADB)
         return report->error.code = ERROR_INTERNAL;
     if (code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE) return code;
     result = sqlite3_get_autocommit(writer->db) ? SQLITE_OK : execute(writer->db, "ROLLBACK");
     /* The writer gets its previous schema back. */
-    if (result == SQLITE_OK) result = tables_read_position(writer->db, &report->position, writer);
+    if (result == SQLITE_OK) result = sql_read_position(writer->db, &report->position, writer);
     if (result == SQLITE_OK && tables->copy == 0) /* so that the WAL's space can be used again */
         result = checkpoint(tables, SQLITE_CHECKPOINT_RESTART, CHECKPOINT_WAIT_MS);
     if (result == SQLITE_OK || result == SQLITE_BUSY || result == SQLITE_FULL) return code;
-    return failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
+    return failure(tables->names[SQL_OWN], writer->db, result, &report->error);
 }
 
 /* Completes the write that the last process has left in `_unfinished`, if there is one. Closes the
  * file on failure. */
-static enum error_code finish_write(struct store_tables *tables, struct tables_report *report)
+static enum error_code finish_write(struct store_sql *tables, struct sql_report *report)
 {
-    struct tables_job job = {.kind = TABLES_WRITE, .sync = true};
+    struct sql_job job = {.kind = SQL_WRITE, .sync = true};
     sqlite3_stmt *row;
     int result = sqlite3_prepare_v2(
         tables->writer.db,
@@ -438,8 +437,8 @@ static enum error_code finish_write(struct store_tables *tables, struct tables_r
     tables->done = 0;
     if (!tables->unfinished) return ERROR_OK;
     if (result == SQLITE_OK && (result = sqlite3_step(row)) == SQLITE_ROW) {
-        job.position = (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0),
-                                                (uint64_t)sqlite3_column_int64(row, 1)};
+        job.position = (struct sql_position){(uint64_t)sqlite3_column_int64(row, 0),
+                                             (uint64_t)sqlite3_column_int64(row, 1)};
         const void *changes = sqlite3_column_blob(row, 2);
         buffer_append(&report->bytes, changes, (size_t)sqlite3_column_bytes(row, 2));
         job.bytes = buffer_slice(&report->bytes);
@@ -451,13 +450,13 @@ static enum error_code finish_write(struct store_tables *tables, struct tables_r
     if (result == SQLITE_DONE) result = SQLITE_CORRUPT;
     enum error_code code = result == SQLITE_ROW
                                ? write_own(tables, &job, report)
-                               : failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+                               : failure(tables->names[SQL_OWN], NULL, result, &report->error);
     if (code != ERROR_OK) close_own(tables, false);
     return code;
 }
 
-static enum error_code read_frozen(struct store_tables *tables, const struct tables_job *job,
-                                   struct tables_report *report)
+static enum error_code read_frozen(struct store_sql *tables, const struct sql_job *job,
+                                   struct sql_report *report)
 {
     if (tables->copy == 0 || job->copy != tables->copy || job->offset >= tables->copy_size)
         return error_set(
@@ -474,7 +473,7 @@ static enum error_code read_frozen(struct store_tables *tables, const struct tab
 
 /* ---- files ---- */
 
-static enum error_code delete_named(struct store_tables *tables, enum tables_file file,
+static enum error_code delete_named(struct store_sql *tables, enum sql_file file,
                                     const char *ending, struct error *error)
 {
     char *name = sqlite3_mprintf("%s%s", tables->names[file], ending);
@@ -486,8 +485,8 @@ static enum error_code delete_named(struct store_tables *tables, enum tables_fil
 }
 
 /* A database without its WAL may look intact and lack pages. So the database goes first. */
-static enum error_code delete_database(struct store_tables *tables, enum tables_file file,
-                                       bool itself, struct error *error)
+static enum error_code delete_database(struct store_sql *tables, enum sql_file file, bool itself,
+                                       struct error *error)
 {
     static const char *const endings[] = {"", "-wal", "-shm", "-journal"};
     enum error_code code = ERROR_OK;
@@ -496,17 +495,17 @@ static enum error_code delete_database(struct store_tables *tables, enum tables_
     return code;
 }
 
-static bool exists(struct store_tables *tables, const char *name)
+static bool exists(struct store_sql *tables, const char *name)
 {
     bool found = true;
     return store_file_exists(tables->vfs, name, &found, NULL) != ERROR_OK || found;
 }
 
 /* The first sync keeps a deleted WAL from coming back beside another database. */
-static enum error_code move(struct store_tables *tables, const char *from, const char *to,
+static enum error_code move(struct store_sql *tables, const char *from, const char *to,
                             struct error *error)
 {
-    const struct store_tables_options *options = &tables->options;
+    const struct store_sql_options *options = &tables->options;
     bool moved = options->rename != NULL
                      ? options->rename(options->context, from, to)
                      : store_sync_parent(to) && rename(from, to) == 0 && store_sync_parent(to);
@@ -516,40 +515,38 @@ static enum error_code move(struct store_tables *tables, const char *from, const
 
 /* A damaged file may be the last one that has some rows, so it stays until another node sends a
  * copy. */
-static enum error_code set_aside(struct store_tables *tables, struct error *error)
+static enum error_code set_aside(struct store_sql *tables, struct error *error)
 {
-    const char *own = tables->names[TABLES_OWN], *aside = tables->names[TABLES_ASIDE];
+    const char *own = tables->names[SQL_OWN], *aside = tables->names[SQL_ASIDE];
     close_own(tables, false);
-    if (!exists(tables, own)) return delete_database(tables, TABLES_OWN, true, error);
-    enum error_code code = delete_database(tables, TABLES_ASIDE, true, error);
+    if (!exists(tables, own)) return delete_database(tables, SQL_OWN, true, error);
+    enum error_code code = delete_database(tables, SQL_ASIDE, true, error);
     if (code == ERROR_OK) code = move(tables, own, aside, error);
     if (code == ERROR_OK && exists(tables, sqlite3_filename_wal(own)))
         code = move(tables, sqlite3_filename_wal(own), sqlite3_filename_wal(aside), error);
-    return code != ERROR_OK ? code : delete_database(tables, TABLES_OWN, false, error);
+    return code != ERROR_OK ? code : delete_database(tables, SQL_OWN, false, error);
 }
 
 /* Closing deletes the WAL, unless another program has the file open. A crash then leaves the old
  * file or the new. */
-static enum error_code replace_own(struct store_tables *tables, enum tables_file by,
-                                   struct error *error)
+static enum error_code replace_own(struct store_sql *tables, enum sql_file by, struct error *error)
 {
-    assert(by != TABLES_OWN);
+    assert(by != SQL_OWN);
     close_own(tables, true);
     if (exists(tables, sqlite3_filename_wal(tables->names[by])))
         return error_set(error, ERROR_DISK_FULL, "%s: its checkpoint is not complete",
                          tables->names[by]);
     enum error_code code = delete_database(
-        tables, TABLES_OWN, exists(tables, sqlite3_filename_wal(tables->names[TABLES_OWN])), error);
-    return code != ERROR_OK ? code
-                            : move(tables, tables->names[by], tables->names[TABLES_OWN], error);
+        tables, SQL_OWN, exists(tables, sqlite3_filename_wal(tables->names[SQL_OWN])), error);
+    return code != ERROR_OK ? code : move(tables, tables->names[by], tables->names[SQL_OWN], error);
 }
 
 /* ---- receiving ---- */
 
-static enum error_code receive(struct store_tables *tables, const struct tables_job *job,
+static enum error_code receive(struct store_sql *tables, const struct sql_job *job,
                                struct error *error)
 {
-    assert(job->file != TABLES_OWN); /* only SQLite writes to the open database */
+    assert(job->file != SQL_OWN); /* only SQLite writes to the open database */
     enum error_code code =
         job->offset == 0 ? delete_database(tables, job->file, true, error) : ERROR_OK;
     if (code != ERROR_OK) return code;
@@ -574,8 +571,8 @@ static int note_damage(void *damaged, int count, char **values, char **names)
     return 0;
 }
 
-static enum error_code check_received(struct store_tables *tables, enum tables_file which,
-                                      struct tables_report *report)
+static enum error_code check_received(struct store_sql *tables, enum sql_file which,
+                                      struct sql_report *report)
 {
     struct store_file file;
     sqlite3 *db = NULL;
@@ -589,34 +586,34 @@ static enum error_code check_received(struct store_tables *tables, enum tables_f
     if (result == SQLITE_OK)
         result = sqlite3_exec(db, "PRAGMA quick_check(1)", note_damage, &damaged, NULL);
     if (result == SQLITE_OK)
-        result = damaged ? SQLITE_CORRUPT : tables_read_position(db, &report->position, NULL);
+        result = damaged ? SQLITE_CORRUPT : sql_read_position(db, &report->position, NULL);
     code = failure(tables->names[which], db, result, &report->error);
     sqlite3_close(db);
     return code;
 }
 
-static bool same_position(struct tables_position a, struct tables_position b)
+static bool same_position(struct sql_position a, struct sql_position b)
 {
     return a.index == b.index && a.hash == b.hash;
 }
 
 /* The file has the new position already if a crash has interrupted this job before. */
-static enum error_code restore(struct store_tables *tables, const struct tables_job *job,
+static enum error_code restore(struct store_sql *tables, const struct sql_job *job,
                                struct error *error)
 {
-    enum tables_file which = job->from.index == 0 ? TABLES_INCOMING : TABLES_OF_BACKUP;
-    struct tables_position found = {0};
-    struct tables_writer writer = {0};
-    if (which == TABLES_INCOMING && delete_database(tables, which, true, error) != ERROR_OK)
+    enum sql_file which = job->from.index == 0 ? SQL_INCOMING : SQL_OF_BACKUP;
+    struct sql_position found = {0};
+    struct sql_writer writer = {0};
+    if (which == SQL_INCOMING && delete_database(tables, which, true, error) != ERROR_OK)
         return error->code;
-    if (which == TABLES_OF_BACKUP && !exists(tables, tables->names[which]))
+    if (which == SQL_OF_BACKUP && !exists(tables, tables->names[which]))
         return error_set(error, ERROR_CORRUPT,
                          "this node was not sent the SQL tables of the backup");
     int result = connect(tables, which, &writer.db);
-    if (result == SQLITE_OK && which == TABLES_INCOMING) result = create_position(writer.db);
-    if (result == SQLITE_OK && which == TABLES_INCOMING)
-        result = tables_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
-    if (result == SQLITE_OK) result = tables_read_position(writer.db, &found, NULL);
+    if (result == SQLITE_OK && which == SQL_INCOMING) result = create_position(writer.db);
+    if (result == SQLITE_OK && which == SQL_INCOMING)
+        result = sql_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
+    if (result == SQLITE_OK) result = sql_read_position(writer.db, &found, NULL);
     bool fits = same_position(found, job->from) || same_position(found, job->position);
     if (result == SQLITE_OK && fits) result = write_position(writer.db, job->position);
     enum error_code code = failure(tables->names[which], writer.db, result, error);
@@ -629,49 +626,48 @@ static enum error_code restore(struct store_tables *tables, const struct tables_
 
 /* ---- jobs ---- */
 
-static enum error_code reopen(struct store_tables *tables, const struct tables_job *job,
-                              struct tables_report *report)
+static enum error_code reopen(struct store_sql *tables, const struct sql_job *job,
+                              struct sql_report *report)
 {
     enum error_code code = ERROR_OK;
     exclude_readers(tables, true);
-    if (job->kind == TABLES_DISCARD) code = set_aside(tables, &report->error);
-    if (job->kind == TABLES_ADOPT) code = replace_own(tables, TABLES_INCOMING, &report->error);
-    if (job->kind == TABLES_RESTORE) code = restore(tables, job, &report->error);
+    if (job->kind == SQL_DISCARD) code = set_aside(tables, &report->error);
+    if (job->kind == SQL_ADOPT) code = replace_own(tables, SQL_INCOMING, &report->error);
+    if (job->kind == SQL_RESTORE) code = restore(tables, job, &report->error);
     close_own(tables, false);
-    if (code == ERROR_OK && !exists(tables, tables->names[TABLES_OWN]))
-        code = delete_database(tables, TABLES_OWN, true, &report->error);
+    if (code == ERROR_OK && !exists(tables, tables->names[SQL_OWN]))
+        code = delete_database(tables, SQL_OWN, true, &report->error);
     if (code == ERROR_OK) code = open_own(tables, report);
     if (code == ERROR_OK) code = finish_write(tables, report);
     exclude_readers(tables, false);
     return code;
 }
 
-void store_tables_run(struct store_tables *tables, const struct tables_job *job,
-                      struct tables_report *report)
+void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report)
 {
     enum error_code code = ERROR_OK;
-    *report = (struct tables_report){0};
+    *report = (struct sql_report){0};
     if (tables->failed) {
         error_set(&report->error, ERROR_IO, "%s: the disk has failed before",
-                  tables->names[TABLES_OWN]);
+                  tables->names[SQL_OWN]);
         return;
     }
     switch (job->kind) {
-    case TABLES_OPEN:
-    case TABLES_DISCARD:
-    case TABLES_ADOPT:
-    case TABLES_RESTORE: code = reopen(tables, job, report); break;
-    case TABLES_WRITE: code = write_own(tables, job, report); break;
-    case TABLES_READ: code = read_frozen(tables, job, report); break;
-    case TABLES_THAW:
+    case SQL_OPEN:
+    case SQL_DISCARD:
+    case SQL_ADOPT:
+    case SQL_RESTORE: code = reopen(tables, job, report); break;
+    case SQL_WRITE: code = write_own(tables, job, report); break;
+    case SQL_READ: code = read_frozen(tables, job, report); break;
+    case SQL_THAW:
         tables->copy = 0;
         code = after_commit(tables, job, report);
         break;
-    case TABLES_RECEIVE: code = receive(tables, job, &report->error); break;
-    case TABLES_CHECK: code = check_received(tables, job->file, report); break;
-    case TABLES_DELETE: code = delete_database(tables, job->file, true, &report->error); break;
+    case SQL_RECEIVE: code = receive(tables, job, &report->error); break;
+    case SQL_CHECK: code = check_received(tables, job->file, report); break;
+    case SQL_DELETE: code = delete_database(tables, job->file, true, &report->error); break;
     }
-    if (code == ERROR_OK && job->kind <= TABLES_RESTORE)
+    if (code == ERROR_OK && job->kind <= SQL_RESTORE)
         report->unused_bytes = select_number(
             tables,
             "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size");
@@ -679,38 +675,38 @@ void store_tables_run(struct store_tables *tables, const struct tables_job *job,
     if (code == ERROR_IO) tables->failed = true;
 }
 
-struct store_tables *store_tables_new(const struct store_tables_options *options)
+struct store_sql *store_sql_new(const struct store_sql_options *options)
 {
-    struct store_tables *tables = memory_zero(1, sizeof *tables);
+    struct store_sql *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
     tables->vfs = sqlite3_vfs_find(options->vfs);
-    for (int i = 0; i < TABLES_FILES; i++)
+    for (int i = 0; i < SQL_FILES; i++)
         tables->names[i] = store_name_in(options->folder, file_names[i]);
     return tables;
 }
 
-void store_tables_free(struct store_tables *tables)
+void store_sql_free(struct store_sql *tables)
 {
     if (tables == NULL) return;
     close_own(tables, !tables->failed);
-    for (int i = 0; i < TABLES_FILES; i++)
+    for (int i = 0; i < SQL_FILES; i++)
         sqlite3_free_filename((char *)(uintptr_t)tables->names[i]);
     buffer_deinit(&tables->writer.schema);
     memory_free(tables->writer.puts);
     memory_free(tables);
 }
 
-sqlite3 *store_tables_connection(struct store_tables *tables)
+sqlite3 *store_sql_connection(struct store_sql *tables)
 {
     return tables->writer.db;
 }
 
-void store_tables_set_temporary_folder(const char *folder)
+void store_sql_set_temporary_folder(const char *folder)
 {
     sqlite3_temp_directory = sqlite3_mprintf("%s", folder);
 }
 
-bool store_tables_exist(const char *folder, enum tables_file file)
+bool store_sql_exist(const char *folder, enum sql_file file)
 {
     const char *name = store_name_in(folder, file_names[file]);
     bool found = access(name, F_OK) == 0;
@@ -719,10 +715,10 @@ bool store_tables_exist(const char *folder, enum tables_file file)
 }
 
 /* The overlay keeps what SQLite writes when it recovers a WAL. */
-enum error_code store_tables_inspect(const char *folder, struct tables_digest *digest,
-                                     struct error *error)
+enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
+                                  struct error *error)
 {
-    const char *name = store_name_in(folder, TABLES_FILE);
+    const char *name = store_name_in(folder, SQL_FILE);
     sqlite3 *db = NULL;
     bool damaged = false;
     int result = sqlite3_open_v2(name, &db, SQLITE_OPEN_READWRITE, store_overlay()->zName);
@@ -730,8 +726,8 @@ enum error_code store_tables_inspect(const char *folder, struct tables_digest *d
     if (result == SQLITE_OK) result = execute(db, "PRAGMA locking_mode = EXCLUSIVE");
     if (result == SQLITE_OK)
         result = sqlite3_exec(db, "PRAGMA integrity_check(1)", note_damage, &damaged, NULL);
-    if (result == SQLITE_OK) result = damaged ? SQLITE_CORRUPT : store_tables_digest(db, digest);
-    enum error_code code = failure(TABLES_FILE, db, result, error);
+    if (result == SQLITE_OK) result = damaged ? SQLITE_CORRUPT : store_sql_digest(db, digest);
+    enum error_code code = failure(SQL_FILE, db, result, error);
     sqlite3_close(db);
     sqlite3_free_filename((char *)(uintptr_t)name);
     return code;
