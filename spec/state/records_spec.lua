@@ -292,7 +292,7 @@ describe("records", function()
     was_packed "record"
     assert.is_false(was_packed "nested")
     local record = tree:root():get "record"
-    in_transaction(tree, function() record:put("n", "no longer a view") end)
+    in_transaction(tree, function() record:put("n", "no longer a proxy") end)
     record:release()
     local snapshot = tree:snapshot()
     was_packed "record"
@@ -304,7 +304,7 @@ describe("records", function()
     was_packed "record"
     assert.is_true(
       was_packed "record",
-      "a number is overwritten in the view, which no snapshot refers to"
+      "a number is overwritten in the proxy, which no snapshot refers to"
     )
     snapshot:finish()
   end)

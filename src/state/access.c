@@ -6,10 +6,10 @@
 
 struct state_value state_get(const struct state_table *table, struct state_key key)
 {
-    if (table->is_view) return packed_get(table->packed, key);
+    if (table->is_proxy) return packed_get(table->packed, key);
     struct state_item *item;
     struct state_slot slot = table_find(table, key, &item);
-    return slot.type == SLOT_PACKED ? state_of_table(view_open(table, key, item))
+    return slot.type == SLOT_PACKED ? state_of_table(proxy_open(table, key, item))
                                     : slot_value(&slot);
 }
 
@@ -113,7 +113,7 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
     }
     struct packed *packed =
         packed_new(fields, count, object || (count > 0 && fields[0].key.is_string));
-    return packed ? view_new(packed) : NULL;
+    return packed ? proxy_new(packed) : NULL;
 }
 
 static void visit_copy(struct state_key key, struct state_slot *slot, void *context)
@@ -129,9 +129,9 @@ static void visit_copy(struct state_key key, struct state_slot *slot, void *cont
 
 struct state_table *state_copy(const struct state_table *table)
 {
-    if (table->is_view) {
-        struct state_table *record = view_new(packed_copy(table->packed));
-        view_expand(record); /* The pointer to a view would be invalid after state_put. */
+    if (table->is_proxy) {
+        struct state_table *record = proxy_new(packed_copy(table->packed));
+        proxy_expand(record); /* The pointer to a proxy would be invalid after state_put. */
         return record;
     }
     struct state_table *copy = state_build(state_is_object(table));

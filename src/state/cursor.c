@@ -153,10 +153,10 @@ struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
     return found.item ? item_slot(found.item) : *array_slot(cursor->table, found.index);
 }
 
-/* Steps forward in a view; `at` is the offset of the next field. After the view was expanded, step
- * searches for the last key. */
-static bool next_in_view(struct state_cursor *cursor, struct state_key *key,
-                         struct state_value *value)
+/* Steps forward in a proxy; `at` is the offset of the next field. After the proxy was expanded,
+ * step searches for the last key. */
+static bool next_in_proxy(struct state_cursor *cursor, struct state_key *key,
+                          struct state_value *value)
 {
     const struct packed *packed = cursor->table->packed;
     struct packed_reader reader = packed_read(packed);
@@ -179,12 +179,12 @@ INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key 
                                   struct state_value *value)
 {
     const struct state_table *table = cursor->table;
-    if (table->is_view && !cursor->range.reverse) return next_in_view(cursor, key, value);
-    if (table->is_view) view_expand((struct state_table *)table); /* its content stays the same */
+    if (table->is_proxy && !cursor->range.reverse) return next_in_proxy(cursor, key, value);
+    if (table->is_proxy) proxy_expand((struct state_table *)table); /* its content stays the same */
     struct state_slot slot = scan_next(cursor, key);
     if (slot.type == SLOT_PACKED) {
         *value = state_of_table(
-            view_open(table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
+            proxy_open(table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
     } else if (slot.type != STATE_NIL) {
         *value = slot_value(&slot);
     }
@@ -195,7 +195,7 @@ INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key 
 
 uint64_t state_keys_below(const struct state_table *table, struct state_key key, bool including)
 {
-    if (table->is_view) view_expand((struct state_table *)table);
+    if (table->is_proxy) proxy_expand((struct state_table *)table);
     if (key.is_string)
         return table->count - table->string_keys + btree_rank(table->strings, key, including);
     uint64_t slots = key.integer < 1 ? 0 : (uint64_t)key.integer - !including;
@@ -207,7 +207,7 @@ uint64_t state_keys_below(const struct state_table *table, struct state_key key,
 struct state_key state_key_at(const struct state_table *table, uint64_t below)
 {
     assert(below < table->count);
-    if (table->is_view) view_expand((struct state_table *)table);
+    if (table->is_proxy) proxy_expand((struct state_table *)table);
     uint32_t at = (uint32_t)below, integers = table->count - table->string_keys;
     if (at >= integers) return item_key(btree_select(table->strings, at - integers));
     uint32_t before = btree_rank(table->integers, state_key_integer(1), false),

@@ -26,7 +26,7 @@ void encode_key(struct state_key key, struct buffer *out)
 
 bool state_encode_within(const struct state_table *table, struct buffer *out, size_t bytes_max)
 {
-    if (table->is_view) {
+    if (table->is_proxy) {
         buffer_append(out, table->packed->bytes, table->packed->size);
         return table->count == 0 || out->size <= bytes_max; /* an empty table always fits */
     }

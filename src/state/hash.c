@@ -142,8 +142,8 @@ uint64_t slot_digest(const struct state_slot *slot, unsigned depth)
 {
     if (slot->type == SLOT_PACKED) return packed_digest(slot->packed, depth + 1);
     if (slot->type == STATE_TABLE)
-        return slot->table->is_view ? packed_digest(slot->table->packed, depth + 1)
-                                    : slot->table->digest;
+        return slot->table->is_proxy ? packed_digest(slot->table->packed, depth + 1)
+                                     : slot->table->digest;
     const struct state_value value = slot_value(slot);
     return plain_digest(&value);
 }
@@ -229,7 +229,7 @@ static void subtree_attach(struct state *state, struct state_table *table, unsig
     table->pack_queue = state->pack_queue;
     table->sums[0] = table->sums[1] = 0;
     table->size = state_size(table);
-    if (!table->is_view) table_each(table, visit_attach, table);
+    if (!table->is_proxy) table_each(table, visit_attach, table);
     table->digest = digest_of_sums(table);
     state->gap_growth += gap_size(table);
 }

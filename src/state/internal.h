@@ -7,7 +7,7 @@
  * deleting an element moves no others: see array.c.
  *
  * A small table without tables in it is usually stored as bytes, inside the item of its key: see
- * views.c.
+ * proxies.c.
  */
 #ifndef MOONCLAVE_STATE_INTERNAL_H
 #define MOONCLAVE_STATE_INTERNAL_H
@@ -241,7 +241,7 @@ void btree_free(struct state_node *root, void (*each)(struct state_item *item));
 void btree_replace(struct state_node *root, struct state_item *item);
 
 /* Advances a cursor, and returns the slot of its next key, or NIL at the end. The table still owns
- * the value. The table must not be a view. */
+ * the value. The table must not be a proxy. */
 struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key);
 
 struct btree_position {
@@ -287,10 +287,11 @@ enum table_status {
 
 struct state_table {
     /* The next three fields belong to the hash (hash.c), and are valid while the table is attached
-     * and not a view. */
+     * and not a proxy. */
     uint64_t sums[2]; /* of the terms of its integer keys, and of its string keys */
     uint64_t digest;  /* the digest that its parent's sum includes */
-    /* The factor of its key, if that key is a string. Views have this field too. For a root, it is
+    /* The factor of its key, if that key is a string. Proxies have this field too. For a root, it
+     * is
      * the path hash. */
     uint64_t factor;
     struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
@@ -301,7 +302,8 @@ struct state_table {
     struct state_node *strings;
     struct hash_index *index; /* the strings by hash; null while one leaf holds them all */
     struct overlay *overlay;  /* values that a snapshot still needs (snapshot.c); null: none */
-    /* The content of a view. After view_expand it is kept only because strings may be borrowed from
+    /* The content of a proxy. After proxy_expand it is kept only because strings may be borrowed
+     * from
      * it. */
     struct packed *packed;
     struct pack_queue *pack_queue;   /* of its tree; null while it is being built */
@@ -333,9 +335,9 @@ struct state_table {
     uint8_t depth;  /* in the tree, or before it was taken out */
     bool object;    /* its kind, whatever keys it has; see state_is_object */
     bool undecided; /* see state.h; such a table is never packed */
-    /* A view (views.c) has its counts of keys, but no array, trees or string_bytes. Its sums
+    /* A proxy (proxies.c) has its counts of keys, but no array, trees or string_bytes. Its sums
      * include only the changes since it was opened. */
-    bool is_view;
+    bool is_proxy;
     bool waiting; /* it is queued until a snapshot has ended */
 };
 
@@ -387,7 +389,7 @@ void table_free(struct state_table *table);
 uint64_t table_bytes(const struct state_table *table);
 
 /*
- * The remaining functions of table.c must not be called for a view.
+ * The remaining functions of table.c must not be called for a proxy.
  *
  * table_find returns the value of a key, which the table still owns, or NIL. It sets *item to the
  * item of the key, or to null if the key is in the array.
@@ -446,7 +448,7 @@ void array_rotate(struct state_table *table, struct state_rotation rotation);
  * must be 1..n. */
 void array_turn(struct state_table *table, int by);
 
-/* ---- records as tables (views.c) ---- */
+/* ---- records as tables (proxies.c) ---- */
 /* The tables that state_pack will try to pack. The queue is separate from its state, because a
  * restore moves all tables to another state. */
 struct pack_queue {
@@ -455,18 +457,19 @@ struct pack_queue {
     size_t fresh_count;
 };
 
-/* Makes a view of a packed record, and takes ownership of the record. */
-struct state_table *view_new(struct packed *packed);
-/* Replaces the packed record that table_find has found by a view. */
-struct state_table *view_open(const struct state_table *parent, struct state_key key,
-                              struct state_item *item);
-void view_expand(struct state_table *view);
-struct state_slot view_close(struct state_table *view); /* frees the view, and returns its record */
+/* Makes a proxy of a packed record, and takes ownership of the record. */
+struct state_table *proxy_new(struct packed *packed);
+/* Replaces the packed record that table_find has found by a proxy. */
+struct state_table *proxy_open(const struct state_table *parent, struct state_key key,
+                               struct state_item *item);
+void proxy_expand(struct state_table *proxy);
+/* frees the proxy, and returns its record */
+struct state_slot proxy_close(struct state_table *proxy);
 /* Packs the content of an ordinary table. Returns null if the table is not a record. */
-struct packed *view_pack(const struct state_table *table);
+struct packed *proxy_pack(const struct state_table *table);
 /* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key,
  * or null. */
-struct state_item *view_replace(struct state_table *table, struct packed *packed);
+struct state_item *proxy_replace(struct state_table *table, struct packed *packed);
 /* These are called when a table has joined the tree under a parent, or leaves it. */
 void pack_queue_add(struct state_table *table);
 void pack_queue_remove(struct state_table *table);
@@ -547,8 +550,8 @@ struct undo_record {
     bool given : 1;    /* the table in `old` is back in the tree, or owned by another undo record */
     bool returned : 1; /* PUT: of a table that an earlier undo record owned */
     bool unfit : 1;    /* PUT: the key's item does not fit the new value */
-    /* The table was a view before this change, so its `packed` has the old content. */
-    bool of_view : 1;
+    /* The table was a proxy before this change, so its `packed` has the old content. */
+    bool of_proxy : 1;
     bool in_place : 1; /* PUT: the change has overwritten a value in that `packed` */
     /* For a PUT of a new integer key: the number of consecutive keys that were added right after
      * it, for which this undo record also stands. */

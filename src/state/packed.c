@@ -1,7 +1,7 @@
 /*
  * Packed records. A record is a small table without tables in it, whose keys are all strings, or
  * 1..n. Its packed form is its canonical msgpack, so a snapshot or a reply only copies the bytes.
- * views.c makes tables of them.
+ * proxies.c makes tables of them.
  */
 #include "state/internal.h"
 

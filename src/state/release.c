@@ -18,7 +18,7 @@ static bool has_plain_history(const struct state *state, const struct state_tabl
     for (const struct undo_record *record = &state->undo_log[table->last_undo - 1];;
          record = &state->undo_log[record->earlier - 1]) {
         if (record->old.type == STATE_TABLE || record->old.type == SLOT_PACKED) return false;
-        if (record->earlier == 0) return record->of_view;
+        if (record->earlier == 0) return record->of_proxy;
     }
 }
 
@@ -52,7 +52,7 @@ static void release_changed(struct state *state, struct state_table *table)
     if (state->savepoints > 0) return; /* A savepoint needs each change as its own undo record. */
     if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table))
         return;
-    struct packed *packed = table->is_view ? packed_copy(table->packed) : view_pack(table);
+    struct packed *packed = table->is_proxy ? packed_copy(table->packed) : proxy_pack(table);
     if (!packed) return;
     struct state_table *parent = (struct state_table *)table->parent;
     drop_history(state, table);
@@ -65,7 +65,7 @@ static void release_changed(struct state *state, struct state_table *table)
                                    .old = {.type = SLOT_PACKED, .packed = table->packed}};
     parent->last_undo = UNDO_PINNED;
     table->packed = NULL;
-    struct state_item *item = view_replace(table, packed);
+    struct state_item *item = proxy_replace(table, packed);
     record->unfit = item && !item_fits(item);
 }
 
@@ -80,6 +80,6 @@ void state_table_release(struct state_table *table)
         release_changed(state, table);
         return;
     }
-    struct packed *packed = table->is_view ? table->packed : view_pack(table);
-    if (packed) view_replace(table, packed);
+    struct packed *packed = table->is_proxy ? table->packed : proxy_pack(table);
+    if (packed) proxy_replace(table, packed);
 }

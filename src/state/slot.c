@@ -18,10 +18,10 @@ struct state_slot slot_of(struct state_value value)
         slot.text = pool_alloc(sizeof *slot.text + value.string.size);
         slot.text->size = (uint32_t)value.string.size;
         if (value.string.size) memcpy(slot.text->bytes, value.string.data, value.string.size);
-    } else if (value.type == STATE_TABLE && value.table->is_view &&
+    } else if (value.type == STATE_TABLE && value.table->is_proxy &&
                value.table->status < TABLE_ATTACHED) {
-        /* A view from state_build_record is stored in its packed form. */
-        if (value.table->references == 0) return view_close(value.table);
+        /* A proxy from state_build_record is stored in its packed form. */
+        if (value.table->references == 0) return proxy_close(value.table);
     }
     return slot;
 }
@@ -55,10 +55,10 @@ void text_free(struct state_text *text)
 
 /* ---- items ---- */
 
-/* A view gets the space of its record, which will soon replace it. */
+/* A proxy gets the space of its record, which will soon replace it. */
 static size_t value_size_for(struct state_slot slot, bool is_string)
 {
-    if (slot.type == STATE_TABLE && slot.table->is_view)
+    if (slot.type == STATE_TABLE && slot.table->is_proxy)
         slot = (struct state_slot){SLOT_PACKED, .packed = slot.table->packed};
     size_t size = slot.type == SLOT_PACKED && is_string ? packed_size(slot.packed) : 0;
     return size > sizeof slot.integer && size <= INSIDE_MAX ? size : sizeof slot.integer;

@@ -9,7 +9,7 @@
  *
  * Tables are never copied. A table that is not yet written is kept when a transaction frees it
  * (snapshot_keeps), and an overlay refers to it. `passed` marks tables that it does not need: they
- * joined the tree later, or are written. A packed record is a value like a string. So is a view,
+ * joined the tree later, or are written. A packed record is a value like a string. So is a proxy,
  * which is saved as a whole before it changes.
  *
  * When a list turns (array_turn), only the element that goes to the other end is saved. The other
@@ -182,7 +182,7 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
                        struct buffer *out)
 {
     assert(snapshot->depth < VALUE_DEPTH_MAX && table->passed != snapshot->number);
-    assert(!table->is_view);
+    assert(!table->is_proxy);
     struct open_table *open = &snapshot->stack[snapshot->depth++];
     const struct overlay *overlay = table->overlay;
     *open = (struct open_table){.table = table, .factor = factor};
@@ -251,11 +251,12 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
     return true;
 }
 
-/* Replaces a view by its packed record. The caller writes or copies that, so the table itself is no
+/* Replaces a proxy by its packed record. The caller writes or copies that, so the table itself is
+ * no
  * longer needed. */
-static void pass_view(const struct state_snapshot *snapshot, struct state_slot *slot)
+static void pass_proxy(const struct state_snapshot *snapshot, struct state_slot *slot)
 {
-    if (slot->type != STATE_TABLE || !slot->table->is_view) return;
+    if (slot->type != STATE_TABLE || !slot->table->is_proxy) return;
     slot->table->passed = snapshot->number;
     *slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot->table->packed};
 }
@@ -263,7 +264,7 @@ static void pass_view(const struct state_snapshot *snapshot, struct state_slot *
 static void write_value(struct state_snapshot *snapshot, uint64_t *sum, struct state_key key,
                         struct state_slot *slot, struct state_item *item, struct buffer *out)
 {
-    pass_view(snapshot, slot);
+    pass_proxy(snapshot, slot);
     const uint64_t factor = key_factor(key, snapshot->depth);
     if (slot->type != STATE_TABLE) *sum = sum_add(*sum, factor, slot_digest(slot, snapshot->depth));
     if (slot->type == SLOT_PACKED) {
@@ -416,7 +417,7 @@ bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_ta
 
 bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table)
 {
-    return !table->is_view && table->passed != snapshot->number;
+    return !table->is_proxy && table->passed != snapshot->number;
 }
 
 void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
@@ -426,7 +427,7 @@ void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
     struct overlay *overlay = table->overlay ? table->overlay : make_overlay(snapshot, table);
     struct state_item *item;
     struct state_slot there = table_find(table, key, &item);
-    pass_view(snapshot, &there);
+    pass_proxy(snapshot, &there);
     to_original(overlay, &key);
     btree_insert(tree_of(overlay, key), item_new(key, slot_copy(&there)));
     snapshot->saved++;

@@ -5,7 +5,8 @@
  * record owns the value that its change replaced until the transaction ends.
  *
  * An undo record borrows a string key from the item of that key, or from the packed bytes of a
- * view. The item of a deleted key moves to the undo log, so the bytes stay valid. An integer key is
+ * proxy. The item of a deleted key moves to the undo log, so the bytes stay valid. An integer key
+ * is
  * stored as a number, because integer items move between the B+tree and the array.
  *
  * When a change removes a table from the tree, its undo record owns that table. Until the
@@ -273,47 +274,47 @@ static void change(struct state *state, struct state_table *table, struct state_
     own(state, &old);
 }
 
-/* Call this before a view changes. A snapshot saves the whole record, so that it needs no pointer
+/* Call this before a proxy changes. A snapshot saves the whole record, so that it needs no pointer
  * to the table. */
-static void save_view(struct state *state, const struct state_table *view)
+static void save_proxy(struct state *state, const struct state_table *proxy)
 {
-    if (view->status == TABLE_ATTACHED && state->snapshot)
-        snapshot_before(state->snapshot, (struct state_table *)view->parent, table_key(view));
+    if (proxy->status == TABLE_ATTACHED && state->snapshot)
+        snapshot_before(state->snapshot, (struct state_table *)proxy->parent, table_key(proxy));
 }
 
-/* Expands a view before a change, and returns whether the table was one. */
+/* Expands a proxy before a change, and returns whether the table was one. */
 static bool prepare_change(struct state *state, struct state_table *table)
 {
-    if (!table->is_view) return false;
-    save_view(state, table);
-    view_expand(table);
+    if (!table->is_proxy) return false;
+    save_proxy(state, table);
+    proxy_expand(table);
     return true;
 }
 
-/* Works like packed_overwrite on a view in the tree, and updates the hash. */
-static bool overwrite(struct state *state, struct state_table *view, struct state_field field,
+/* Works like packed_overwrite on a proxy in the tree, and updates the hash. */
+static bool overwrite(struct state *state, struct state_table *proxy, struct state_field field,
                       struct state_field *old)
 {
-    if (!packed_overwrite(view->packed, &field, old)) return false;
+    if (!packed_overwrite(proxy->packed, &field, old)) return false;
     const struct state_slot gone = slot_of(old->value), come = slot_of(field.value);
-    view->digest = digest_of_sums(view); /* rehash needs only the difference */
-    term_subtract(view, field.key, &gone);
-    term_add(view, field.key, &come);
-    rehash(state, view);
+    proxy->digest = digest_of_sums(proxy); /* rehash needs only the difference */
+    term_subtract(proxy, field.key, &gone);
+    term_add(proxy, field.key, &come);
+    rehash(state, proxy);
     return true;
 }
 
-/* Changes a view without expanding it. Returns false if the value does not fit. */
-static bool change_in_place(struct state_table *view, struct state_field field)
+/* Changes a proxy without expanding it. Returns false if the value does not fit. */
+static bool change_in_place(struct state_table *proxy, struct state_field field)
 {
-    struct state *state = view->pack_queue->state;
+    struct state *state = proxy->pack_queue->state;
     struct state_field old;
     assert(state->open);
-    save_view(state, view);
-    if (!overwrite(state, view, field, &old)) return false;
+    save_proxy(state, proxy);
+    if (!overwrite(state, proxy, field, &old)) return false;
     state->written += ITEM_BYTES + (field.key.is_string ? field.key.string.size : 0);
-    struct undo_record *record = undo_add(state, UNDO_PUT, view);
-    record->of_view = record->in_place = true;
+    struct undo_record *record = undo_add(state, UNDO_PUT, proxy);
+    record->of_proxy = record->in_place = true;
     record->key = old.key;
     record->old = slot_of(old.value);
     return true;
@@ -329,9 +330,9 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         assert((value.table->status == TABLE_LOOSE && value.table != table) || returns);
         if (!returns) fix_kind(value.table);
     }
-    const bool is_attached_view = table->is_view && table->status == TABLE_ATTACHED;
-    if (is_attached_view && change_in_place(table, (struct state_field){key, value})) return true;
-    const bool was_view = prepare_change(state, table);
+    const bool is_attached_proxy = table->is_proxy && table->status == TABLE_ATTACHED;
+    if (is_attached_proxy && change_in_place(table, (struct state_field){key, value})) return true;
+    const bool was_proxy = prepare_change(state, table);
     if (table->status < TABLE_ATTACHED) {
         assert(!table->undecided);
         change_loose(table, key, value);
@@ -342,8 +343,8 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         return false;
     if (table->undecided && value.type != STATE_NIL) decide(state, table, true);
     change(state, table, key, value);
-    if (was_view && table->last_undo > 0 && table->last_undo != UNDO_PINNED)
-        state->undo_log[table->last_undo - 1].of_view = true;
+    if (was_proxy && table->last_undo > 0 && table->last_undo != UNDO_PINNED)
+        state->undo_log[table->last_undo - 1].of_proxy = true;
     return true;
 }
 
@@ -381,7 +382,7 @@ bool state_put_root(struct state *state, struct state_table *built)
 {
     assert(state->open && built->status == TABLE_LOOSE);
     if (state_height(built) > VALUE_DEPTH_MAX) return false;
-    if (built->is_view) view_expand(built);
+    if (built->is_proxy) proxy_expand(built);
     fix_kind(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
     exchange_root(state, undo_add(state, UNDO_ROOT, NULL), built);
@@ -471,9 +472,9 @@ static struct undo_record *add_reordering(struct state *state, enum undo_kind ki
                                           struct state_table *table)
 {
     assert(state->open && table->status <= TABLE_DELETED);
-    const bool was_view = prepare_change(state, table);
+    const bool was_proxy = prepare_change(state, table);
     struct undo_record *record = undo_add(state, kind, table);
-    record->of_view = was_view;
+    record->of_proxy = was_proxy;
     state->reordered = state->undo_count;
     return record;
 }
@@ -526,7 +527,7 @@ static void undo_put(struct state *state, const struct undo_record *record, stru
 {
     struct state_slot put;
     struct state_item *item;
-    if (record->table->is_view) {
+    if (record->table->is_proxy) {
         const bool fits =
             overwrite(state, record->table, (struct state_field){key, slot_value(&record->old)},
                       &(struct state_field){0});
@@ -605,7 +606,7 @@ static void reverse(struct state *state, struct undo_record record)
     if (record.kind == UNDO_DECIDE) change_kind(state, record.table, record.old_kind);
     if (record.kind != UNDO_PUT && record.kind != UNDO_REMOVE) return;
     const struct state_value old = record.old.type == SLOT_PACKED
-                                       ? state_of_table(view_new(packed_copy(record.old.packed)))
+                                       ? state_of_table(proxy_new(packed_copy(record.old.packed)))
                                        : slot_value(&record.old);
     if (record.in_place)
         state_put(state, record.table, record.key, old);

@@ -19,7 +19,7 @@ static void count_key(struct state_table *table, const struct state_item *item)
 
 uint64_t state_weight(const struct state_table *table)
 {
-    if (table->is_view) return table->packed->weight;
+    if (table->is_proxy) return table->packed->weight;
     return keys_weight(table->length, table->count - table->length, table->string_keys) +
            table->string_bytes;
 }
@@ -36,7 +36,7 @@ static uint64_t size_with_run(const struct state_table *table, uint64_t length)
 
 uint64_t state_size(const struct state_table *table)
 {
-    return table->is_view ? packed_state_size(table->packed) : size_with_run(table, table->length);
+    return table->is_proxy ? packed_state_size(table->packed) : size_with_run(table, table->length);
 }
 
 int64_t gap_size(const struct state_table *table)
@@ -63,7 +63,7 @@ unsigned state_height(const struct state_table *table)
 
 void table_each(const struct state_table *table, table_visit *visit, void *context)
 {
-    assert(!table->is_view);
+    assert(!table->is_proxy);
     for (int64_t key = 1; key <= table->span; key++) {
         if (array_slot(table, key)->type != STATE_NIL)
             visit(state_key_integer(key), array_slot(table, key), context);
@@ -147,7 +147,7 @@ void table_free(struct state_table *table)
 {
     pack_queue_remove(table);
     packed_free(table->packed);
-    if (!table->is_view) free_keys(table);
+    if (!table->is_proxy) free_keys(table);
     if (table->references > 0) {
         *table = (struct state_table){
             .references = table->references, .tag = table->tag, .status = TABLE_GONE};
@@ -159,7 +159,7 @@ void table_free(struct state_table *table)
 struct state_slot table_find(const struct state_table *table, struct state_key key,
                              struct state_item **item)
 {
-    assert(!table->is_view);
+    assert(!table->is_proxy);
     *item = NULL;
     if (array_spans(table, key)) return *array_slot(table, key.integer);
     if (table->index && key.is_string) {
@@ -223,7 +223,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
                                 struct state_slot *old)
 {
     struct state_item *item = NULL;
-    assert(!table->is_view);
+    assert(!table->is_proxy);
     assert(table->count > 0);
     table->count--;
     table->revision++;
@@ -281,7 +281,7 @@ static void visit_bytes(struct state_key key, struct state_slot *slot, void *con
 
 uint64_t table_bytes(const struct state_table *table)
 {
-    if (table->is_view) return table->packed->written;
+    if (table->is_proxy) return table->packed->written;
     uint64_t bytes = 0;
     table_each(table, visit_bytes, &bytes);
     return bytes;

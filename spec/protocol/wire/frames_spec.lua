@@ -353,7 +353,7 @@ local golden = {
   },
   {
     "overview_reply",
-    { type = "overview_reply", view = "\x81\xa7samples\x90" },
+    { type = "overview_reply", overview = "\x81\xa7samples\x90" },
     [[0d000000 48 00 0000 637da0a117b5b276
       91c40a81a773616d706c657390]],
   },

@@ -4,7 +4,7 @@
  *
  *   status.c    the status tree, and the health report and metrics that are derived from it
  *   stats.c     the calls of each command, query and route, and the sizes of the state's tables
- *   overview.c  the data of the dashboard: the last five minutes, and the leader's view
+ *   overview.c  the data of the dashboard: the last five minutes, and the leader's overview
  */
 #ifndef MOONCLAVE_NODE_MONITOR_MONITOR_H
 #define MOONCLAVE_NODE_MONITOR_MONITOR_H
@@ -25,6 +25,6 @@ void overview_begin(void *node, uint64_t request_id); /* the answer follows late
 /* Frames from another node. Only a leader answers a request, and only the leader's reply is
  * used. */
 void overview_receive_request(struct node *node, const struct raft_id *from);
-void overview_receive_reply(struct node *node, const struct raft_id *from, struct slice view);
+void overview_receive_reply(struct node *node, const struct raft_id *from, struct slice overview);
 
 #endif

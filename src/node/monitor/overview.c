@@ -57,14 +57,14 @@ static void take_sample(uv_timer_t *timer)
     overview->latency = host_timings(node->host)->commit;
 }
 
-static void write_view(struct node *node, struct buffer *out)
+static void write_overview(struct node *node, struct buffer *out)
 {
     const struct overview *overview = node->overview;
     uint64_t count = overview->taken < SAMPLES ? overview->taken : SAMPLES;
-    struct mp_map view = mp_map_begin(out);
-    health_write(node, mp_put(&view, "health"));
-    host_members(node->host, mp_put(&view, "members"));
-    mp_write_array(mp_put(&view, "samples"), (uint32_t)count);
+    struct mp_map whole = mp_map_begin(out);
+    health_write(node, mp_put(&whole, "health"));
+    host_members(node->host, mp_put(&whole, "members"));
+    mp_write_array(mp_put(&whole, "samples"), (uint32_t)count);
     for (uint64_t i = overview->taken - count; i < overview->taken; i++) {
         const struct sample *sample = &overview->samples[i % SAMPLES];
         struct mp_map map = mp_map_begin(out);
@@ -87,10 +87,10 @@ static void answer_all(struct node *node, struct slice leader)
     uv_timer_stop(&node->overview->timeout);
     struct mp_map map = mp_map_begin(&out);
     if (node_raft_status(node).role == RAFT_LEADER)
-        write_view(node, mp_put(&map, "leader"));
+        write_overview(node, mp_put(&map, "leader"));
     else
         mp_write_raw(mp_put(&map, "leader"), leader);
-    write_view(node, mp_put(&map, "node"));
+    write_overview(node, mp_put(&map, "node"));
     for (uint64_t at = 0, number; at < waiting.size; at += sizeof number) {
         memcpy(&number, waiting.data + at, sizeof number);
         pending_reply(node->server, number, &(struct reply){ERROR_OK, buffer_slice(&out)});
@@ -121,17 +121,17 @@ void overview_begin(void *context, uint64_t request_id)
 void overview_receive_request(struct node *node, const struct raft_id *from)
 {
     if (node_raft_status(node).role != RAFT_LEADER) return;
-    struct buffer view = {0};
-    write_view(node, &view);
-    const struct wire_frame frame = {WIRE_OVERVIEW_REPLY, .overview_reply = {buffer_slice(&view)}};
+    struct buffer bytes = {0};
+    write_overview(node, &bytes);
+    const struct wire_frame frame = {WIRE_OVERVIEW_REPLY, .overview_reply = {buffer_slice(&bytes)}};
     (void)peers_send_frame(node, from, &frame);
-    buffer_deinit(&view);
+    buffer_deinit(&bytes);
 }
 
-void overview_receive_reply(struct node *node, const struct raft_id *from, struct slice view)
+void overview_receive_reply(struct node *node, const struct raft_id *from, struct slice overview)
 {
     const struct raft_status status = node_raft_status(node);
-    if (raft_id_equal(from, &status.leader)) answer_all(node, view);
+    if (raft_id_equal(from, &status.leader)) answer_all(node, overview);
 }
 
 /* ---- opening and closing ---- */

@@ -177,7 +177,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         overview_receive_request(incoming->node, &incoming->id);
         return true;
     case WIRE_OVERVIEW_REPLY:
-        overview_receive_reply(incoming->node, &incoming->id, frame->overview_reply.view);
+        overview_receive_reply(incoming->node, &incoming->id, frame->overview_reply.overview);
         return true;
     case WIRE_SUBSCRIPTIONS:
     case WIRE_SUBSCRIPTIONS_ACK:

@@ -105,7 +105,7 @@ static const struct field own_fields[][18] = {
     [WIRE_OVERVIEW_REQUEST - WIRE_HELLO] = {{0}},
     [WIRE_CLOCK_REQUEST - WIRE_HELLO] = {{0}},
     [WIRE_OVERVIEW_REPLY - WIRE_HELLO] = {
-        {.name = "view", PLAIN(overview_reply.view)},
+        {.name = "overview", PLAIN(overview_reply.overview)},
     },
     [WIRE_SEEN - WIRE_HELLO] = {
         {.name = "address", PLAIN(seen.address)},
@@ -218,7 +218,7 @@ static bool check_fields(struct wire_frame *frame)
         normalize_code(&reply->code);
         return reply->body.size == 0 || is_value(reply->body);
     case WIRE_STATE_NOTE: return is_value(frame->state_note.note);
-    case WIRE_OVERVIEW_REPLY: return is_value(frame->overview_reply.view);
+    case WIRE_OVERVIEW_REPLY: return is_value(frame->overview_reply.overview);
     default: return true;
     }
 }

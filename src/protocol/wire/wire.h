@@ -111,7 +111,7 @@ struct wire_frame {
         /* The leader's answer to an OVERVIEW_REQUEST, which has no fields
          * (node/monitor/overview.c). */
         struct {
-            struct slice view; /* one msgpack value, checked to be one */
+            struct slice overview; /* one msgpack value, checked to be one */
         } overview_reply;
         /* A third node that is connected to the sender (node/peer/peers.h). */
         struct {

@@ -178,7 +178,7 @@ static int base_rawequal(lua_State *L)
     return 1;
 }
 
-/* For a read-only view, rawget reads the table behind it. */
+/* For a read-only facade, rawget reads the table behind it. */
 static int base_rawget(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);

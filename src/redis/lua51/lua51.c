@@ -111,7 +111,7 @@ void lua51_import(lua_State *L, int depth, bool read_only)
     if (type == LUA_TUSERDATA || type == LUA_TTABLE) {
         fsm_make_plain(L, at);
         import_table(L, lua_gettop(L), depth, read_only);
-        if (read_only) lua51_view(L);
+        if (read_only) lua51_make_facade(L);
     }
     lua_copy(L, -1, at);
     lua_settop(L, at);
@@ -210,7 +210,7 @@ static int module_globals(lua_State *L)
     lua_pushcfunction(L, refuse_missing);
     lua_setfield(L, -2, "__index");
     lua_setmetatable(L, 2);
-    lua51_view(L);
+    lua51_make_facade(L);
     return 1;
 }
 
@@ -354,11 +354,11 @@ static void open_libraries(lua_State *L)
     for (size_t i = 0; i < sizeof libraries / sizeof *libraries; i++) {
         lua_newtable(L);
         libraries[i].add(L);
-        lua51_view(L);
+        lua51_make_facade(L);
         lua_setfield(L, -2, libraries[i].name);
     }
     lua_pushboolean(L, false);
-    lua51_view(L);
+    lua51_make_facade(L);
     lua_pushvalue(L, -1);
     lua51_set(L, SLOT_ENVIRONMENT);
     lua_setfield(L, -2, "_G");

@@ -2,7 +2,8 @@
  * moonclave.lua51: runs a client's text as Lua 5.1, with the libraries of Redis' scripts, in the VM
  * of the app. README.md lists the files, and says what they know of Lua's insides.
  *
- * A script holds only floats, strings, booleans, null, functions, read-only views, and tables that
+ * A script holds only floats, strings, booleans, null, functions, read-only facades, and tables
+ * that
  * were made during its call. So its code needs no write guards. While it runs, `lua51` is set in
  * the budget, and strings and numbers have other metatables.
  */
@@ -22,7 +23,7 @@
  * call. */
 enum lua51_slot {
     SLOT_RUN,              /* the first argument of the running lua51.call; false: none runs */
-    SLOT_ENVIRONMENT,      /* a view, which shows the globals of the running call */
+    SLOT_ENVIRONMENT,      /* a facade, which shows the globals of the running call */
     SLOT_LIBRARIES,        /* what lua51.globals adds */
     SLOT_SHARED_METATABLE, /* the metatable of a script's table that has nothing to remember */
     SLOT_CACHE,
@@ -77,13 +78,14 @@ bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can ch
 void lua51_new_table(lua_State *L, int elements, int fields);
 /* Pushes the table's own private metatable, made if necessary. */
 void lua51_push_own(lua_State *L, int at);
-void lua51_put(lua_State *L, int at); /* Does lua_rawset on a script's table. Raises for a view. */
-void lua51_will_change(lua_State *L, int at); /* Call it before lua_rawseti. Raises for a view. */
+/* Does lua_rawset on a script's table. Raises for a facade. */
+void lua51_put(lua_State *L, int at);
+void lua51_will_change(lua_State *L, int at); /* Call it before lua_rawseti. Raises for a facade. */
 /* Pushes a list of the table's keys in the order of `pairs`, and returns their number. Some may
  * have been deleted. */
 lua_Integer lua51_push_keys(lua_State *L, int at);
-void lua51_view(lua_State *L); /* Replaces the table on top by a read-only view of it. */
-/* Pushes the table behind a view. Returns false for any other value. */
+void lua51_make_facade(lua_State *L); /* Replaces the table on top by a read-only facade of it. */
+/* Pushes the table behind a facade. Returns false for any other value. */
 bool lua51_push_shown(lua_State *L, int at);
 int lua51_next(lua_State *L);
 int lua51_getmetatable(lua_State *L);

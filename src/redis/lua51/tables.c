@@ -22,7 +22,7 @@ enum {
     /* for next: each key's successor; the private metatable stands for the beginning and the end */
     SUCCESSORS = -2,
     CURRENT = -3, /* true: no key was added since */
-    VIEW = -4,    /* true: the table is empty, and shows __index */
+    FACADE = -4,  /* true: the table is empty, and shows __index */
     /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
     ZERO = -5,
 };
@@ -95,19 +95,19 @@ void lua51_new_table(lua_State *L, int elements, int fields)
     lua_setmetatable(L, -2);
 }
 
-/* ---- views ---- */
+/* ---- facades ---- */
 
 static int refuse_change(lua_State *L)
 {
     return luaL_error(L, "Attempt to modify a readonly table");
 }
 
-void lua51_view(lua_State *L)
+void lua51_make_facade(lua_State *L)
 {
     lua_newtable(L);
     push_private(L, refuse_change);
     lua_pushboolean(L, true);
-    lua_rawseti(L, -2, VIEW);
+    lua_rawseti(L, -2, FACADE);
     lua_rotate(L, -3, -1);
     lua_setfield(L, -2, "__index");
     lua_setmetatable(L, -2);
@@ -115,12 +115,12 @@ void lua51_view(lua_State *L)
 
 bool lua51_push_shown(lua_State *L, int at)
 {
-    return has_field(L, at, VIEW) && luaL_getmetafield(L, at, "__index") == LUA_TTABLE;
+    return has_field(L, at, FACADE) && luaL_getmetafield(L, at, "__index") == LUA_TTABLE;
 }
 
-/* Replaces a view by a table with the same contents. The globals are two tables, one behind the
+/* Replaces a facade by a table with the same contents. The globals are two tables, one behind the
  * other. */
-static void copy_view(lua_State *L, int at)
+static void copy_facade(lua_State *L, int at)
 {
     int copy = lua_gettop(L) + 1;
     lua51_new_table(L, 0, 0);
@@ -148,7 +148,7 @@ static bool is_sortable(lua_State *L, int at)
 void lua51_will_change(lua_State *L, int at)
 {
     if (!lua_getmetatable(L, at)) return;
-    if (lua_rawgeti(L, -1, VIEW) != LUA_TNIL) {
+    if (lua_rawgeti(L, -1, FACADE) != LUA_TNIL) {
         lua_pushliteral(L, "Attempt to modify a readonly table");
         lua_error(L);
     }
@@ -363,7 +363,7 @@ static void finish_sorted(lua_State *L, int at, lua_Integer count)
 lua_Integer lua51_push_keys(lua_State *L, int at)
 {
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    if (has_field(L, at, VIEW)) copy_view(L, at);
+    if (has_field(L, at, FACADE)) copy_facade(L, at);
     int top = lua_gettop(L);
     lua_Integer listed =
         has_field(L, at, OWN) && lua_getmetatable(L, at) ? (lua_Integer)lua_rawlen(L, -1) : 0;
@@ -410,7 +410,7 @@ int lua51_next(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 2);
-    if (has_field(L, 1, VIEW)) copy_view(L, 1);
+    if (has_field(L, 1, FACADE)) copy_facade(L, 1);
     lua51_push_own(L, 1);
     bool outdated = lua_isnil(L, 2) && !has_field(L, 1, CURRENT);
     if (lua_isnil(L, 2)) lua_copy(L, 3, 2);

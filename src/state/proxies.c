@@ -2,9 +2,9 @@
  * A record has three forms, which callers cannot tell apart:
  *
  *   packed    bytes in a slot (packed.c). Nobody has a pointer to the record.
- *   a view    a table that holds those bytes. It replaces them in the slot when a caller asks for
+ *   a proxy    a table that holds those bytes. It replaces them in the slot when a caller asks for
  *             the value.
- *   expanded  an ordinary table. A view is expanded before any change that packed_overwrite cannot
+ *   expanded  an ordinary table. A proxy is expanded before any change that packed_overwrite cannot
  *             make.
  *
  * Each table of the tree that may be a record is in the pack queue. state_pack empties it.
@@ -45,61 +45,61 @@ void pack_queue_remove(struct state_table *table)
 
 /* ---- from bytes to a table ---- */
 
-struct state_table *view_new(struct packed *packed)
+struct state_table *proxy_new(struct packed *packed)
 {
     struct packed_reader reader = packed_read(packed);
-    struct state_table *view = state_build(reader.object);
-    view->packed = packed;
-    view->is_view = true;
-    view->count = reader.count;
-    *(reader.object ? &view->string_keys : &view->length) = reader.count;
-    return view;
+    struct state_table *proxy = state_build(reader.object);
+    proxy->packed = packed;
+    proxy->is_proxy = true;
+    proxy->count = reader.count;
+    *(reader.object ? &proxy->string_keys : &proxy->length) = reader.count;
+    return proxy;
 }
 
-struct state_table *view_open(const struct state_table *of, struct state_key key,
-                              struct state_item *item)
+struct state_table *proxy_open(const struct state_table *of, struct state_key key,
+                               struct state_item *item)
 {
     struct state_table *parent = (struct state_table *)of; /* its content stays the same */
-    struct state_table *view =
-        view_new((item ? item_take(item) : *array_slot(parent, key.integer)).packed);
-    table_set(parent, key, item, (struct state_slot){.type = STATE_TABLE, .table = view});
-    view->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
-    if (view->status == TABLE_HELD) return view;
-    view->depth = (uint8_t)(parent->depth + 1u);
-    view->size = state_size(view);
-    view->pack_queue = parent->pack_queue;
-    table_set_parent(view, parent, item ? item_key(item) : key);
+    struct state_table *proxy =
+        proxy_new((item ? item_take(item) : *array_slot(parent, key.integer)).packed);
+    table_set(parent, key, item, (struct state_slot){.type = STATE_TABLE, .table = proxy});
+    proxy->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
+    if (proxy->status == TABLE_HELD) return proxy;
+    proxy->depth = (uint8_t)(parent->depth + 1u);
+    proxy->size = state_size(proxy);
+    proxy->pack_queue = parent->pack_queue;
+    table_set_parent(proxy, parent, item ? item_key(item) : key);
     struct state_snapshot *snapshot = parent->pack_queue->state->snapshot;
-    if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, view);
-    if (view->status != TABLE_ATTACHED) return view;
-    if (key.is_string) view->factor = key_factor(key, parent->depth);
-    pack_queue_add(view);
-    if (key.is_string) view->item = item;
-    return view;
+    if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, proxy);
+    if (proxy->status != TABLE_ATTACHED) return proxy;
+    if (key.is_string) proxy->factor = key_factor(key, parent->depth);
+    pack_queue_add(proxy);
+    if (key.is_string) proxy->item = item;
+    return proxy;
 }
 
 /* The bytes stay, because callers may have borrowed strings from them. */
-void view_expand(struct state_table *view)
+void proxy_expand(struct state_table *proxy)
 {
     struct state_field field;
-    assert(view->is_view);
-    view->is_view = false;
-    view->sums[0] = view->sums[1] = view->count = view->length = view->string_keys = 0;
-    for (struct packed_reader reader = packed_read(view->packed); packed_next(&reader, &field);) {
+    assert(proxy->is_proxy);
+    proxy->is_proxy = false;
+    proxy->sums[0] = proxy->sums[1] = proxy->count = proxy->length = proxy->string_keys = 0;
+    for (struct packed_reader reader = packed_read(proxy->packed); packed_next(&reader, &field);) {
         const struct state_slot slot = slot_of(field.value);
-        if (view->status == TABLE_ATTACHED) term_add(view, field.key, &slot);
-        table_append(view, field.key, slot, 0);
+        if (proxy->status == TABLE_ATTACHED) term_add(proxy, field.key, &slot);
+        table_append(proxy, field.key, slot, 0);
     }
-    view->digest = digest_of_sums(view);
+    proxy->digest = digest_of_sums(proxy);
 }
 
 /* ---- from a table to bytes ---- */
 
-struct state_slot view_close(struct state_table *view)
+struct state_slot proxy_close(struct state_table *proxy)
 {
-    struct state_slot slot = {.type = SLOT_PACKED, .packed = view->packed};
-    assert(view->is_view && view->references == 0 && !view->queued && !view->overlay);
-    pool_free(view, sizeof *view);
+    struct state_slot slot = {.type = SLOT_PACKED, .packed = proxy->packed};
+    assert(proxy->is_proxy && proxy->references == 0 && !proxy->queued && !proxy->overlay);
+    pool_free(proxy, sizeof *proxy);
     return slot;
 }
 
@@ -109,7 +109,7 @@ static void visit_field(struct state_key key, struct state_slot *slot, void *con
     *(*next)++ = (struct state_field){key, slot_value(slot)};
 }
 
-struct packed *view_pack(const struct state_table *table)
+struct packed *proxy_pack(const struct state_table *table)
 {
     if (!may_be_record(table) || table->undecided) return NULL;
     struct state_field fields[STATE_FIELDS_MAX], *next = fields;
@@ -127,7 +127,7 @@ static struct state_item *item_of(const struct state_table *table)
     return item;
 }
 
-struct state_item *view_replace(struct state_table *table, struct packed *packed)
+struct state_item *proxy_replace(struct state_table *table, struct packed *packed)
 {
     struct state_item *item = item_of(table);
     struct state_table *parent = (struct state_table *)table->parent;
@@ -148,9 +148,9 @@ static void pack(struct state *state, struct state_table *table)
         return;
     }
     struct packed *packed = table->references > 0 ? NULL
-                            : table->is_view      ? table->packed
-                                                  : view_pack(table);
-    struct state_item *item = packed ? view_replace(table, packed) : item_of(table);
+                            : table->is_proxy     ? table->packed
+                                                  : proxy_pack(table);
+    struct state_item *item = packed ? proxy_replace(table, packed) : item_of(table);
     if (!packed) pack_queue_remove(table);
     if (!packed && table->references == 0) {
         packed_free(table->packed);
