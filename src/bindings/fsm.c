@@ -1,8 +1,8 @@
 /*
  * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state
  * machine logs is kept until `logged` is called. `ranges` has the functions of script/ranges.h, for
- * plain tables, and `pure` the modules of script/pure.h. `watch`, `inside` and `lines` are
- * described in lua/moonclave/watch/README.md.
+ * plain tables, and `pure` the modules of script/pure.h. `observe`, `inside` and `lines` are
+ * described in lua/moonclave/observe/README.md.
  */
 #include "redis/machine/batch.h"
 #include "bindings/common/machine.h"
@@ -408,7 +408,7 @@ int luaopen_moonclave_fsm(lua_State *L)
     ranges_functions(L, &plain);
     lua_setfield(L, -2, "ranges");
     value_add_constructors(L);
-    fsm_watch_functions(L);
+    fsm_observe_functions(L);
     set_text(L, "BATCH", BATCH_NAME);
     return 1;
 }

@@ -389,7 +389,7 @@ void host_cancel(struct host *host, uint64_t request_id)
     if (waiter != NULL && waiter->state == WAITER_SELECTING) selects_cancel(host, waiter->number);
     if (waiter != NULL && waiter->state == WAITER_FORWARDED && selects_end_soon(host, waiter))
         forward_withdraw(host, waiter);
-    if (waiter != NULL && waiter->state == WAITER_WATCHING)
+    if (waiter != NULL && waiter->state == WAITER_LIVE)
         live_leave(host, waiter, false);
     else if (waiter != NULL)
         waiter_free(&host->waiters, waiter);

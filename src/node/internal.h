@@ -58,7 +58,7 @@ struct node {
     /* when malloc was last trimmed; all input until the last check */
     uint64_t trimmed_ms, trim_read_bytes;
     uv_signal_t signals[2];
-    uv_pipe_t standard_input; /* not watched if its `loop` is null */
+    uv_pipe_t standard_input; /* not read if its `loop` is null */
 
     raft_index leader_commit; /* the commit index in the last hello of a leader */
     /* Other users can read the data folder. This is checked at the start, and again only while it

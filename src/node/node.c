@@ -199,7 +199,7 @@ static void stdin_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *bytes
     node_stop(stream->data, "its standard input has ended");
 }
 
-static void watch_signals(struct node *node)
+static void catch_signals(struct node *node)
 {
     static const int numbers[] = {SIGTERM, SIGINT};
     uv_timer_init(&node->loop, &node->timer);
@@ -327,7 +327,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     ports_start_threads(node);
     enum error_code code = server_start(node->server, node->host, &error);
     if (code == ERROR_OK) code = listener_open(node, &error);
-    watch_signals(node);
+    catch_signals(node);
     if (code == ERROR_OK) {
         const struct node_options *options = node->options;
         log_write(LOG_LEVEL_INFO, "node",

@@ -131,7 +131,7 @@ static void on_timer(uv_timer_t *timer)
     act(CURL_SOCKET_TIMEOUT, 0);
 }
 
-static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
+static int poll_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
 {
     (void)easy, (void)context;
     uv_poll_t *poll = assigned;
@@ -238,7 +238,7 @@ static bool start_libcurl(uv_loop_t *loop)
         (client.multi = curl_multi_init()) == NULL)
         return false;
     uv_timer_init(loop, &client.timer);
-    curl_multi_setopt(client.multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
+    curl_multi_setopt(client.multi, CURLMOPT_SOCKETFUNCTION, poll_socket);
     curl_multi_setopt(client.multi, CURLMOPT_TIMERFUNCTION, set_timer);
     curl_multi_setopt(client.multi, CURLMOPT_TIMERDATA, &client.timer);
     return true;

@@ -2,7 +2,7 @@
 -- command/sim.lua reads the flags and calls main.
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
-local coverages = require "moonclave.watch.coverage"
+local coverages = require "moonclave.observe.coverage"
 local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
 local page = require "moonclave.sim.page"

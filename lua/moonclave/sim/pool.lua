@@ -127,7 +127,7 @@ end
 ---@field seconds? number      stop after this time
 ---@field all? boolean         go on after a violation
 ---@field situations? boolean  also sum up the situations that the runs have met
----@field coverage? table      also count the app's lines with this (watch/coverage.lua)
+---@field coverage? table      also count the app's lines with this (observe/coverage.lua)
 
 local function run_counted(app, options, coverage)
   if not coverage then return seeds.run(app, options) end

@@ -1,7 +1,7 @@
 /*
  * Replicas that diverge, one at a time, and what must follow.
  *
- * The watched machine (checks/machine.c) shows its host a wrong state, while the checks still
+ * The checked machine (checks/machine.c) shows its host a wrong state, while the checks still
  * see the right one. A state that was computed differently has another hash, which its snapshots
  * keep across restarts. A damaged state has the right hash, and contents that do not match it. Once
  * a node knows of a difference, every reply of its machine is wrong, so replies.c catches each one

@@ -280,7 +280,7 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
                     const struct reply *reply);
 void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
                       enum sim_outcome outcome);
-void restores_watch(struct machine *table);
+void restores_checker(struct machine *table);
 void restores_end(struct sim *sim);
 
 /* ---- divergence.c: replicas whose state goes wrong ---- */
@@ -329,7 +329,7 @@ struct extension_node {
 
     /* Of the present process. */
     unsigned app; /* the version that its host reports (versions_add); 0: none */
-    struct sim_watch watch;
+    struct sim_checker checker;
     struct extension_machine machine;
     void (*run)(void *job); /* the call in the background; null: none */
     void *job;

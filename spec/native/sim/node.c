@@ -19,8 +19,8 @@ static void see_refusal(struct sim_node *node)
     const struct settings *settings = host_settings(node->host);
     node->leader_refused = false;
     if (settings->leases)
-        node->extra->watch.bound_us =
-            node->extra->watch.heard_us + settings->election_timeout_ms * 1000;
+        node->extra->checker.bound_us =
+            node->extra->checker.heard_us + settings->election_timeout_ms * 1000;
 }
 
 static void port_persist(void *context, const struct raft_persist *persist)
@@ -162,7 +162,7 @@ void extension_new_host(struct sim_node *node, struct host_options *options,
     wrap_ports(sim, ports);
     if (!node->machine.fsm) registers_new(node, &node->machine.inner);
     machine_check(&node->machine, machine);
-    if (!sim->options.workload) restores_watch(machine);
+    if (!sim->options.workload) restores_checker(machine);
     sim->extra->ports = *ports;
     sim->extra->machine = *machine;
     if (sim->plan.settings.compare_states) divergence_boot(ports, machine);
@@ -189,7 +189,7 @@ void extension_free_host(struct sim_node *node)
     node_free_host(node);
     if (registers) registers_free(registers);
     node->extra->app = 0;
-    node->extra->watch = (struct sim_watch){0};
+    node->extra->checker = (struct sim_checker){0};
     node->extra->machine = (struct extension_machine){0};
     poison_process_ended(node);
     if (!sim->options.workload || sim->extra->options.divergence) rows_damage(node);

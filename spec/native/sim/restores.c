@@ -366,9 +366,9 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
     workload_restored(sim, last, found->index);
 }
 
-static enum error_code watch_stage_begin(void *context, const struct settings *settings,
-                                         const struct machine_entry *entry, struct slice bundle,
-                                         struct error *error)
+static enum error_code checked_stage_begin(void *context, const struct settings *settings,
+                                           const struct machine_entry *entry, struct slice bundle,
+                                           struct error *error)
 {
     struct sim_machine *machine = context;
     check_staged(machine->node, versions_find(machine->node->sim, bundle), entry);
@@ -376,17 +376,17 @@ static enum error_code watch_stage_begin(void *context, const struct settings *s
     return machine->inner.stage_begin(machine->inner.context, settings, entry, bundle, error);
 }
 
-static enum error_code watch_stage_feed(void *context, struct slice bytes, size_t *used,
-                                        struct error *error)
+static enum error_code checked_stage_feed(void *context, struct slice bytes, size_t *used,
+                                          struct error *error)
 {
     struct sim_machine *machine = context;
     return machine->inner.stage_feed(machine->inner.context, bytes, used, error);
 }
 
-static enum error_code watch_stage_take(void *context, const struct settings *settings,
-                                        const struct machine_entry *entry, struct slice bundle,
-                                        const struct machine_entry *last, uint64_t hash,
-                                        struct error *error)
+static enum error_code checked_stage_take(void *context, const struct settings *settings,
+                                          const struct machine_entry *entry, struct slice bundle,
+                                          const struct machine_entry *last, uint64_t hash,
+                                          struct error *error)
 {
     struct sim_machine *machine = context;
     enum error_code code = machine->inner.stage_take(machine->inner.context, settings, entry,
@@ -403,24 +403,24 @@ static enum error_code watch_stage_take(void *context, const struct settings *se
     return code;
 }
 
-static void watch_stage_end(void *context)
+static void checked_stage_end(void *context)
 {
     struct sim_machine *machine = context;
     machine->node->extra->machine.staging = false;
     machine->inner.stage_end(machine->inner.context);
 }
 
-static bool watch_stage_sweep(void *context)
+static bool checked_stage_sweep(void *context)
 {
     struct sim_machine *machine = context;
     return machine->inner.stage_sweep && machine->inner.stage_sweep(machine->inner.context);
 }
 
-void restores_watch(struct machine *table)
+void restores_checker(struct machine *table)
 {
-    table->stage_begin = watch_stage_begin;
-    table->stage_feed = watch_stage_feed;
-    table->stage_take = watch_stage_take;
-    table->stage_end = watch_stage_end;
-    table->stage_sweep = watch_stage_sweep;
+    table->stage_begin = checked_stage_begin;
+    table->stage_feed = checked_stage_feed;
+    table->stage_take = checked_stage_take;
+    table->stage_end = checked_stage_end;
+    table->stage_sweep = checked_stage_sweep;
 }

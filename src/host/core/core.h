@@ -194,8 +194,8 @@ struct host {
     struct roster *roster;
     struct requests *requests;
     struct divergence *divergence;
-    struct sql_file_state *tables; /* sql/ */
-    struct staged *staged;         /* backup/ */
+    struct sql *tables;    /* sql/ */
+    struct staged *staged; /* backup/ */
 };
 
 /* Returns whether the core takes events. */

@@ -22,7 +22,7 @@ enum waiter_state {
     WAITER_READING,   /* in the list of its read round; a stale query is in this state's list */
     WAITER_LONG,      /* queued for the background or running there; also the check of a deploy */
     WAITER_SELECTING, /* its SELECT has the token `number` */
-    WAITER_WATCHING,  /* a live query, in the list of its live result */
+    WAITER_LIVE,      /* a live query, in the list of its live result */
 
     WAITER_SNAPSHOT, /* waits for the snapshot at `number`; 0: the next one */
     WAITER_ANSWERED, /* to be rejected with `code` at the end of the iteration */

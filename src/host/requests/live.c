@@ -516,7 +516,7 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter->in_select = false;
     result->prompt |= waiter->prompt;
-    waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &result->waiters);
+    waiter_move_to(&host->waiters, waiter, WAITER_LIVE, &result->waiters);
     bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == result->hash &&
                    result->hash != 0;
     if (goes_on && waiter->live_until_us > waiter->deadline_us)
@@ -579,7 +579,7 @@ static void split(struct host *host, struct live_result *shared)
 {
     for (struct waiter *waiter; (waiter = shared->waiters.first) != NULL;) {
         struct live_result *result = choose_result(host, waiter->body.bytes);
-        waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &result->waiters);
+        waiter_move_to(&host->waiters, waiter, WAITER_LIVE, &result->waiters);
         if (!result->dirty) offer(host, result, waiter);
         settle(host, result);
     }

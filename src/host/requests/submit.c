@@ -367,7 +367,7 @@ static void wake_due(struct host *host)
            waiter->wake_us <= host->now_us) {
         if (waiter->state == WAITER_ANSWERED)
             send_refusal(host, waiter);
-        else if (waiter->state == WAITER_WATCHING)
+        else if (waiter->state == WAITER_LIVE)
             live_leave(host, waiter, true);
         else if (waiter->deadline_us <= host->now_us)
             expire(host, waiter);

@@ -98,7 +98,7 @@ static void send_piece(struct host *host, const struct sql_job *job,
  * it has acknowledged. The leader repeats its offer meanwhile. */
 bool copies_admit(struct host *host, const struct raft_message *message)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
     if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_sql_tables ||
         host->ports.tables == NULL)
@@ -117,7 +117,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
 /* Returns the least index of a copy that this node has use for, or 0 if it needs none. */
 static raft_index needed(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     const struct fetch *fetch = &tables->fetch;
     raft_index own = host->applied > tables->base ? host->applied : tables->base;
     bool offered = fetch->offered > tables->synced && fetch->offered > host->committed &&
@@ -288,7 +288,7 @@ void copies_reported(struct host *host, const struct sql_job *job, const struct 
 /* The copy replaces the file only if it is at least as recent as both the file and the state. */
 static void adopt(struct host *host)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     struct fetch *fetch = &tables->fetch;
     bool applied =
         fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->base;
@@ -301,7 +301,7 @@ static void adopt(struct host *host)
 
 void copies_poll(struct host *host)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     struct fetch *fetch = &tables->fetch;
     if (!tables->active || !host_runs(host)) return;
     if (host->holds_offers != (host->now_us < tables->hold_until_us)) {

@@ -11,7 +11,7 @@ struct selects {
     uint64_t token;              /* the last one used */
 };
 
-struct sql_file_state {
+struct sql {
     struct selects selects;
     bool active; /* this node needs the file */
 
@@ -110,7 +110,7 @@ bool sql_poll(struct host *host); /* Starts the SELECTs, copies and writes that 
 uint64_t sql_wakes_us(const struct host *host);
 void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report);
-void sql_free_changes(struct sql_file_state *tables);
+void sql_free_changes(struct sql *tables);
 /* Deletes a file once it is not used. */
 void sql_tidy(struct host *host, enum sql_file file, bool is_used);
 void sql_submit(struct host *host, const struct sql_job *job);

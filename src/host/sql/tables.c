@@ -69,7 +69,7 @@ void sql_tidy(struct host *host, enum sql_file file, bool is_used)
     host->tables->exists[file] = is_used;
 }
 
-void sql_free_changes(struct sql_file_state *tables)
+void sql_free_changes(struct sql *tables)
 {
     buffer_deinit(&tables->batch);
     buffer_deinit(&tables->queue);
@@ -78,7 +78,7 @@ void sql_free_changes(struct sql_file_state *tables)
 }
 
 /* Drops the unwritten changes. If the file has not reached `base`, the node then needs a copy. */
-static void forget_pending(struct sql_file_state *tables, raft_index base)
+static void forget_pending(struct sql *tables, raft_index base)
 {
     sql_free_changes(tables);
     tables->counted = tables->first = 0;
@@ -87,7 +87,7 @@ static void forget_pending(struct sql_file_state *tables, raft_index base)
 }
 
 /* Returns whether the file is open, and has the rows of all entries up to `base`. */
-static bool is_whole(const struct sql_file_state *tables)
+static bool is_whole(const struct sql *tables)
 {
     return tables->open && !tables->discards && !tables->restores &&
            tables->file.index >= tables->base;
@@ -95,7 +95,7 @@ static bool is_whole(const struct sql_file_state *tables)
 
 void sql_discard(struct host *host, const char *why)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (!tables->active || tables->discards) return;
     host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s",
              why);
@@ -110,7 +110,7 @@ void sql_discard(struct host *host, const char *why)
  * A diverged state proves nothing. */
 static void verify(struct host *host)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (tables->verified || !is_whole(tables) || host->restoring ||
         host->applied < tables->file.index)
         return;
@@ -136,7 +136,7 @@ static uint64_t changed_by(struct slice changes)
 
 void sql_applied(struct host *host, raft_index index)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     const struct machine *machine = &host->machine;
     bool asks = machine->changes != NULL && host->app_loaded;
     struct slice changes = asks ? machine->changes(machine->context, index) : (struct slice){0};
@@ -159,7 +159,7 @@ void sql_applied(struct host *host, raft_index index)
 
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     host->has_sql = meta->has_sql_tables;
     tables->active |= meta->has_sql_tables && host->ports.tables != NULL;
     tables->restores = tables->verified = false;
@@ -169,7 +169,7 @@ void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 
 void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     host->has_sql |= meta->has_sql_tables;
     tables->restores = host->has_sql && host->ports.tables != NULL;
     tables->backup = (struct sql_position){0};
@@ -185,7 +185,7 @@ static size_t behind_bytes(const struct host *host)
 /* The entry after a file's position waits until that file is verified. */
 bool sql_let_apply(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     if (!tables->active) return true;
     return is_whole(tables) && (tables->verified || host->applied < tables->file.index) &&
            tables->counted + tables->pending.size < STALL_FACTOR * behind_bytes(host);
@@ -193,14 +193,14 @@ bool sql_let_apply(const struct host *host)
 
 bool sql_let_propose(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     return !host->lacks_rows &&
            (!tables->active || tables->counted + tables->pending.size < behind_bytes(host));
 }
 
 bool sql_sync(struct host *host, raft_index index)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (!host->has_sql || !tables->active || tables->synced >= index) return true;
     tables->to_sync = index;
     return false;
@@ -210,12 +210,12 @@ bool sql_sync(struct host *host, raft_index index)
 
 static bool may_write(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     return is_whole(tables) && !tables->busy && !tables->queuing &&
            host->now_us >= tables->again_us;
 }
 
-static bool has_backlog(const struct sql_file_state *tables)
+static bool has_backlog(const struct sql *tables)
 {
     return tables->batch.size > 0 || tables->queue.size > 0;
 }
@@ -245,7 +245,7 @@ raft_index sql_offer(const struct host *host)
  * commands. */
 static void write_next(struct host *host, uint64_t copy)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (!has_backlog(tables)) {
         const struct buffer empty = tables->batch;
         tables->batch = tables->pending;
@@ -269,7 +269,7 @@ static void write_next(struct host *host, uint64_t copy)
  * go to the disk. */
 static void queue_pending(struct host *host)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (write_is_long(host)) tables->counted = 0;
     if (!write_is_long(host) && tables->queue.size == 0) return;
     if (tables->queuing || tables->pending.size < behind_bytes(host) / 2 ||
@@ -286,7 +286,7 @@ static void queue_pending(struct host *host)
 
 static bool write_is_due(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     if (tables->to_sync > tables->synced && tables->to_sync <= host->applied) return true;
     if (tables->first == 0) return false;
     return has_backlog(tables) || host->now_us >= tables->next_write_us ||
@@ -295,7 +295,7 @@ static bool write_is_due(const struct host *host)
 
 static void start_job(struct host *host)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (tables->discards) {
         sql_submit(host, &(struct sql_job){.kind = SQL_DISCARD});
     } else if (!tables->open) {
@@ -321,7 +321,7 @@ static bool backups_read(const struct host *host)
 
 static void note_lack(struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     if (!tables->open || tables->restores ||
         host->lacks_rows == (tables->file.index < tables->base))
         return;
@@ -338,7 +338,7 @@ static void note_lack(struct host *host)
 
 bool sql_poll(struct host *host)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (tables->exists[SQL_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
     bool more = selects_poll(host);
@@ -365,7 +365,7 @@ bool sql_poll(struct host *host)
 
 uint64_t sql_wakes_us(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     if (!tables->active) return 0;
     uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
     if (tables->first != 0 && tables->next_write_us > host->now_us)
@@ -382,7 +382,7 @@ uint64_t sql_wakes_us(const struct host *host)
  * empty. */
 static void written(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     buffer_clear(&tables->batch);
     if (job->size > 0 && tables->queue.size > 0) buffer_consume(&tables->queue, sizeof *job);
     tables->counted -=
@@ -407,7 +407,7 @@ static void written(struct host *host, const struct sql_job *job, const struct s
  * another history. */
 static void opened(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     tables->open = true;
     tables->file = report->position;
     if (job->kind == SQL_DISCARD) tables->discards = false;
@@ -424,7 +424,7 @@ static void opened(struct host *host, const struct sql_job *job, const struct sq
 
 static void refused(struct host *host, const struct sql_job *job, const struct error *error)
 {
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (error->code == ERROR_CORRUPT && job->kind != SQL_DISCARD) {
         if (job->kind == SQL_RESTORE) tables->restores = false;
         sql_discard(host, error->text);
@@ -441,7 +441,7 @@ static void refused(struct host *host, const struct sql_job *job, const struct e
 void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     assert(host->tables->busy);
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     tables->busy = false;
     if (report->error.code != ERROR_OK)
         refused(host, job, &report->error);
@@ -463,7 +463,7 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
 void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     assert(host->tables->queuing);
-    struct sql_file_state *tables = host->tables;
+    struct sql *tables = host->tables;
     if (report->error.code != ERROR_OK) {
         refused(host, job, &report->error);
     } else if (!tables->queue_is_stale) {
@@ -535,7 +535,7 @@ uint64_t sql_unused_bytes(const struct host *host)
 
 struct host_sql host_sql(const struct host *host)
 {
-    const struct sql_file_state *tables = host->tables;
+    const struct sql *tables = host->tables;
     bool readable = is_whole(tables) && tables->verified && !host->restoring && state_trusted(host);
     return (struct host_sql){
         .declared = host->has_sql,

@@ -138,7 +138,7 @@ static void thread_main(void *context)
 
 /* ---- the event loop's thread ---- */
 
-static void watch(struct select_threads *all, const struct thread *thread)
+static void check_run_time(struct select_threads *all, const struct thread *thread)
 {
     struct job *job = thread->job;
     uint64_t ran_us = net_now_us() - job->began_us;
@@ -156,7 +156,7 @@ static void tick(uv_timer_t *timer)
     struct select_threads *all = timer->data;
     uv_mutex_lock(&all->mutex);
     for (size_t i = 0; i < THREADS; i++) {
-        if (all->threads[i].job != NULL) watch(all, &all->threads[i]);
+        if (all->threads[i].job != NULL) check_run_time(all, &all->threads[i]);
     }
     if (!TAILQ_EMPTY(&all->long_ones))
         uv_cond_signal(&all->changed);

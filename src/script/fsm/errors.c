@@ -54,7 +54,7 @@ static void trace_frames(struct buffer *out, lua_State *L, int first)
 int fsm_trace(lua_State *L)
 {
     trace_frames(&fsm_of(L)->traceback, L, 1);
-    if (fsm_of(L)->budget.until_tick > 0) fsm_watch_error(fsm_of(L));
+    if (fsm_of(L)->budget.until_tick > 0) fsm_observe_error(fsm_of(L));
     return 1;
 }
 

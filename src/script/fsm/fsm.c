@@ -267,7 +267,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     buffer_clear(&fsm->traceback);
     budget_begin(&fsm->budget);
     fsm->mode = mode;
-    if (fsm_watcher) fsm_watch_begin(fsm, call);
+    if (fsm_observer) fsm_observe_begin(fsm, call);
     lua_pushcfunction(L, fsm_trace);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, call);
@@ -282,7 +282,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         status = lua_pcall(L, 2, 0, 0);
     }
     numbers_use(outer);
-    if (fsm->budget.until_tick > 0) fsm_watch_end(fsm);
+    if (fsm->budget.until_tick > 0) fsm_observe_end(fsm);
     budget_finish(&fsm->budget, status);
     fsm->mode = FSM_IDLE;
     fsm->denied = fsm->user = (struct slice){0};

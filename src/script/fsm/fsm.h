@@ -89,9 +89,9 @@ struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name);
  * error. */
 struct slice fsm_traceback(const struct fsm *fsm);
 
-/* Adds `watch`, `inside` and `lines` (lua/moonclave/watch/README.md) to the table on top of a
+/* Adds `observe`, `inside` and `lines` (lua/moonclave/observe/README.md) to the table on top of a
  * tool's Lua state. */
-void fsm_watch_functions(struct lua_State *L);
+void fsm_observe_functions(struct lua_State *L);
 
 /* For tests: from the VM's nth allocation on (1: the next; 0: never) the system has no memory for
  * it. */

@@ -246,12 +246,12 @@ void fsm_log(struct fsm *fsm, const char *text);
 /* Writes or drops the lines that fsm_log has held back. */
 void fsm_end_log(struct fsm *fsm, bool kept);
 
-/* ---- watch.c: a call is being watched while budget.until_tick is not 0 ---- */
-extern struct fsm_watcher *fsm_watcher; /* null, except in tools, which have one thread */
-void fsm_watch_begin(struct fsm *fsm, const struct fsm_call *call);
+/* ---- observer.c: a call is being observed while budget.until_tick is not 0 ---- */
+extern struct fsm_observer *fsm_observer; /* null, except in tools, which have one thread */
+void fsm_observe_begin(struct fsm *fsm, const struct fsm_call *call);
 /* The message handler calls this, with only the error on its stack. */
-void fsm_watch_error(struct fsm *fsm);
-void fsm_watch_end(struct fsm *fsm);
+void fsm_observe_error(struct fsm *fsm);
+void fsm_observe_end(struct fsm *fsm);
 
 /* ---- describe.c ---- */
 /* Keeps what fsm_about needs to know of the VM. The table at `wrapped` maps wrappers to the

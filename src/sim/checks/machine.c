@@ -1,5 +1,5 @@
 /*
- * Watches the state machine of one process. Every call of the host passes through here, so that the
+ * Checks the state machine of one process. Every call of the host passes through here, so that the
  * checks see each applied entry, its reply and the state after it.
  *
  * Timers are checked here too. None may fire early or after a later command (`timer_on_time`), and
@@ -11,14 +11,14 @@
 #include "script/fsm/fsm.h"
 #include "state/readers.h"
 
-static uint64_t watch_hash(void *context)
+static uint64_t checked_hash(void *context)
 {
     struct sim_machine *machine = context;
     return machine->inner.hash(machine->inner.context);
 }
 
-static enum error_code watch_load(void *context, const struct machine_entry *entry,
-                                  struct slice bundle, struct slice config, struct error *error)
+static enum error_code checked_load(void *context, const struct machine_entry *entry,
+                                    struct slice bundle, struct slice config, struct error *error)
 {
     struct sim_machine *machine = context;
     enum error_code code =
@@ -26,15 +26,15 @@ static enum error_code watch_load(void *context, const struct machine_entry *ent
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     machine->loaded = code == ERROR_OK;
     history_check_load(machine->node, entry->index, code,
-                       machine->loaded ? watch_hash(machine) : 0);
+                       machine->loaded ? checked_hash(machine) : 0);
     return code;
 }
 
 /* The app's invariants must hold right after its migrate, and its next version must not be
  * rejected. */
-static enum error_code watch_upgrade(void *context, const struct machine_entry *entry,
-                                     struct slice bundle, struct machine_versions *versions,
-                                     struct error *error)
+static enum error_code checked_upgrade(void *context, const struct machine_entry *entry,
+                                       struct slice bundle, struct machine_versions *versions,
+                                       struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
@@ -42,7 +42,7 @@ static enum error_code watch_upgrade(void *context, const struct machine_entry *
     enum error_code code =
         machine->inner.upgrade(machine->inner.context, entry, bundle, versions, error);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
-    uint64_t hash = watch_hash(machine);
+    uint64_t hash = checked_hash(machine);
     TRACE(sim, node, "index %llu deploys a version of the app: %s",
           (unsigned long long)entry->index, code == ERROR_OK ? "it runs" : error->text);
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, hash);
@@ -61,7 +61,7 @@ static enum error_code watch_upgrade(void *context, const struct machine_entry *
     return code;
 }
 
-static void watch_configure(void *context, const struct settings *settings)
+static void checked_configure(void *context, const struct settings *settings)
 {
     struct sim_machine *machine = context;
     machine->inner.configure(machine->inner.context, settings);
@@ -78,8 +78,8 @@ static uint64_t take_envelope(struct sim *sim, struct slice *body)
     return number;
 }
 
-static enum error_code watch_apply(void *context, const struct machine_entry *entry,
-                                   struct slice body, struct buffer *reply)
+static enum error_code checked_apply(void *context, const struct machine_entry *entry,
+                                     struct slice body, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
@@ -105,24 +105,24 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
         sim->options.workload->ended(sim->options.workload->context, &operation);
     }
     history_check_command(machine->node, entry, number, body, machine_reply_hash(code, answer),
-                          watch_hash(machine));
+                          checked_hash(machine));
     machine->applied = entry->index;
     machine->time_ms = entry->time_ms;
     return code;
 }
 
-static enum error_code watch_query(void *context, struct slice body, struct buffer *reply)
+static enum error_code checked_query(void *context, struct slice body, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     size_t size = reply->size;
     if (machine->fired > host_applied(machine->node->host).index)
         violate(machine->node->sim, machine->node, "timers_whole",
                 "a query runs between the timers of an entry");
-    uint64_t before = watch_hash(machine);
+    uint64_t before = checked_hash(machine);
     /* a live query has none */
     uint64_t number = state_reading ? 0 : take_envelope(machine->node->sim, &body);
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
-    if (watch_hash(machine) != before)
+    if (checked_hash(machine) != before)
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
     if (code == ERROR_TIMEOUT) return code;
     struct slice answer = slice_of(reply->data + size, reply->size - size);
@@ -139,15 +139,15 @@ uint64_t machine_reply_hash(enum error_code code, struct slice body)
 
 /* ---- timers ---- */
 
-static uint64_t watch_advance(void *context, uint64_t time_ms)
+static uint64_t checked_advance(void *context, uint64_t time_ms)
 {
     struct sim_machine *machine = context;
     machine->clock_ms = time_ms;
     return machine->due_ms = machine->inner.advance(machine->inner.context, time_ms);
 }
 
-static enum error_code watch_fire(void *context, const struct machine_entry *entry, bool skip,
-                                  struct machine_timer *timer, struct buffer *reply)
+static enum error_code checked_fire(void *context, const struct machine_entry *entry, bool skip,
+                                    struct machine_timer *timer, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
@@ -163,7 +163,7 @@ static enum error_code watch_fire(void *context, const struct machine_entry *ent
 }
 
 /* A SELECT counts as a run of its query, with its tag in place of a reply (clients_selected). */
-static bool watch_find_select(void *context, struct slice body, struct select_query *select)
+static bool checked_find_select(void *context, struct slice body, struct select_query *select)
 {
     const struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
@@ -175,13 +175,13 @@ static bool watch_find_select(void *context, struct slice body, struct select_qu
     return true;
 }
 
-static bool watch_saw(void *context, enum machine_seen field)
+static bool checked_saw(void *context, enum machine_seen field)
 {
     struct sim_machine *machine = context;
     return machine->inner.saw(machine->inner.context, field);
 }
 
-static struct machine_pending watch_pending(void *context)
+static struct machine_pending checked_pending(void *context)
 {
     struct sim_machine *machine = context;
     return machine->inner.pending(machine->inner.context);
@@ -189,32 +189,32 @@ static struct machine_pending watch_pending(void *context)
 
 /* ---- snapshots ---- */
 
-static uint64_t watch_snapshot_begin(void *context)
+static uint64_t checked_snapshot_begin(void *context)
 {
     struct sim_machine *machine = context;
     return machine->inner.snapshot_begin(machine->inner.context);
 }
 
-static uint64_t watch_snapshot_sum(void *context)
+static uint64_t checked_snapshot_sum(void *context)
 {
     struct sim_machine *machine = context;
     return machine->inner.snapshot_sum(machine->inner.context);
 }
 
-static bool watch_snapshot_step(void *context, size_t work_max, struct buffer *out)
+static bool checked_snapshot_step(void *context, size_t work_max, struct buffer *out)
 {
     struct sim_machine *machine = context;
     return machine->inner.snapshot_step(machine->inner.context, work_max, out);
 }
 
-static void watch_snapshot_end(void *context)
+static void checked_snapshot_end(void *context)
 {
     struct sim_machine *machine = context;
     machine->inner.snapshot_end(machine->inner.context);
 }
 
-static enum error_code watch_restore_begin(void *context, const struct machine_entry *entry,
-                                           struct slice bundle, struct error *error)
+static enum error_code checked_restore_begin(void *context, const struct machine_entry *entry,
+                                             struct slice bundle, struct error *error)
 {
     struct sim_machine *machine = context;
     machine->fired = 0;
@@ -222,15 +222,15 @@ static enum error_code watch_restore_begin(void *context, const struct machine_e
     return machine->inner.restore_begin(machine->inner.context, entry, bundle, error);
 }
 
-static enum error_code watch_restore_feed(void *context, struct slice bytes, size_t *used,
-                                          struct error *error)
+static enum error_code checked_restore_feed(void *context, struct slice bytes, size_t *used,
+                                            struct error *error)
 {
     struct sim_machine *machine = context;
     return machine->inner.restore_feed(machine->inner.context, bytes, used, error);
 }
 
-static enum error_code watch_restore_finish(void *context, const struct machine_entry *entry,
-                                            uint64_t hash, struct error *error)
+static enum error_code checked_restore_finish(void *context, const struct machine_entry *entry,
+                                              uint64_t hash, struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
@@ -252,51 +252,51 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
     return code;
 }
 
-static uint64_t watch_bytes(void *context)
+static uint64_t checked_bytes(void *context)
 {
     struct sim_machine *machine = context;
     return machine->inner.bytes(machine->inner.context);
 }
 
-static const struct state *watch_state(void *context)
+static const struct state *checked_state(void *context)
 {
     return fsm_state(((struct sim_machine *)context)->fsm);
 }
 
-static struct slice watch_changes(void *context, uint64_t index)
+static struct slice checked_changes(void *context, uint64_t index)
 {
     struct sim_machine *machine = context;
     return machine->inner.changes(machine->inner.context, index);
 }
 
-const struct machine machine_watch = {
-    .configure = watch_configure,
-    .load = watch_load,
-    .apply = watch_apply,
-    .upgrade = watch_upgrade,
-    .query = watch_query,
-    .hash = watch_hash,
-    .bytes = watch_bytes,
-    .state = watch_state,
-    .snapshot_begin = watch_snapshot_begin,
-    .snapshot_step = watch_snapshot_step,
-    .snapshot_sum = watch_snapshot_sum,
-    .snapshot_end = watch_snapshot_end,
-    .restore_begin = watch_restore_begin,
-    .restore_feed = watch_restore_feed,
-    .restore_finish = watch_restore_finish,
-    .advance = watch_advance,
-    .fire = watch_fire,
-    .saw = watch_saw,
-    .find_select = watch_find_select,
-    .pending = watch_pending,
-    .changes = watch_changes,
+const struct machine machine_checker = {
+    .configure = checked_configure,
+    .load = checked_load,
+    .apply = checked_apply,
+    .upgrade = checked_upgrade,
+    .query = checked_query,
+    .hash = checked_hash,
+    .bytes = checked_bytes,
+    .state = checked_state,
+    .snapshot_begin = checked_snapshot_begin,
+    .snapshot_step = checked_snapshot_step,
+    .snapshot_sum = checked_snapshot_sum,
+    .snapshot_end = checked_snapshot_end,
+    .restore_begin = checked_restore_begin,
+    .restore_feed = checked_restore_feed,
+    .restore_finish = checked_restore_finish,
+    .advance = checked_advance,
+    .fire = checked_fire,
+    .saw = checked_saw,
+    .find_select = checked_find_select,
+    .pending = checked_pending,
+    .changes = checked_changes,
 };
 
 void machine_begin(struct sim_machine *machine, struct sim_node *node, struct machine *table)
 {
     *machine = (struct sim_machine){.node = node, .due_ms = MACHINE_NEVER};
-    *table = machine_watch;
+    *table = machine_checker;
     table->context = machine;
     if (node->sim->options.bundle.size == 0) return;
     machine->fsm = fsm_new(&node->sim->plan.settings, NULL, NULL);

@@ -1,4 +1,4 @@
-/* The wrapper that watches the replicated state machine of one process. */
+/* The wrapper that checks the replicated state machine of one process. */
 #ifndef MOONCLAVE_SIM_CHECKS_MACHINE_H
 #define MOONCLAVE_SIM_CHECKS_MACHINE_H
 
@@ -19,8 +19,8 @@ struct sim_machine {
     uint64_t clock_ms, due_ms;
 };
 
-/* The functions that watch the inner machine. Their context is a struct sim_machine. */
-extern const struct machine machine_watch;
+/* The functions that check the inner machine. Their context is a struct sim_machine. */
+extern const struct machine machine_checker;
 
 /* Makes the fsm VM, and fills in `table` for the host. In a run without an app, the extension makes
  * and frees the inner machine. */

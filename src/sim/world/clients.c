@@ -2,7 +2,7 @@
  * The clients. Each client has one request at a time in flight, at some node. Requests come from
  * the workload, an app's or the extension's. Replies are checked at once (checks/replies.c).
  *
- * A request travels in an envelope with the operation's number, which the watched machine removes.
+ * A request travels in an envelope with the operation's number, which the checked machine removes.
  * So every applied command and every query belongs to one known operation, for any app, even if two
  * requests have equal bodies.
  *

@@ -288,7 +288,8 @@ static void check_commit(struct sim_node *node, const struct raft *raft,
         return;
     }
     raft_index newest = 0;
-    for (raft_index index = node->extra->watch.commit + 1; index <= status->commit_index; index++) {
+    for (raft_index index = node->extra->checker.commit + 1; index <= status->commit_index;
+         index++) {
         raft_term term = ledger_term_of(ledger, raft, index);
         const struct sim_entry *known = ledger_entry(ledger, index, term);
         struct sim_index_record *record = ledger_record(ledger, index);
@@ -333,7 +334,7 @@ static void check_durable_index(struct sim_node *node, const struct raft *raft,
 {
     raft_index index = status->durable_index;
     if (index == 0 ||
-        (index == node->extra->watch.durable && status->last_index == node->extra->watch.last))
+        (index == node->extra->checker.durable && status->last_index == node->extra->checker.last))
         return;
     /* the node does not know yet that its log was replaced */
     if (node->disk.extra->switching) return;
@@ -351,19 +352,20 @@ static void check_durable_index(struct sim_node *node, const struct raft *raft,
 static void check_peers(struct sim_node *node, const struct raft_status *status)
 {
     struct sim *sim = node->sim;
-    struct sim_watch *watch = &node->extra->watch;
+    struct sim_checker *checker = &node->extra->checker;
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         unsigned number = node_find(sim, &peer->id)->number;
         bool departed = peer->membership == RAFT_MEMBERSHIP_DEPARTED;
-        if (departed) watch->match_of[number] = 0;
-        if (peer->match == watch->match[number] && (departed || watch->match_of[number])) continue;
+        if (departed) checker->match_of[number] = 0;
+        if (peer->match == checker->match[number] && (departed || checker->match_of[number]))
+            continue;
         const struct raft_server *server =
             raft_configuration_find(status->configuration, &peer->id);
         uint64_t incarnation = server && !departed ? server->incarnation : 0;
-        raft_index before = watch->match_of[number] == incarnation ? watch->match[number] : 0;
-        watch->match[number] = peer->match;
-        watch->match_of[number] = incarnation;
+        raft_index before = checker->match_of[number] == incarnation ? checker->match[number] : 0;
+        checker->match[number] = peer->match;
+        checker->match_of[number] = incarnation;
         if (peer->match < before) {
             breach(sim, node, "match_monotonic", "match of %s is %" PRIu64 " after %" PRIu64,
                    peer->id.text, peer->match, before);
@@ -387,16 +389,16 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
                "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
                status->applied_index);
     }
-    if (applied.index == node->extra->watch.applied) return;
-    if (applied.index < node->extra->watch.applied)
+    if (applied.index == node->extra->checker.applied) return;
+    if (applied.index < node->extra->checker.applied)
         violate(sim, node, "apply_once", "applied %" PRIu64 " after %" PRIu64, applied.index,
-                node->extra->watch.applied);
+                node->extra->checker.applied);
     if (applied.index > status->commit_index || applied.index > node->disk.log.count) {
         violate(sim, node, "apply_committed",
                 "applied %" PRIu64 ", commit %" PRIu64 ", durable %zu", applied.index,
                 status->commit_index, node->disk.log.count);
     }
-    node->extra->watch.applied = applied.index;
+    node->extra->checker.applied = applied.index;
     ledger_follow(node);
     check_settings(node, applied.index);
     check_running(node, applied.index);
@@ -419,20 +421,20 @@ static void check_configuration(struct sim_node *node, const struct raft *raft,
                                 const struct raft_status *status)
 {
     struct sim *sim = node->sim;
-    struct sim_watch *watch = &node->extra->watch;
-    bool same = watch->configuration_known && status->last_index >= watch->last &&
-                status->configuration_index == watch->configuration;
+    struct sim_checker *checker = &node->extra->checker;
+    bool same = checker->configuration_known && status->last_index >= checker->last &&
+                status->configuration_index == checker->configuration;
     if (same) return;
-    watch->configuration_known = true;
-    if (watch->configuration != status->configuration_index)
-        watch->configured_us = sim->world.now_us;
-    watch->configuration = status->configuration_index;
-    watch->stays_voter = check_stays_voter(status->configuration, node);
+    checker->configuration_known = true;
+    if (checker->configuration != status->configuration_index)
+        checker->configured_us = sim->world.now_us;
+    checker->configuration = status->configuration_index;
+    checker->stays_voter = check_stays_voter(status->configuration, node);
     raft_index index = status->last_index;
     while (index > 0 && !is_configuration(sim, raft, index)) {
         bool seen = ledger_entry(&sim->extra->ledger, index,
                                  ledger_term_of(&sim->extra->ledger, raft, index)) != NULL;
-        if (!seen) watch->configuration_known = false;
+        if (!seen) checker->configuration_known = false;
         if (!seen) return;
         index--;
     }
@@ -463,7 +465,7 @@ void check_node(struct sim_node *node)
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
     if (!raft) return; /* the node is uninitialized */
-    struct sim_watch *watch = &node->extra->watch;
+    struct sim_checker *checker = &node->extra->checker;
     struct raft_status status = node_status(node);
     if (status.term < node->term)
         violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term,
@@ -471,19 +473,19 @@ void check_node(struct sim_node *node)
     bool still_leads =
         status.role == RAFT_LEADER && node->role == RAFT_LEADER && status.term == node->term;
     if (status.role == RAFT_LEADER && !still_leads) {
-        watch->led_us = sim->world.now_us;
+        checker->led_us = sim->world.now_us;
         check_role(node, RAFT_LEADER, status.term);
-        memset(watch->match, 0, sizeof watch->match);
-        memset(watch->match_of, 0, sizeof watch->match_of);
+        memset(checker->match, 0, sizeof checker->match);
+        memset(checker->match_of, 0, sizeof checker->match_of);
     }
-    if (still_leads && status.last_index < watch->last) {
+    if (still_leads && status.last_index < checker->last) {
         violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64,
-                status.last_index, watch->last);
+                status.last_index, checker->last);
     }
-    if (status.commit_index < watch->commit)
+    if (status.commit_index < checker->commit)
         violate(sim, node, "commit_monotonic", "commit %" PRIu64 " after %" PRIu64,
-                status.commit_index, watch->commit);
-    if (status.commit_index > watch->commit) check_commit(node, raft, &status);
+                status.commit_index, checker->commit);
+    if (status.commit_index > checker->commit) check_commit(node, raft, &status);
     check_durable_index(node, raft, &status);
     if (status.role == RAFT_LEADER) check_peers(node, &status);
     if (status.role == RAFT_LEADER && status.disk_full)
@@ -496,9 +498,9 @@ void check_node(struct sim_node *node)
     divergence_see_node(node);
     cover_node(node, &status);
 
-    watch->commit = status.commit_index;
-    watch->last = status.last_index;
-    watch->durable = status.durable_index;
+    checker->commit = status.commit_index;
+    checker->last = status.last_index;
+    checker->durable = status.durable_index;
 }
 
 void check_apply(struct sim_node *node, const struct machine_entry *entry, raft_index previous,

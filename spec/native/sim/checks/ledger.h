@@ -10,7 +10,7 @@
 #define SIM_ROUNDS 512 /* echoes of older heartbeat rounds cannot be dated */
 
 /* What the checks last saw of one process. */
-struct sim_watch {
+struct sim_checker {
     raft_index commit, applied, durable, last;
     raft_index match[SIM_NODES_MAX];
     /* the incarnation that is believed to have that match; 0: unknown */

@@ -10,7 +10,7 @@
 /* the fsm VM gets up to so many, so that its first attempts end at any place */
 #define FOREGROUND_STEPS 1000
 
-/* ---- the watch ---- */
+/* ---- the checker ---- */
 
 /* While a call is in the background, the host asks the machine for nothing else. */
 static void check_alone(const struct sim_machine *machine, const char *what)
@@ -19,7 +19,7 @@ static void check_alone(const struct sim_machine *machine, const char *what)
         violate(machine->node->sim, machine->node, "long_alone", "%s during a long call", what);
 }
 
-static void watch_run_limits(void *context, struct machine_run_limits limits)
+static void checked_run_limits(void *context, struct machine_run_limits limits)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the run limits are set");
@@ -31,8 +31,8 @@ static void watch_run_limits(void *context, struct machine_run_limits limits)
         machine->inner.set_run_limits(machine->inner.context, limits);
 }
 
-static enum error_code watch_load(void *context, const struct machine_entry *entry,
-                                  struct slice bundle, struct slice config, struct error *error)
+static enum error_code checked_load(void *context, const struct machine_entry *entry,
+                                    struct slice bundle, struct slice config, struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
@@ -43,7 +43,7 @@ static enum error_code watch_load(void *context, const struct machine_entry *ent
         violate(sim, machine->node, "init_bundle",
                 "INIT carries other bytes than the nodes were started with");
     if (long_calls_postpone(machine->node, entry, true)) return ERROR_TIMEOUT;
-    enum error_code code = machine_watch.load(machine, entry, bundle, config, error);
+    enum error_code code = machine_checker.load(machine, entry, bundle, config, error);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     machine->node->extra->machine.code = machine->loaded ? versions_find(sim, bundle) : 0;
     check_loaded(machine->node, entry, versions_find(sim, bundle), code,
@@ -53,9 +53,9 @@ static enum error_code watch_load(void *context, const struct machine_entry *ent
 }
 
 /* An upgrade to another version of the app takes effect as a whole, or changes nothing. */
-static enum error_code watch_upgrade(void *context, const struct machine_entry *entry,
-                                     struct slice bundle, struct machine_versions *versions,
-                                     struct error *error)
+static enum error_code checked_upgrade(void *context, const struct machine_entry *entry,
+                                       struct slice bundle, struct machine_versions *versions,
+                                       struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
@@ -68,7 +68,7 @@ static enum error_code watch_upgrade(void *context, const struct machine_entry *
     if (long_calls_postpone(node, entry, true)) return ERROR_TIMEOUT;
     unsigned version = versions_find(sim, bundle);
     uint64_t before = machine->inner.hash(machine->inner.context);
-    enum error_code code = machine_watch.upgrade(machine, entry, bundle, versions, error);
+    enum error_code code = machine_checker.upgrade(machine, entry, bundle, versions, error);
     if (code == ERROR_INTERNAL) return code; /* no result: the host must stop the node */
     uint64_t after = machine->inner.hash(machine->inner.context);
     if (code != ERROR_OK && before != after)
@@ -83,7 +83,7 @@ static enum error_code watch_upgrade(void *context, const struct machine_entry *
     return code;
 }
 
-static void watch_configure(void *context, const struct settings *settings)
+static void checked_configure(void *context, const struct settings *settings)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "settings are changed");
@@ -108,8 +108,8 @@ static void follow_command(struct sim_node *node, raft_index index, size_t reply
     if (!sim->options.workload) workload_applied(sim, index, number);
 }
 
-static enum error_code watch_apply(void *context, const struct machine_entry *entry,
-                                   struct slice body, struct buffer *reply)
+static enum error_code checked_apply(void *context, const struct machine_entry *entry,
+                                     struct slice body, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
@@ -124,7 +124,7 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     bool first = history_at(sim, entry->index)->term == 0;
     size_t before = reply->size;
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
-    enum error_code code = machine_watch.apply(machine, entry, body, reply);
+    enum error_code code = machine_checker.apply(machine, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     if (machine->node->extra->machine.run_limits.interrupt) COUNT(sim, long_commands);
     uint64_t has = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
@@ -138,14 +138,14 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     return code;
 }
 
-static enum error_code watch_query(void *context, struct slice body, struct buffer *reply)
+static enum error_code checked_query(void *context, struct slice body, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "a query is answered");
     if (!machine->loaded)
         violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
-    enum error_code code = machine_watch.query(machine, body, reply);
+    enum error_code code = machine_checker.query(machine, body, reply);
     if (code != ERROR_TIMEOUT && machine->node->extra->machine.run_limits.interrupt)
         COUNT(machine->node->sim, long_queries);
     return code;
@@ -158,24 +158,24 @@ bool machine_is_wrong(const struct sim_node *node)
 
 /* ---- timers ---- */
 
-static uint64_t watch_advance(void *context, uint64_t time_ms)
+static uint64_t checked_advance(void *context, uint64_t time_ms)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the time advances");
-    return machine_watch.advance(machine, time_ms);
+    return machine_checker.advance(machine, time_ms);
 }
 
-static enum error_code watch_fire(void *context, const struct machine_entry *entry, bool skip,
-                                  struct machine_timer *timer, struct buffer *reply)
+static enum error_code checked_fire(void *context, const struct machine_entry *entry, bool skip,
+                                    struct machine_timer *timer, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
     check_alone(machine, "a timer fires");
     if (long_calls_postpone(node, NULL, false)) return ERROR_TIMEOUT;
-    return machine_watch.fire(machine, entry, skip, timer, reply);
+    return machine_checker.fire(machine, entry, skip, timer, reply);
 }
 
-static struct machine_pending watch_pending(void *context)
+static struct machine_pending checked_pending(void *context)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "timers are counted");
@@ -184,7 +184,7 @@ static struct machine_pending watch_pending(void *context)
 
 /* ---- snapshots ---- */
 
-static uint64_t watch_snapshot_begin(void *context)
+static uint64_t checked_snapshot_begin(void *context)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "a snapshot begins");
@@ -199,45 +199,45 @@ static uint64_t watch_snapshot_begin(void *context)
     return hash ^ machine->node->extra->machine.skew;
 }
 
-static uint64_t watch_snapshot_sum(void *context)
+static uint64_t checked_snapshot_sum(void *context)
 {
     struct sim_machine *machine = context;
     return machine->node->extra->machine.sum ^
            (machine->inner.snapshot_sum ? machine->inner.snapshot_sum(machine->inner.context) : 0);
 }
 
-static bool watch_snapshot_step(void *context, size_t work_max, struct buffer *out)
+static bool checked_snapshot_step(void *context, size_t work_max, struct buffer *out)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "a snapshot is written");
     return machine->inner.snapshot_step(machine->inner.context, work_max, out);
 }
 
-static void watch_snapshot_end(void *context)
+static void checked_snapshot_end(void *context)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "a snapshot ends");
     machine->inner.snapshot_end(machine->inner.context);
 }
 
-static enum error_code watch_restore_begin(void *context, const struct machine_entry *entry,
-                                           struct slice bundle, struct error *error)
+static enum error_code checked_restore_begin(void *context, const struct machine_entry *entry,
+                                             struct slice bundle, struct error *error)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "a snapshot is restored");
     machine->node->extra->machine.staging = false;
     machine->node->extra->machine.code = versions_find(machine->node->sim, bundle);
     check_snapshot_code(machine->node, entry, machine->node->extra->machine.code);
-    return machine_watch.restore_begin(machine, entry, bundle, error);
+    return machine_checker.restore_begin(machine, entry, bundle, error);
 }
 
-static enum error_code watch_restore_finish(void *context, const struct machine_entry *entry,
-                                            uint64_t hash, struct error *error)
+static enum error_code checked_restore_finish(void *context, const struct machine_entry *entry,
+                                              uint64_t hash, struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
 
-    enum error_code code = machine_watch.restore_finish(
+    enum error_code code = machine_checker.restore_finish(
         machine, entry, hash ^ machine->node->extra->machine.skew, error);
     if (code != ERROR_OK) return code;
     if (machine->node->disk.extra->installing == 0) COUNT(sim, starts_restored);
@@ -245,27 +245,27 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
     return code;
 }
 
-static uint64_t watch_hash(void *context)
+static uint64_t checked_hash(void *context)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the hash is read");
     return machine->inner.hash(machine->inner.context) ^ machine->node->extra->machine.skew;
 }
 
-static uint64_t watch_bytes(void *context)
+static uint64_t checked_bytes(void *context)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the size is read");
     return machine->inner.bytes(machine->inner.context);
 }
 
-static const struct state *watch_state(void *context)
+static const struct state *checked_state(void *context)
 {
     check_alone(context, "the state is read");
     return fsm_state(((struct sim_machine *)context)->fsm);
 }
 
-static struct slice watch_changes(void *context, uint64_t index)
+static struct slice checked_changes(void *context, uint64_t index)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the changes of rows are read");
@@ -277,25 +277,25 @@ static struct slice watch_changes(void *context, uint64_t index)
 /* The machine of registers.c has no size, timers or SQL tables. */
 void machine_check(const struct sim_machine *machine, struct machine *table)
 {
-    table->configure = watch_configure;
-    table->load = watch_load;
-    table->apply = watch_apply;
-    table->upgrade = watch_upgrade;
-    table->set_run_limits = watch_run_limits;
-    table->query = watch_query;
-    table->hash = watch_hash;
-    table->snapshot_begin = watch_snapshot_begin;
-    table->snapshot_step = watch_snapshot_step;
-    table->snapshot_sum = watch_snapshot_sum;
-    table->snapshot_end = watch_snapshot_end;
-    table->restore_begin = watch_restore_begin;
-    table->restore_finish = watch_restore_finish;
-    table->bytes = machine->inner.bytes ? watch_bytes : NULL;
-    table->state = machine->fsm ? watch_state : NULL;
-    table->advance = machine->fsm ? watch_advance : NULL;
-    table->fire = machine->fsm ? watch_fire : NULL;
-    table->saw = machine->fsm ? machine_watch.saw : NULL;
-    table->find_select = machine->fsm ? machine_watch.find_select : NULL;
-    table->pending = machine->fsm ? watch_pending : NULL;
-    table->changes = machine->fsm ? watch_changes : NULL;
+    table->configure = checked_configure;
+    table->load = checked_load;
+    table->apply = checked_apply;
+    table->upgrade = checked_upgrade;
+    table->set_run_limits = checked_run_limits;
+    table->query = checked_query;
+    table->hash = checked_hash;
+    table->snapshot_begin = checked_snapshot_begin;
+    table->snapshot_step = checked_snapshot_step;
+    table->snapshot_sum = checked_snapshot_sum;
+    table->snapshot_end = checked_snapshot_end;
+    table->restore_begin = checked_restore_begin;
+    table->restore_finish = checked_restore_finish;
+    table->bytes = machine->inner.bytes ? checked_bytes : NULL;
+    table->state = machine->fsm ? checked_state : NULL;
+    table->advance = machine->fsm ? checked_advance : NULL;
+    table->fire = machine->fsm ? checked_fire : NULL;
+    table->saw = machine->fsm ? machine_checker.saw : NULL;
+    table->find_select = machine->fsm ? machine_checker.find_select : NULL;
+    table->pending = machine->fsm ? checked_pending : NULL;
+    table->changes = machine->fsm ? checked_changes : NULL;
 }

@@ -108,8 +108,8 @@ bool check_is_durable(struct sim_node *node, const struct raft *raft,
 {
     struct sim *sim = node->sim;
     if (durable_by(sim, raft, index, status->configuration)) return true;
-    bool changed = !node->extra->watch.configuration_known ||
-                   node->extra->watch.configuration != status->configuration_index;
+    bool changed = !node->extra->checker.configuration_known ||
+                   node->extra->checker.configuration != status->configuration_index;
     if (status->role == RAFT_LEADER && !changed) return false;
     const struct sim_configuration *before =
         configuration_before(sim, raft, status->configuration_index);
@@ -165,7 +165,7 @@ void check_leader_is_voter(struct sim_node *node, const struct raft *raft,
                            const struct raft_status *status)
 {
     if (status->role != RAFT_LEADER || status->configuration_index > status->commit_index ||
-        (node->extra->watch.stays_voter && status->configuration->outgoing_count == 0) ||
+        (node->extra->checker.stays_voter && status->configuration->outgoing_count == 0) ||
         raft_log_term(raft, status->commit_index) != status->term)
         return;
     breach(node->sim, node, "removed_leader_steps_down",

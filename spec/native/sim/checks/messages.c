@@ -13,12 +13,12 @@
 static void check_echo(struct sim_node *node, const struct raft_message *message)
 {
     const struct sim_node *leader = node_find(node->sim, &message->to);
-    const struct sim_watch *watch = &leader->extra->watch;
+    const struct sim_checker *checker = &leader->extra->checker;
     if (!node_up(leader) || leader->role != RAFT_LEADER || leader->term != message->term) return;
-    if (message->append_result.round > watch->round) {
+    if (message->append_result.round > checker->round) {
         breach(node->sim, node, "echo_heard",
                "echoes round %" PRIu64 " to %s, which has begun %" PRIu64,
-               message->append_result.round, leader->id.text, watch->round);
+               message->append_result.round, leader->id.text, checker->round);
     }
 }
 
@@ -26,8 +26,8 @@ static void check_echo(struct sim_node *node, const struct raft_message *message
  * Otherwise it would disturb a cluster that has a leader. */
 static void check_pre_voted(struct sim_node *node, raft_term term)
 {
-    const struct sim_watch *watch = &node->extra->watch;
-    uint32_t granted = watch->pre_term == term ? watch->pre_granted : 0;
+    const struct sim_checker *checker = &node->extra->checker;
+    uint32_t granted = checker->pre_term == term ? checker->pre_granted : 0;
     if (check_is_quorum(node, granted | 1u << node->number)) return;
     breach(node->sim, node, "pre_voted",
            "asks for votes in term %" PRIu64 ", with pre-votes from the nodes %x (bits) only", term,
@@ -54,9 +54,9 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
         breach(sim, node, "full_disk_waits", "asks for votes in term %" PRIu64 " with a full disk",
                message->term);
     /* the leader has given up its lease */
-    if (message->request_vote.transfer) node->extra->watch.bound_us = 0;
+    if (message->request_vote.transfer) node->extra->checker.bound_us = 0;
     if (!message->request_vote.pre && status.role == RAFT_CANDIDATE &&
-        node_clock_us(node) < node->extra->watch.bound_us)
+        node_clock_us(node) < node->extra->checker.bound_us)
         breach(sim, node, "promise_kept",
                "campaigns in term %" PRIu64 " while a lease may rely on it", message->term);
     if (message->request_vote.pre) {
@@ -88,7 +88,7 @@ static void check_vote(struct sim_node *node, const struct raft_message *message
 {
     struct sim *sim = node->sim;
     const struct sim_node *candidate = node_find(sim, &message->to);
-    node->extra->watch.answers_vote = true;
+    node->extra->checker.answers_vote = true;
     if (!message->vote.granted) {
         COUNT(sim, votes_refused);
         return;
@@ -114,9 +114,9 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
     else
         COUNT(sim, heartbeats);
     check_role(node, RAFT_LEADER, message->term);
-    if (append->round > node->extra->watch.round) {
-        node->extra->watch.round = append->round;
-        node->extra->watch.round_us[append->round % SIM_ROUNDS] = sim->world.now_us;
+    if (append->round > node->extra->checker.round) {
+        node->extra->checker.round = append->round;
+        node->extra->checker.round_us[append->round % SIM_ROUNDS] = sim->world.now_us;
     }
     if (append->commit > append->prev_index + append->entry_count) {
         breach(sim, node, "commit_verified",
@@ -244,7 +244,7 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
 {
     const struct raft *raft = host_raft(node->host);
     memset(before, 0, sizeof *before);
-    node->extra->watch.answers_vote = false;
+    node->extra->checker.answers_vote = false;
     before->steps = host_counters(node->host).steps;
     before->clock_us = node_clock_us(node);
     uint64_t now_us = node->sim->world.now_us;
@@ -256,12 +256,12 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
     raft_status(raft, &before->status);
     const struct raft_peer_status *peer = peer_of(&before->status, &message->from);
     if (peer) before->peer = *peer;
-    struct sim_watch *watch = &node->extra->watch;
+    struct sim_checker *checker = &node->extra->checker;
     if (message->type == RAFT_VOTE && message->vote.pre && message->vote.granted) {
-        if (message->term < watch->pre_term) return; /* a late pre-vote */
-        if (message->term > watch->pre_term) watch->pre_granted = 0;
-        watch->pre_term = message->term;
-        watch->pre_granted |= 1u << node_find(node->sim, &message->from)->number;
+        if (message->term < checker->pre_term) return; /* a late pre-vote */
+        if (message->term > checker->pre_term) checker->pre_granted = 0;
+        checker->pre_term = message->term;
+        checker->pre_granted |= 1u << node_find(node->sim, &message->from)->number;
     }
 }
 
@@ -271,7 +271,7 @@ static void check_append_effect(struct sim_node *node, const struct raft_message
     const struct raft_append *append = &message->append;
     bool follows = after->role == RAFT_FOLLOWER && after->term == message->term &&
                    raft_id_equal(&after->leader, &message->from);
-    if (follows) node->extra->watch.heard_us = before->clock_us;
+    if (follows) node->extra->checker.heard_us = before->clock_us;
     raft_index last = append->prev_index + append->entry_count;
     if (after->commit_index > before->status.commit_index && after->commit_index > last) {
         breach(node->sim, node, "commit_bound",
@@ -291,11 +291,11 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     const struct raft_status *was = &before->status;
     bool leads = was->role == RAFT_LEADER, knows = !raft_id_none(&was->leader);
     bool asks_own = raft_id_equal(&was->leader, &message->from);
-    uint64_t silent_us = node_clock_us(node) - node->extra->watch.heard_us;
+    uint64_t silent_us = node_clock_us(node) - node->extra->checker.heard_us;
     bool loyal = leads || (knows && !asks_own && silent_us < sim->plan.election_us);
     if (message->request_vote.transfer) loyal = false; /* a transfer: the leader has agreed */
     bool changed = after->term != was->term || !raft_id_equal(&after->vote, &was->vote);
-    if (message->term >= was->term && loyal && (changed || node->extra->watch.answers_vote)) {
+    if (message->term >= was->term && loyal && (changed || node->extra->checker.answers_vote)) {
         breach(sim, node, "leader_stickiness",
                "responds to %s, which asks for votes in term %" PRIu64 ", %" PRIu64
                " us after it heard its leader",
@@ -308,7 +308,7 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     /* an earlier promise to a leader may bind the node */
     if (sim->plan.settings.leases) free_to_vote = false;
     if (free_to_vote && !changed && before->quiet && !was->disk_full &&
-        !node->extra->watch.answers_vote) {
+        !node->extra->checker.answers_vote) {
         breach(sim, node, "asked_answers",
                "does not answer %s, which asks for votes in term %" PRIu64, message->from.text,
                message->term);
@@ -325,11 +325,11 @@ static void check_result(struct sim_node *node, const struct raft_message *messa
     if (!is || raft_id_none(&was->id) || after->term != before->status.term ||
         message->term != after->term)
         return;
-    struct sim_watch *watch = &node->extra->watch;
+    struct sim_checker *checker = &node->extra->checker;
     unsigned from = node_find(sim, &message->from)->number;
-    if (result->round + SIM_ROUNDS > watch->round && result->round <= watch->round) {
-        uint64_t sent_us = watch->round_us[result->round % SIM_ROUNDS];
-        if (sent_us > watch->echoed_us[from]) watch->echoed_us[from] = sent_us;
+    if (result->round + SIM_ROUNDS > checker->round && result->round <= checker->round) {
+        uint64_t sent_us = checker->round_us[result->round % SIM_ROUNDS];
+        if (sent_us > checker->echoed_us[from]) checker->echoed_us[from] = sent_us;
     }
     if (result->success && is->match < result->match) {
         breach(sim, node, "ack_counts",
@@ -373,15 +373,15 @@ void check_delivery(struct sim_node *node, const struct identity *from,
  * confirmed otherwise and are not judged. */
 void check_read(struct sim_node *node, uint64_t asked_us)
 {
-    const struct sim_watch *watch = &node->extra->watch;
+    const struct sim_checker *checker = &node->extra->checker;
     if (node->role != RAFT_LEADER || !host_is_leader(node->host)) return;
-    if (asked_us < watch->led_us || asked_us <= watch->configured_us) return;
+    if (asked_us < checker->led_us || asked_us <= checker->configured_us) return;
     struct raft_status status = node_status(node);
     /* it is changing in this turn */
-    if (status.configuration_index != watch->configuration) return;
+    if (status.configuration_index != checker->configuration) return;
     uint32_t confirmed = 1u << node->number;
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
-        if (watch->echoed_us[n] >= asked_us) confirmed |= 1u << n;
+        if (checker->echoed_us[n] >= asked_us) confirmed |= 1u << n;
     }
     if (check_is_quorum(node, confirmed)) return;
     breach(node->sim, node, "read_confirmed",

@@ -1,17 +1,17 @@
 local backups = require "moonclave.cli.backups"
-local calls = require "moonclave.watch.calls"
+local calls = require "moonclave.observe.calls"
 local channel = require "moonclave.channel"
-local debuggers = require "moonclave.watch.debugger"
+local debuggers = require "moonclave.observe.debugger"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
-local flame = require "moonclave.watch.flame"
+local flame = require "moonclave.observe.flame"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.shell.mirror"
 local printer = require "moonclave.cli.printer"
-local profiles = require "moonclave.watch.profile"
+local profiles = require "moonclave.observe.profile"
 local readers = require "moonclave.cli.archive.reader"
 local replicas = require "moonclave.replica"
 local tty = require "moonclave.tty"
@@ -652,7 +652,7 @@ local function replay(options, cluster)
     math.max(about.committed, snapshot.index), run.debugger or run.profile or {}
   if not run.debugger then run:note("%s", range) end
   if run.debugger or run.profile then
-    calls.watch(run.listener, function() run:apply(source, base, snapshot) end)
+    calls.observe(run.listener, function() run:apply(source, base, snapshot) end)
   else
     run:apply(source, base, snapshot)
   end

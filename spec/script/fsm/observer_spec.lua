@@ -1,10 +1,10 @@
 -- The hook for tools, and the profile and the coverage that are counted with it.
-local calls = require "moonclave.watch.calls"
-local coverages = require "moonclave.watch.coverage"
-local flame = require "moonclave.watch.flame"
+local calls = require "moonclave.observe.calls"
+local coverages = require "moonclave.observe.coverage"
+local flame = require "moonclave.observe.flame"
 local fsm = require "moonclave.fsm"
 local printer = require "moonclave.cli.printer"
-local profiles = require "moonclave.watch.profile"
+local profiles = require "moonclave.observe.profile"
 
 local function machine_of(source, settings)
   local machine = fsm.new(settings)
@@ -17,7 +17,7 @@ local function profiled(source, settings, arguments)
   local profile = profiles.new()
   profile.index = 7
   local function run() return { machine_of(source, settings):apply({}, "run", arguments) } end
-  return profile, calls.watch(profile, run)
+  return profile, calls.observe(profile, run)
 end
 
 local function app(body)
@@ -27,7 +27,7 @@ local function app(body)
     .. "\nend } }"
 end
 
-describe("a watched command", function()
+describe("an observed command", function()
   -- Each error names the line of the last tick, and these loops have a line for nearly each
   -- instruction.
   local LINES = ("n = n + 1\n"):rep(37)
@@ -76,7 +76,7 @@ describe("a watched command", function()
   it("ends as usual if the handler raises, and the error follows", function()
     local machine, events, answer = machine_of(app "state.n = 1 return 5"), 0, nil
     assert.error_matches(function()
-      fsm.watch(function(event)
+      fsm.observe(function(event)
         events = events + 1
         return event == "begin" or error "enough"
       end, function() answer = select(2, machine:apply({}, "run")) end)
@@ -84,7 +84,7 @@ describe("a watched command", function()
     assert.same({ 2, 5 }, { events, answer })
     assert.error_matches(
       function() fsm.inside("", 1) end,
-      "no call of a state machine is being watched"
+      "no call of a state machine is being observed"
     )
   end)
 end)

@@ -4,10 +4,10 @@
 -- Counts are a flat table of numbers, so that the counts of several processes are easy to send and
 -- to add up. A key is "PATH:DEFINED:LINE" for a line of the function that begins at DEFINED, and
 -- "PATH:DEFINED" for the calls of that.
-local calls = require "moonclave.watch.calls"
+local calls = require "moonclave.observe.calls"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
-local sources = require "moonclave.watch.sources"
+local sources = require "moonclave.observe.sources"
 
 local M = {}
 M.__index = M
@@ -29,7 +29,7 @@ end
 -- Calls `body`, and returns its first result and the counts.
 function M:count(body)
   local functions, counts = {}, {}
-  local result = calls.watch({
+  local result = calls.observe({
     begin = function() return true end,
     enter = function(_, frame)
       local counted = functions[frame.fn] or { calls = 0, lines = {} }

@@ -4,7 +4,7 @@
 local completer = require "moonclave.cli.repl.completer"
 local editors = require "moonclave.cli.repl.editor"
 local fail = require "moonclave.cli.cluster".fail
-local look = require "moonclave.watch.look"
+local look = require "moonclave.observe.look"
 local printer = require "moonclave.cli.printer"
 local tty = require "moonclave.tty"
 

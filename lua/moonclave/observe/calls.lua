@@ -1,31 +1,32 @@
 -- Follows the calls of state machines, and keeps the stack of their Lua functions.
 local fsm = require "moonclave.fsm"
-local sources = require "moonclave.watch.sources"
+local sources = require "moonclave.observe.sources"
 
 local M = {}
 
----@class moonclave.watch.frame
+---@class moonclave.observe.frame
 ---@field fn table       the function (sources.lua)
 ---@field line integer   the line that runs
 ---@field depth integer  as in the events of the hook
----@field caller? moonclave.watch.frame
+---@field caller? moonclave.observe.frame
 
 ---A listener has `begin`, and any of the other methods. It may add fields to frames.
----@class moonclave.watch.listener
+---@class moonclave.observe.listener
 ---@field begin fun(self, kind: string, name: string, files: table): boolean  true: follow this call
----@field spend? fun(self, frame: moonclave.watch.frame?, steps: integer) no frame: on arguments or
+---@field spend? fun(self, frame: moonclave.observe.frame?, steps: integer) no frame: on arguments
+---  or
 ---  the result
----@field enter? fun(self, frame: moonclave.watch.frame)
----@field line? fun(self, frame: moonclave.watch.frame)
----@field leave? fun(self, frame: moonclave.watch.frame, returns: boolean) false: by an error or a
+---@field enter? fun(self, frame: moonclave.observe.frame)
+---@field line? fun(self, frame: moonclave.observe.frame)
+---@field leave? fun(self, frame: moonclave.observe.frame, returns: boolean) false: by an error or a
 ---  tail call
----@field error? fun(self, frame: moonclave.watch.frame?, message: string)
+---@field error? fun(self, frame: moonclave.observe.frame?, message: string)
 
 local function ignore() end
 
 ---Calls `body`, and returns its first result. Meanwhile the listener hears what state machines do.
----@param listener moonclave.watch.listener
-function M.watch(listener, body)
+---@param listener moonclave.observe.listener
+function M.observe(listener, body)
   local spend, enter, line =
     listener.spend or ignore, listener.enter or ignore, listener.line or ignore
   local leave, on_error = listener.leave or ignore, listener.error or ignore
@@ -59,7 +60,7 @@ function M.watch(listener, body)
   events["return"] = function(depth) unwind(depth, true) end
   events["end"] = function() unwind(0, false) end
 
-  return fsm.watch(function(event, steps, a, b, c)
+  return fsm.observe(function(event, steps, a, b, c)
     if steps > 0 then spend(listener, frame, steps) end
     return events[event](a, b, c)
   end, body)
