@@ -47,7 +47,7 @@ describe("make install", function()
         "share/lua/5.4/moonclave/sim.lua",
         "share/lua/5.4/moonclave/cli/new/fsm.lua",
         "lib/lua/5.4/moonclave/simcore.so",
-        "lib/lua/5.4/moonclave/workers.so",
+        "lib/lua/5.4/moonclave/process.so",
         "share/moonclave/examples/kv/fsm.lua",
         "share/moonclave/examples/counter.lua",
         "share/man/man1/moonclave.1",

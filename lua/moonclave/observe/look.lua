@@ -9,7 +9,7 @@ local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.cluster".fail
 local fsm = require "moonclave.fsm"
 local tty = require "moonclave.tty"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local M = {}
 
@@ -136,13 +136,13 @@ end
 -- Returns the answer's bytes, or nil and the reason. However this function ends, it leaves no
 -- child.
 local function run_in_child(request)
-  local child = workers.start(
+  local child = process.start(
     function(send) send(core.pack(fsm.inside(string.dump(inside), request))) end
   )
   local _ <close> = setmetatable({}, { __close = function() child:kill() end })
   local deadline = channel.clock() + LIMIT_S
   while channel.clock() < deadline do
-    workers.wait({ child }, 0.2)
+    process.wait({ child }, 0.2)
     local ending = child:ended()
     if ending then return child:take(), ending.output end
   end

@@ -5,7 +5,7 @@ local pool = require "moonclave.sim.pool"
 local shrink = require "moonclave.sim.shrink"
 local story = require "moonclave.sim.story"
 local trims = require "moonclave.sim.trim"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local M = {}
 
@@ -28,7 +28,7 @@ function M.run(path, options)
     app, problem = app:followed_by(options.deploy)
   end
   if not app then error(problem, 3) end
-  local first, jobs = options.first or 1, options.jobs or workers.cores()
+  local first, jobs = options.first or 1, options.jobs or process.cores()
   local run = { trim = { nodes = options.nodes } }
   if options.faults then run.trim.kinds = trims.kinds_left_out(options.faults) end
   local search =

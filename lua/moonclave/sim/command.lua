@@ -14,7 +14,7 @@ local tallies = require "moonclave.sim.tally"
 local trims = require "moonclave.sim.trim"
 local tty = require "moonclave.tty"
 local words = require "moonclave.sim.words"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local M = {}
 
@@ -136,7 +136,7 @@ end
 -- Writes the page of one run, and prints its path. The run has its own process, since an assert may
 -- end it.
 local function write_page(options, app, seed, trim)
-  local worker = workers.start(function(send)
+  local child = process.start(function(send)
     local result = seeds.run(app, { seed = seed, trim = trim, record = true })
     send(page.html(result, {
       title = ("%s, seed %d"):format(options.app, seed),
@@ -146,8 +146,8 @@ local function write_page(options, app, seed, trim)
   end)
   local html, ending = nil, nil
   while not ending do
-    workers.wait({ worker }, 1)
-    html, ending = html or worker:take(), worker:ended()
+    process.wait({ child }, 1)
+    html, ending = html or child:take(), child:ended()
   end
   if not html then return fail(SCRIPT, "--trace: the run was aborted: " .. ending.output) end
   local failure = write_file("--trace", options.trace, html)
@@ -304,7 +304,7 @@ function M.main(options)
   local unwritable = options.coverage and write_file("--coverage", options.coverage, "")
   if unwritable then return unwritable end
   local first, last = range(options)
-  local jobs = math.max(1, math.min(options.jobs or workers.cores(), last - first + 1, 256))
+  local jobs = math.max(1, math.min(options.jobs or process.cores(), last - first + 1, 256))
   local run = { trim = trim }
   local coverage = options.coverage
     and coverages.new {

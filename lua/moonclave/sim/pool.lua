@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
 local seeds = require "moonclave.sim.seed"
 local tallies = require "moonclave.sim.tally"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local M = {}
 
@@ -23,7 +23,7 @@ end
 
 -- Starts a process that does the runs number `from`, `from + stride` ... until one is `wanted`.
 local function start_list(app, list, from, stride, wanted)
-  return workers.start(function(send)
+  return process.start(function(send)
     for i = from, #list, stride do
       send(core.pack { begins = i })
       local given = {}
@@ -44,7 +44,7 @@ end
 -- Reads a process's messages: which run it is at, and the wanted result. true: the process has
 -- ended.
 local function hear(job)
-  for message in job.worker.take, job.worker do
+  for message in job.child.take, job.child do
     local what = core.unpack(message)
     if what.begins then
       job.at, job.strikes, job.asks = what.begins, {}, {}
@@ -53,7 +53,7 @@ local function hear(job)
     if what.ask then table.insert(job.asks, what.ask) end
     job.result, job.done = job.result or what.result, job.done or what.done
   end
-  local ending = job.worker:ended()
+  local ending = job.child:ended()
   if ending and not job.result and not job.done and job.at then
     job.result =
       { ok = false, violation = process_ended(ending), strikes = job.strikes, asks = job.asks }
@@ -76,14 +76,14 @@ function M.first(app, list, jobs, wanted, deadline)
   local running, best, tried = {}, nil, 0
   for i = 1, math.min(jobs, #list) do
     running[i] =
-      { worker = start_list(app, list, i, jobs, wanted), at = i, strikes = {}, asks = {} }
+      { child = start_list(app, list, i, jobs, wanted), at = i, strikes = {}, asks = {} }
   end
   while #running > 0 do
     local handles = {}
     for i, job in ipairs(running) do
-      handles[i] = job.worker
+      handles[i] = job.child
     end
-    workers.wait(handles, 0.2)
+    process.wait(handles, 0.2)
     for i = #running, 1, -1 do
       local job = running[i]
       local before = job.at
@@ -95,7 +95,7 @@ function M.first(app, list, jobs, wanted, deadline)
           best = { index = job.at, result = job.result }
         elseif job.result and not wanted(job.result) and job.at + jobs <= #list then
           running[#running + 1] = {
-            worker = start_list(app, list, job.at + jobs, jobs, wanted),
+            child = start_list(app, list, job.at + jobs, jobs, wanted),
             at = job.at + jobs,
             strikes = {},
             asks = {},
@@ -103,7 +103,7 @@ function M.first(app, list, jobs, wanted, deadline)
         end
         table.remove(running, i)
       elseif (best and best.index < job.at) or (deadline and channel.clock() >= deadline) then
-        job.worker:kill()
+        job.child:kill()
         table.remove(running, i)
       end
     end
@@ -140,7 +140,7 @@ end
 local function start_job(app, search, from)
   return {
     from = from,
-    worker = workers.start(function(send)
+    child = process.start(function(send)
       for seed = from, search.last, search.jobs do
         send(core.pack { begins = seed })
         local options = { seed = seed }
@@ -181,7 +181,7 @@ end
 
 -- Reads a job's new messages. false: the job has ended.
 local function listen(state, job)
-  for message in job.worker.take, job.worker do
+  for message in job.child.take, job.child do
     local what = core.unpack(message)
     if what.begins then job.seed = what.begins end
     if what.problem then state.problem = state.problem or what.problem end
@@ -192,7 +192,7 @@ local function listen(state, job)
       if not what.result.ok then note_violation(state, job.seed, what.result) end
     end
   end
-  local ending = job.worker:ended()
+  local ending = job.child:ended()
   if not ending then return true end
   if not job.done and not state.problem and job.seed and job.finished ~= job.seed then
     state.sums.seeds = state.sums.seeds + 1
@@ -240,16 +240,16 @@ function M.search(app, search, progress)
   while #jobs > 0 do
     local list = {}
     for i, job in ipairs(jobs) do
-      list[i] = job.worker
+      list[i] = job.child
     end
-    workers.wait(list, 0.2)
+    process.wait(list, 0.2)
     state.seconds = channel.clock() - began
     local out_of_time = search.seconds and state.seconds >= search.seconds
     for i = #jobs, 1, -1 do
       local job = jobs[i]
       local runs = listen(state, job)
       if runs and (out_of_time or state.problem or not is_needed(job.seed or job.from)) then
-        job.worker:kill()
+        job.child:kill()
         runs = false
       elseif
         job.died

@@ -11,7 +11,7 @@ local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local retry = require "moonclave.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 -- object stores charge for each write, and limit the writes to one name
 local ROUND_S, ROUND_S_VIA = 0.5, 1.0
@@ -119,7 +119,7 @@ end
 function Archiver:start_snapshot(nodes)
   if self.child or channel.clock() < self.retry_at or not self:snapshot_is_due() then return end
   local address = nodes[self.failures % #nodes + 1].address
-  self.child = workers.start(function(send)
+  self.child = process.start(function(send)
     local err = failure_of(take_snapshot, self, address, send)
     self:make_room(err)
     if err then error(err.message, 0) end
@@ -136,7 +136,7 @@ end
 function Archiver:collect_snapshot()
   local child = self.child
   if not child then return end
-  workers.wait({ child }, 0)
+  process.wait({ child }, 0)
   local message, ended = child:take(), child:ended()
   if message then
     self.snapshot, self.log_bytes, self.failures = { at = channel.clock() }, 0, 0
@@ -354,7 +354,7 @@ end
 -- via, timeout, and `keep` and `every` in seconds. Returns the index of the last entry that is
 -- archived.
 return function(options, cluster)
-  workers.take_signal()
+  process.take_signal()
   program.protect_output()
   local kept <close> = files.open(options.follow, options.via, options)
   cluster.client:members()
@@ -382,7 +382,7 @@ return function(options, cluster)
   )
   repeat
     local next_at = channel.clock() + (options.via and ROUND_S_VIA or ROUND_S)
-    local stops, hurries = workers.take_signal(), false
+    local stops, hurries = process.take_signal(), false
     local err = failure_of(function() hurries = self:round() end)
     if err and (stops or err.code == "conflict") then error(err, 0) end
     self:note(err)

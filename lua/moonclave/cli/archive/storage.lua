@@ -3,7 +3,7 @@
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local program = require "moonclave.program"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local M = {}
 
@@ -96,10 +96,10 @@ local command = {}
 local function run(self, bytes, verb, ...)
   local script, printed = "exec </dev/null; " .. self.via .. ' "$@"; exit', {}
   local child, began =
-    workers.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
+    process.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
   local limit_s, ended = self.timeout_s + bytes / BYTES_PER_S_MIN
   repeat
-    workers.wait({ child }, 1)
+    process.wait({ child }, 1)
     printed[#printed + 1], ended = child:printed(), child:ended()
   until ended or channel.clock() - began > limit_s
   child:kill()
@@ -197,16 +197,13 @@ end
 function M.open(place, via)
   if not via then return setmetatable({ place = place, scratch = place }, folder) end
   local temporary = M.temporary()
-  return setmetatable(
-    {
-      place = place,
-      via = via,
-      temporary = temporary,
-      scratch = temporary.path,
-      timeout_s = math.huge,
-    },
-    command
-  )
+  return setmetatable({
+    place = place,
+    via = via,
+    temporary = temporary,
+    scratch = temporary.path,
+    timeout_s = math.huge,
+  }, command)
 end
 
 return M

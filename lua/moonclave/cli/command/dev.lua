@@ -8,7 +8,7 @@ local reloads = require "moonclave.cli.dev.reload"
 local setup = require "moonclave.cli.nodes.setup"
 local shows = require "moonclave.cli.dev.show"
 local tty = require "moonclave.tty"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local FLAGS = { { "no-open", "do not open the page in a browser" } }
 for _, row in ipairs(require "moonclave.cli.command.cluster".flags) do
@@ -143,17 +143,14 @@ commands, queries, timers, handlers and tasks. If the new version does not load,
     setup.read_config(options)
     options.log_level = "debug" -- this level logs the failures of commands and queries
     local show = shows.new(options[1], io.stdout)
-    local self = setmetatable(
-      {
-        options = options,
-        show = show,
-        reload = reloads.new(options[1], show),
-        has_prompt = not options.no_repl and tty.isatty(0) and tty.isatty(1),
-      },
-      dev
-    )
+    local self = setmetatable({
+      options = options,
+      show = show,
+      reload = reloads.new(options[1], show),
+      has_prompt = not options.no_repl and tty.isatty(0) and tty.isatty(1),
+    }, dev)
     while not (self.reload:is_saved() and self:loads()) do
-      if workers.take_signal() or show.closed then return end
+      if process.take_signal() or show.closed then return end
       cluster.sleep(0.05)
     end
     self.ports, self.http_ports = setup.choose_ports(options)

@@ -11,7 +11,7 @@ local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.export.reader"
 local redis = require "moonclave.cli.redis.copy"
 local tty = require "moonclave.tty"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local BATCH_BYTES = 65536 -- a batch takes some milliseconds to apply
 local LINE_BYTES_MAX = 1 << 27 -- no longer line can fit into a command
@@ -178,7 +178,7 @@ end
 -- Sends the lines from `first` to `last` of a batch. If they are refused, sends each half, down to
 -- the line at fault.
 local function send(job, batch, first, last)
-  if workers.take_signal() then
+  if process.take_signal() then
     stop(job, "unavailable", "interrupted", batch.numbers[first])
   end
   local count = 0

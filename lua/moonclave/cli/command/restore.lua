@@ -15,7 +15,7 @@ local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local storages = require "moonclave.cli.archive.storage"
 local terminal = require "moonclave.cli.shell.terminal"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
@@ -35,7 +35,7 @@ local RETRYABLE = {
 -- checked only between attempts, so an answer that has arrived counts.
 local function ask(job, ...)
   while true do
-    if workers.take_signal() then
+    if process.take_signal() then
       return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
     end
     local left = job.answered_at + job.timeout - channel.clock()
@@ -92,7 +92,7 @@ end
 local function send_rows(job, members, offset, bytes)
   local timeout = bytes == "" and CHECK_S or job.timeout
   for _, member in ipairs(members) do
-    if workers.take_signal() then
+    if process.take_signal() then
       fail("unavailable", "interrupted: the cluster is as it was")
     end
     member.err = member.err

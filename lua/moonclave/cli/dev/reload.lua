@@ -5,7 +5,7 @@
 -- may hang or crash while they load.
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local reload = {}
 reload.__index = reload
@@ -96,7 +96,7 @@ end
 function reload:start(addresses)
   self:cancel()
   self.sent, self.deploying, self.slow_at = self.bundle, true, channel.clock() + SLOW_S
-  self.child = workers.start(function(send) self:work(addresses, send) end)
+  self.child = process.start(function(send) self:work(addresses, send) end)
 end
 
 function reload:handle_message(kind, text)
@@ -123,7 +123,7 @@ end
 function reload:listen()
   local child = self.child
   if not child then return end
-  workers.wait({ child }, 0)
+  process.wait({ child }, 0)
   for message in child.take, child do
     self:handle_message(message:match "^(%l+) (.*)$")
   end

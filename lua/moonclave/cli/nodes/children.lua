@@ -9,7 +9,7 @@ local moonclave = require "moonclave"
 local program = require "moonclave.program"
 local setup = require "moonclave.cli.nodes.setup"
 local tty = require "moonclave.tty"
-local workers = require "moonclave.workers"
+local process = require "moonclave.process"
 
 local M = {}
 
@@ -51,7 +51,7 @@ end
 
 function children:each(method)
   for _, node in ipairs(self.nodes) do
-    if not node.over then node.worker[method](node.worker) end
+    if not node.over then node.child[method](node.child) end
   end
 end
 
@@ -131,12 +131,12 @@ function children:check_relay(node)
     complain("%s", text)
   end
   node.relay = nil
-  node.worker:kill()
+  node.child:kill()
 end
 
 function children:listen(node)
-  local number, ending = node.number, node.worker:ended()
-  local text = (node.rest or "") .. node.worker:printed()
+  local number, ending = node.number, node.child:ended()
+  local text = (node.rest or "") .. node.child:printed()
   for line in text:gmatch "([^\n]*)\n" do
     self:print(number, line)
     node.last_line = line
@@ -157,7 +157,7 @@ end
 -- Returns when a node that was killed has ended.
 function children:await_end(node)
   while not node.over do
-    workers.wait({ node.worker }, POLL_S)
+    process.wait({ node.child }, POLL_S)
     self:listen(node)
   end
 end
@@ -165,19 +165,16 @@ end
 -- ---- starting ----
 
 function children:launch(node)
-  node.worker, node.over, self.running =
-    workers.run(program.path(), node.words), false, self.running + 1
+  node.child, node.over, self.running =
+    process.run(program.path(), node.words), false, self.running + 1
   node.relay = self.prompt
-    and workers.run(
-      "/bin/sh",
-      {
-        "sh",
-        "-c",
-        RELAY,
-        program.path(),
-        ("--relay=%d,%d,%s"):format(node.port, node.worker:pid(), self.partition_file),
-      }
-    )
+    and process.run("/bin/sh", {
+      "sh",
+      "-c",
+      RELAY,
+      program.path(),
+      ("--relay=%d,%d,%s"):format(node.port, node.child:pid(), self.partition_file),
+    })
 end
 
 local function is_ready(node)
@@ -200,18 +197,14 @@ function children:await()
   for i, node in ipairs(self.nodes) do
     addresses[i] = node.address
   end
-  self.repl = workers.run(
-    program.path(),
-    {
-      arg[0],
-      "repl",
-      table.concat(addresses, ","),
-      "--nodes=" .. self.folder,
-      "--reset=" .. tostring(self.reset ~= nil),
-      credentials.secret_file and "--secret-file=" .. credentials.secret_file or nil,
-    },
-    true
-  )
+  self.repl = process.run(program.path(), {
+    arg[0],
+    "repl",
+    table.concat(addresses, ","),
+    "--nodes=" .. self.folder,
+    "--reset=" .. tostring(self.reset ~= nil),
+    credentials.secret_file and "--secret-file=" .. credentials.secret_file or nil,
+  }, true)
   self.output, self.news = self.log and io.open(self.log, "a"), self.mailbox.news
 end
 
@@ -244,7 +237,7 @@ end
 -- ---- the loop ----
 
 function children:step()
-  local signal, all = workers.take_signal(), { self.repl }
+  local signal, all = process.take_signal(), { self.repl }
   self.signal = signal or self.signal
   if signal and self.kill_at then
     self:each "kill" -- this is the second signal
@@ -254,7 +247,7 @@ function children:step()
   if self.repl and not self.kill_at then self:serve_all() end
   for _, node in ipairs(self.nodes) do
     if not node.over then
-      all[#all + 1] = node.worker
+      all[#all + 1] = node.child
       all[#all + 1] = node.relay or nil
       self:check_relay(node)
       self:listen(node)
@@ -275,7 +268,7 @@ function children:step()
       complain "killing the nodes that did not stop in time", math.huge
     self:each "kill"
   end
-  workers.wait(all, POLL_S)
+  process.wait(all, POLL_S)
 end
 
 -- Runs the nodes until all have ended. They are stopped by Ctrl-C, SIGTERM or the end of the REPL,
@@ -286,7 +279,7 @@ function M.run(plan)
   local self = setmetatable(plan, children)
   local no_colour = os.getenv "NO_COLOR" or ""
   self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, 0
-  self.signal = workers.take_signal()
+  self.signal = process.take_signal()
   if self.signal then return 0 end
   local folder <close> = self.prompt and setup.make_folder() or nil
   if folder then

@@ -7,7 +7,7 @@ local M = {}
 
 -- The signal goes to the node's process group, which has the process of its api.lua, too.
 local function signal(node, name)
-  os.execute(("kill -s %s -- -%d 2>/dev/null"):format(name, node.worker:pid()))
+  os.execute(("kill -s %s -- -%d 2>/dev/null"):format(name, node.child:pid()))
 end
 
 local function ids_of(nodes)
@@ -31,7 +31,7 @@ local function publish(cluster)
       lines[#lines + 1] = ("%d %d %d\n"):format(
         node.port,
         node.side,
-        node.is_starting and 0 or node.worker:pid()
+        node.is_starting and 0 or node.child:pid()
       )
     end
   end
@@ -94,7 +94,7 @@ function M.partition(cluster, nodes)
   end
   local can_tell, sides, texts = false, {}, {}
   for _, node in ipairs(cluster.nodes) do
-    can_tell = can_tell or node.over or next(relay.inodes_of(node.worker:pid(), {})) ~= nil
+    can_tell = can_tell or node.over or next(relay.inodes_of(node.child:pid(), {})) ~= nil
   end
   if not can_tell then return nil, "a partition needs /proc, and Linux 5.14 or later" end
   cluster.sides = (cluster.sides or 0) + 1

@@ -1,31 +1,31 @@
 /*
- * moonclave.workers: child processes that send messages, for work that uses every core and may die
+ * moonclave.process: child processes that send messages, for work that uses every core and may die
  * of an assert.
  *
- *   start(f) -> worker        Forks. The child runs f(send), and sends messages by send(bytes).
- *   run(file, words, terminal) -> worker
+ *   start(f) -> child         Forks. The child runs f(send), and sends messages by send(bytes).
+ *   run(file, words, terminal) -> child
  *                             Forks. The child runs the program `file` with these words, its name
  *                             first. Its standard input ends when this process ends, and Ctrl-C
  *                             does not reach it. If `terminal` is true, the child uses the terminal
  *                             instead.
- *   wait(workers, seconds)    Waits until one of the workers has sent or printed something, or has
+ *   wait(children, seconds)   Waits until one of the children has sent or printed something, or has
  *                             ended.
  *   take_signal() -> number   Returns SIGINT, SIGTERM or SIGHUP, if one has arrived since the last
  *                             call. From the first call on, these signals and SIGPIPE have no other
  *                             effect.
  *   cores() -> number         Returns the number of processors.
  *
- *   worker:take() -> bytes    Returns the next message, or nil if none has arrived.
- *   worker:ended() -> table   Returns nil while the child runs or sends, and then { status or
+ *   child:take() -> bytes     Returns the next message, or nil if none has arrived.
+ *   child:ended() -> table    Returns nil while the child runs or sends, and then { status or
  *                             signal, output }.
- *   worker:printed() -> text  Returns what a program has printed since the last call.
- *   worker:pid() -> number    Returns the process id, or 0 after the end. A program leads its own
+ *   child:printed() -> text   Returns what a program has printed since the last call.
+ *   child:pid() -> number     Returns the process id, or 0 after the end. A program leads its own
  *                             process group.
- *   worker:terminate()        Sends SIGTERM.
- *   worker:kill()             Sends SIGKILL, also to the rest of a program's group, and waits for
+ *   child:terminate()         Sends SIGTERM.
+ *   child:kill()              Sends SIGKILL, also to the rest of a program's group, and waits for
  *                             the end.
  *
- * A worker is killed when it is collected. Of the output of a function, only the last 16 KiB are
+ * A child is killed when it is collected. Of the output of a function, only the last 16 KiB are
  * kept. A message is its length (4 bytes, little-endian) and its bytes.
  */
 #include "bindings/common/fields.h"
@@ -41,13 +41,13 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define WORKER      "moonclave.worker"
-#define HEADER      4
-#define WORKERS_MAX 256
-#define OUTPUT_KEPT 16384
-#define WORDS_MAX   128
+#define CHILD        "moonclave.child"
+#define HEADER       4
+#define CHILDREN_MAX 256
+#define OUTPUT_KEPT  16384
+#define WORDS_MAX    128
 
-struct worker {
+struct child {
     pid_t pid;            /* 0: reaped */
     int messages, output; /* the pipes; -1: at their end */
     bool is_program;      /* all of its output is kept */
@@ -125,9 +125,9 @@ static void run_program(lua_State *L, int messages, int output)
 
 /* ---- the parent ---- */
 
-static struct worker *to_worker(lua_State *L, int at)
+static struct child *to_child(lua_State *L, int at)
 {
-    return luaL_checkudata(L, at, WORKER);
+    return luaL_checkudata(L, at, CHILD);
 }
 
 static void close_end(int *fd)
@@ -137,10 +137,10 @@ static void close_end(int *fd)
     *fd = -1;
 }
 
-static int start_child(lua_State *L, void (*child)(lua_State *L, int messages, int output))
+static int start_child(lua_State *L, void (*body)(lua_State *L, int messages, int output))
 {
-    struct worker *worker = new_object(L, WORKER, sizeof *worker, 0);
-    *worker = (struct worker){.messages = -1, .output = -1};
+    struct child *child = new_object(L, CHILD, sizeof *child, 0);
+    *child = (struct child){.messages = -1, .output = -1};
     int messages[2], output[2];
     if (pipe2(messages, O_CLOEXEC) != 0)
         return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
@@ -152,16 +152,16 @@ static int start_child(lua_State *L, void (*child)(lua_State *L, int messages, i
     pid_t pid = fork();
     if (pid == 0) {
         close(messages[0]), close(output[0]);
-        child(L, messages[1], output[1]);
+        body(L, messages[1], output[1]);
     }
     int reason = errno;
     close(messages[1]), close(output[1]);
-    worker->messages = messages[0];
-    worker->output = output[0];
+    child->messages = messages[0];
+    child->output = output[0];
     if (pid < 0) return luaL_error(L, "no child process can be started: %s", strerror(reason));
-    worker->pid = pid;
-    fcntl(worker->messages, F_SETFL, O_NONBLOCK);
-    fcntl(worker->output, F_SETFL, O_NONBLOCK);
+    child->pid = pid;
+    fcntl(child->messages, F_SETFL, O_NONBLOCK);
+    fcntl(child->output, F_SETFL, O_NONBLOCK);
     return 1;
 }
 
@@ -184,15 +184,15 @@ static int run(lua_State *L)
         return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
     lua_pushinteger(L, input[0]);
     start_child(L, run_program);
-    to_worker(L, -1)->is_program = true;
+    to_child(L, -1)->is_program = true;
     return 1;
 }
 
-static void reap(struct worker *worker)
+static void reap(struct child *child)
 {
-    while (waitpid(worker->pid, &worker->wait_status, 0) < 0 && errno == EINTR) {
+    while (waitpid(child->pid, &child->wait_status, 0) < 0 && errno == EINTR) {
     }
-    worker->pid = 0;
+    child->pid = 0;
 }
 
 static void read_pipe(int *fd, struct buffer *into)
@@ -209,106 +209,106 @@ static void read_pipe(int *fd, struct buffer *into)
     }
 }
 
-static void pump(struct worker *worker)
+static void pump(struct child *child)
 {
-    read_pipe(&worker->messages, &worker->arrived);
-    read_pipe(&worker->output, &worker->printed);
-    if (!worker->is_program && worker->printed.size > 2 * OUTPUT_KEPT)
-        buffer_consume(&worker->printed, worker->printed.size - OUTPUT_KEPT);
+    read_pipe(&child->messages, &child->arrived);
+    read_pipe(&child->output, &child->printed);
+    if (!child->is_program && child->printed.size > 2 * OUTPUT_KEPT)
+        buffer_consume(&child->printed, child->printed.size - OUTPUT_KEPT);
 }
 
 static int take(lua_State *L)
 {
-    struct worker *worker = to_worker(L, 1);
-    const uint8_t *at = worker->arrived.data + worker->taken;
-    size_t left = worker->arrived.size - worker->taken;
+    struct child *child = to_child(L, 1);
+    const uint8_t *at = child->arrived.data + child->taken;
+    size_t left = child->arrived.size - child->taken;
     if (left < HEADER || left - HEADER < get_u32(at)) {
-        if (worker->taken > 0) buffer_consume(&worker->arrived, worker->taken);
-        worker->taken = 0;
+        if (child->taken > 0) buffer_consume(&child->arrived, child->taken);
+        child->taken = 0;
         return 0;
     }
     size_t size = get_u32(at);
     push_slice(L, slice_of(at + HEADER, size));
-    worker->taken += HEADER + size;
+    child->taken += HEADER + size;
     return 1;
 }
 
 static int printed(lua_State *L)
 {
-    struct worker *worker = to_worker(L, 1);
-    return push_buffer(L, &worker->printed);
+    struct child *child = to_child(L, 1);
+    return push_buffer(L, &child->printed);
 }
 
 static int ended(lua_State *L)
 {
-    struct worker *worker = to_worker(L, 1);
-    if (worker->messages >= 0 || worker->output >= 0) return 0;
-    if (worker->pid > 0) reap(worker);
+    struct child *child = to_child(L, 1);
+    if (child->messages >= 0 || child->output >= 0) return 0;
+    if (child->pid > 0) reap(child);
     lua_newtable(L);
-    if (WIFSIGNALED(worker->wait_status))
-        set_u64(L, "signal", (uint64_t)WTERMSIG(worker->wait_status));
+    if (WIFSIGNALED(child->wait_status))
+        set_u64(L, "signal", (uint64_t)WTERMSIG(child->wait_status));
     else
-        set_u64(L, "status", (uint64_t)WEXITSTATUS(worker->wait_status));
-    size_t size = worker->printed.size, cut = size > OUTPUT_KEPT ? size - OUTPUT_KEPT : 0;
-    set_slice(L, "output", slice_of(worker->printed.data + cut, size - cut));
+        set_u64(L, "status", (uint64_t)WEXITSTATUS(child->wait_status));
+    size_t size = child->printed.size, cut = size > OUTPUT_KEPT ? size - OUTPUT_KEPT : 0;
+    set_slice(L, "output", slice_of(child->printed.data + cut, size - cut));
     return 1;
 }
 
 static int get_pid(lua_State *L)
 {
-    return push_u64(L, (uint64_t)to_worker(L, 1)->pid);
+    return push_u64(L, (uint64_t)to_child(L, 1)->pid);
 }
 
 static int terminate(lua_State *L)
 {
-    const struct worker *worker = to_worker(L, 1);
-    if (worker->pid > 0) kill(worker->pid, SIGTERM);
+    const struct child *child = to_child(L, 1);
+    if (child->pid > 0) kill(child->pid, SIGTERM);
     return 0;
 }
 
 static int stop(lua_State *L)
 {
-    struct worker *worker = to_worker(L, 1);
-    if (worker->pid > 0) {
-        kill(worker->pid, SIGKILL);
-        if (worker->is_program) kill(-worker->pid, SIGKILL);
-        reap(worker);
+    struct child *child = to_child(L, 1);
+    if (child->pid > 0) {
+        kill(child->pid, SIGKILL);
+        if (child->is_program) kill(-child->pid, SIGKILL);
+        reap(child);
     }
     return 0;
 }
 
 static int collect(lua_State *L)
 {
-    struct worker *worker = to_worker(L, 1);
+    struct child *child = to_child(L, 1);
     stop(L);
-    close_end(&worker->messages);
-    close_end(&worker->output);
-    buffer_deinit(&worker->arrived);
-    buffer_deinit(&worker->printed);
+    close_end(&child->messages);
+    close_end(&child->output);
+    buffer_deinit(&child->arrived);
+    buffer_deinit(&child->printed);
     return 0;
 }
 
 static int wait_for(lua_State *L)
 {
-    struct pollfd polls[2 * WORKERS_MAX];
+    struct pollfd polls[2 * CHILDREN_MAX];
     nfds_t count = 0;
     luaL_checktype(L, 1, LUA_TTABLE);
     int timeout_ms = (int)(luaL_checknumber(L, 2) * 1000);
-    lua_Integer workers = luaL_len(L, 1);
-    luaL_argcheck(L, workers <= WORKERS_MAX, 1, "too many workers");
-    for (lua_Integer i = 1; i <= workers; i++) {
+    lua_Integer children = luaL_len(L, 1);
+    luaL_argcheck(L, children <= CHILDREN_MAX, 1, "too many children");
+    for (lua_Integer i = 1; i <= children; i++) {
         lua_geti(L, 1, i);
-        const struct worker *worker = to_worker(L, -1);
-        if (worker->messages >= 0)
-            polls[count++] = (struct pollfd){.fd = worker->messages, .events = POLLIN};
-        if (worker->output >= 0)
-            polls[count++] = (struct pollfd){.fd = worker->output, .events = POLLIN};
+        const struct child *child = to_child(L, -1);
+        if (child->messages >= 0)
+            polls[count++] = (struct pollfd){.fd = child->messages, .events = POLLIN};
+        if (child->output >= 0)
+            polls[count++] = (struct pollfd){.fd = child->output, .events = POLLIN};
         lua_pop(L, 1);
     }
     if (count > 0) (void)poll(polls, count, timeout_ms);
-    for (lua_Integer i = 1; i <= workers; i++) {
+    for (lua_Integer i = 1; i <= children; i++) {
         lua_geti(L, 1, i);
-        pump(to_worker(L, -1));
+        pump(to_child(L, -1));
         lua_pop(L, 1);
     }
     return 0;
@@ -340,7 +340,7 @@ static int cores(lua_State *L)
     return push_u64(L, count > 0 ? (uint64_t)count : 1);
 }
 
-int luaopen_moonclave_workers(struct lua_State *L)
+int luaopen_moonclave_process(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
         {"take", take}, {"printed", printed}, {"ended", ended},  {"terminate", terminate},
@@ -350,7 +350,7 @@ int luaopen_moonclave_workers(struct lua_State *L)
         {"start", start}, {"run", run}, {"wait", wait_for}, {"take_signal", take_signal},
         {"cores", cores}, {NULL, NULL},
     };
-    define_type(L, WORKER, methods);
+    define_type(L, CHILD, methods);
     luaL_newlib(L, functions);
     return 1;
 }
