@@ -499,7 +499,7 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
     {
       "by a history that is too large",
       "for _ = 1, 30 do flow:undo('x', ('x'):rep(200000)) end flow:wait 'x'",
-      "the journal has more than",
+      "the history has more than",
       options = "{ instructions_max = 50000000 }",
       settings = { command_steps_max = 100000000 },
     },

@@ -1,7 +1,7 @@
 -- The module's commands. Each takes `world` (init.lua) and its arguments. guide/workflows.md
 -- describes them.
 local calls = require "moonclave.workflows.calls"
-local journal = require "moonclave.workflows.journal"
+local history = require "moonclave.workflows.history"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.workflows.values"
 
@@ -68,7 +68,7 @@ local function has_room(world, run, name)
   if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
   return run.status == "running"
     and not run.guard
-    and journal.waiting_for(journal.decode(run.steps), { signal = name })
+    and history.waiting_for(history.decode(run.steps), { signal = name })
 end
 
 function clients.signal(world, command)
@@ -103,7 +103,7 @@ local function skip_undo(world, run)
   if not run.error or run.ended or world.state.busy then
     refuse("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
   end
-  local steps = journal.decode(run.steps)
+  local steps = history.decode(run.steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
     if step.kind == "undo" and not step.done and not step.dropped then
@@ -121,7 +121,7 @@ function clients.retry(world, command)
   end
   if command.skip then skip_undo(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
-  for _, step in ipairs(journal.decode(run.steps)) do
+  for _, step in ipairs(history.decode(run.steps)) do
     if step.kind == "call" or step.calling then
       calls.end_pause(world, calls.key(world, run, step))
     end

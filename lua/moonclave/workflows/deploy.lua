@@ -2,7 +2,7 @@
 -- effect.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
-local journal = require "moonclave.workflows.journal"
+local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 
@@ -12,7 +12,7 @@ local BYTES_PER_STEP = 80
 
 -- Says why the new code cannot go on with a workflow, or returns nil.
 local function objection(world, run)
-  local steps = journal.decode(run.steps)
+  local steps = history.decode(run.steps)
   for _, step in ipairs(steps) do
     local is_command = step.kind == "undo"
       and not step.options

@@ -1,7 +1,7 @@
 -- The module's queries. Each takes `world` (init.lua) and its arguments. guide/workflows.md
 -- describes them.
 local calls = require "moonclave.workflows.calls"
-local journal = require "moonclave.workflows.journal"
+local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.workflows.values"
@@ -19,15 +19,15 @@ local function waits_of(world, run, steps)
   local lines = steps[1] and not run.error and replay.run(world, run, steps, "lines").lines
     or {}
   for _, event in runs.events(world.state, run.id) do
-    local step = journal.waiting_for(steps, event)
+    local step = history.waiting_for(steps, event)
     if step then
-      journal.finish(step, event)
+      history.finish(step, event)
     elseif event.signal then
       signals[#signals + 1] = event
     end
   end
   for _, step in ipairs(steps) do
-    if journal.is_pending(step) then
+    if history.is_pending(step) then
       local wait, at = runs.show_step(step), lines[step.place]
       local call_key = (step.kind == "call" or step.calling) and calls.key(world, run, step)
       local call = call_key and world.state.calls[call_key]
@@ -52,7 +52,7 @@ end
 
 function queries.get(world, query)
   local run = runs.get(world.state, query.id)
-  local steps = journal.decode(run.steps)
+  local steps = history.decode(run.steps)
   local waits, signals = waits_of(world, run, steps)
   local shown = runs.show(run, steps)
   for i, event in ipairs(signals) do
@@ -75,7 +75,7 @@ function queries.list(world, query)
       return { workflows = page, after = page[#page].id }
     end
     local shown = runs.show(run)
-    shown.waits = waits_of(world, run, run.ended and {} or journal.decode(run.steps))
+    shown.waits = waits_of(world, run, run.ended and {} or history.decode(run.steps))
     page[#page + 1], bytes = shown, bytes + (run.ended and 0 or runs.size(run))
   end
   return { workflows = page }

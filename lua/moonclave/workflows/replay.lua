@@ -1,12 +1,12 @@
 -- Runs a workflow's function from its first line: the `flow` that it gets, and the steps of that.
 --
--- A step that is done answers from the journal. Any other step stops the function, or its branch.
+-- A step that is done answers from the history. Any other step stops the function, or its branch.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been called off: it goes on only to register the undos of what has happened. It runs
 -- commands only while it `seeks_undo`, which is from the result of a call to the next undo.
 local calls = require "moonclave.workflows.calls"
-local journal = require "moonclave.workflows.journal"
+local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
 local values = require "moonclave.workflows.values"
 
@@ -62,11 +62,11 @@ local function attempt(pass, body, ...)
   return false, err
 end
 
--- ---- the journal ----
+-- ---- the history ----
 
 local function encode(pass, step, what, value)
   local text, wrong = values.encode(value)
-  if wrong then bug(pass, "the %s of %s %s", what, journal.title(step), wrong) end
+  if wrong then bug(pass, "the %s of %s %s", what, history.title(step), wrong) end
   return text
 end
 
@@ -81,8 +81,8 @@ local function next_step(flow, kind, name)
   if step then
     pass.recorded[place] = false
     if step.kind ~= kind or step.name ~= name then
-      local now = journal.title { kind = kind, name = name }
-      bug(pass, "step %s was %s, and is now %s", place, journal.title(step), now)
+      local now = history.title { kind = kind, name = name }
+      bug(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
@@ -125,7 +125,7 @@ end
 function M.drop(world, run, steps, prefix, force)
   local kept = false
   for _, step in ipairs(steps) do
-    if journal.is_pending(step) and step.place:sub(1, #prefix) == prefix then
+    if history.is_pending(step) and step.place:sub(1, #prefix) == prefix then
       local call_key = step.kind == "call" and calls.key(world, run, step)
       if call_key and not force and calls.has_begun(world, call_key) then
         kept = true
@@ -151,7 +151,7 @@ local function perform(pass, step, action, ...)
   moonclave.pure(true)
   if has_failed or not fine then
     local why = fine and err.message or values.without_engine(tostring(result))
-    note_bug(pass, ("%s failed: %s"):format(journal.title(step), why), fine and err.traceback)
+    note_bug(pass, ("%s failed: %s"):format(history.title(step), why), fine and err.traceback)
     pass.bug.step = step
     stop(pass)
   end
@@ -188,7 +188,7 @@ end
 
 local function check_options(pass, step, given)
   local wrong = given ~= nil and options.call_objection(given)
-  if wrong then bug(pass, "%s: %s", journal.title(step), wrong) end
+  if wrong then bug(pass, "%s: %s", history.title(step), wrong) end
   return given or NO_OPTIONS
 end
 
@@ -342,7 +342,7 @@ local NOTING = {
   end,
 }
 
----Runs a workflow's function over its journal `steps`, and adds new steps to that. Returns the
+---Runs a workflow's function over its history `steps`, and adds new steps to that. Returns the
 ---pass, which has `bug` (as for runs.park), `restart` (input), or `ended` with `result` or `error`;
 ---otherwise the workflow waits. `dry` is nil, "check" or "lines". With "lines", the pass has
 ---`lines`: debug.getinfo of each step, by its place.
@@ -377,7 +377,7 @@ function M.run(world, run, steps, dry)
     if step then
       note_bug(
         pass,
-        ("step %s was %s, and is no longer reached"):format(step.place, journal.title(step)),
+        ("step %s was %s, and is no longer reached"):format(step.place, history.title(step)),
         ""
       )
       break

@@ -1,6 +1,6 @@
 -- The life of a workflow: it starts, is woken by events, undoes its steps, is parked, and ends.
 --
---   state.runs[status][id]          a workflow: one flat record, with its journal in `steps`
+--   state.runs[status][id]          a workflow: one flat record, with its history in `steps`
 --   state.busy                      set during a wake-up, whose steps may call the module's
 --                                   commands
 --   state.events[key(id, number)]   what it has not seen yet: { place, result, error } or { signal,
@@ -8,10 +8,10 @@
 --
 -- A wake-up gives a workflow its oldest event, and runs one pass. So the workflow decides alike,
 -- and a wake-up costs the same, however many events have piled up. A wake-up is one savepoint:
--- after a bug, the journal and the events are as before.
+-- after a bug, the history and the events are as before.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
-local journal = require "moonclave.workflows.journal"
+local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
 local values = require "moonclave.workflows.values"
 
@@ -19,7 +19,7 @@ local M = {}
 
 M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
 
-local JOURNAL_BYTES_MAX = 4 << 20
+local HISTORY_BYTES_MAX = 4 << 20
 -- After replays of this size (M.size), a command leaves further wake-ups to timers. They can take
 -- 25 steps for each byte, and one more wake-up must still fit into command_steps_max.
 local INLINE_BYTES = 64 << 10
@@ -91,7 +91,7 @@ function M.post(state, id, event) state.events[key(id, calls.next_ticket(state))
 -- until its wait, but the event of a dropped step is deleted.
 local function next_event(state, id, steps)
   for position, event in M.events(state, id) do
-    local step = journal.waiting_for(steps, event)
+    local step = history.waiting_for(steps, event)
     if step then return event, step, position end
     if event.place then state.events[position] = nil end
   end
@@ -105,10 +105,10 @@ local function apply_event(world, id, steps)
   local merges = event
     and step.kind == "call"
     and not event.error
-    and journal.is_gathering(steps)
+    and history.is_gathering(steps)
   while event do
     if step.timer then world.ctx.cancel(step.timer) end
-    journal.finish(step, event)
+    history.finish(step, event)
     world.state.events[position] = nil
     if not merges then return end
     event, step, position = next_event(world.state, id, steps)
@@ -118,7 +118,7 @@ end
 
 -- ---- beginnings and ends ----
 
----Lets a workflow begin with an empty journal, in its newest version. Returns the new record. The
+---Lets a workflow begin with an empty history, in its newest version. Returns the new record. The
 ---caller wakes it.
 function M.begin_again(world, run, input)
   run = move(world.state, run, "running")
@@ -131,15 +131,15 @@ function M.begin_again(world, run, input)
   return run
 end
 
----Stores a journal. Raises a bug if it is too large.
+---Stores a history. Raises a bug if it is too large.
 function M.save(run, steps)
-  local text = journal.encode(steps)
-  if #text > JOURNAL_BYTES_MAX then
+  local text = history.encode(steps)
+  if #text > HISTORY_BYTES_MAX then
     error {
       message = (
-        "the journal has more than %d bytes: call flow:restart, "
+        "the history has more than %d bytes: call flow:restart, "
         .. "or return less from the steps"
-      ):format(JOURNAL_BYTES_MAX),
+      ):format(HISTORY_BYTES_MAX),
     }
   end
   run.steps, run.length = text, #steps
@@ -160,7 +160,7 @@ function M.show_step(step)
   }
 end
 
----Returns what clients see of a workflow. With `steps`, that includes its values and its journal.
+---Returns what clients see of a workflow. With `steps`, that includes its values and its history.
 function M.show(run, steps)
   local shown = {
     id = run.id,
@@ -187,7 +187,7 @@ function M.show(run, steps)
 end
 
 ---Returns what clients see of a workflow, with its result or error, but without its input and
----journal.
+---history.
 function M.show_outcome(run)
   local shown = M.show(run)
   shown.result, shown.error = values.decode(run.result), values.decode(run.error)
@@ -243,7 +243,7 @@ local function undo(world, run, steps)
         if not err then return run end
         return M.park(world, run, {
           traceback = err.traceback,
-          message = ("%s failed: %s"):format(journal.title(step), err.message or err.code),
+          message = ("%s failed: %s"):format(history.title(step), err.message or err.code),
         })
       end
     end
@@ -265,7 +265,7 @@ local function replay_event(world, run, steps)
 end
 
 local function advance(world, run)
-  local steps, cancel = journal.decode(run.steps), run.cancel
+  local steps, cancel = history.decode(run.steps), run.cancel
   if run.error then return undo(world, run, steps) end
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")

@@ -2,7 +2,7 @@
 -- are as bad as workers can be: they lose calls and answers, repeat calls, and run and answer them
 -- long after their leases. guide/workflows.md describes the settings.
 local fronts = require "moonclave.sim.front"
-local journal = require "moonclave.workflows.journal"
+local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
 local run_action = require "moonclave.workflows.action"
@@ -164,8 +164,8 @@ local function none_forgotten(state)
   for _, status in ipairs { "running", "undoing" } do
     for id, run in pairs(state.runs[status]) do
       local waits = run.guard or has_call[id]
-      for _, step in ipairs(not waits and journal.decode(run.steps) or {}) do
-        waits = waits or journal.is_pending(step) and (step.kind == "wait" or step.timer)
+      for _, step in ipairs(not waits and history.decode(run.steps) or {}) do
+        waits = waits or history.is_pending(step) and (step.kind == "wait" or step.timer)
       end
       if not waits then return false, ("the workflow %s waits for nothing"):format(id) end
     end

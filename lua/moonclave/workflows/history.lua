@@ -1,4 +1,4 @@
--- A workflow's journal: the list of its steps, in the order in which they were first reached. The
+-- A workflow's history: the list of its steps, in the order in which they were first reached. The
 -- state holds it as one string, which takes far less memory than tables, and is read much faster
 -- than JSON.
 --
@@ -44,7 +44,7 @@ function M.encode(steps)
   return table.concat(parts)
 end
 
----The reverse of encode. nil is an empty journal.
+---The reverse of encode. nil is an empty history.
 function M.decode(bytes)
   local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
   while from <= size do
