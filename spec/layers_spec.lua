@@ -481,7 +481,7 @@ describe("the checker itself", function()
       },
       { "host/sql/tables.c", '#include "host/internal.h"', "the state of another topic" },
       {
-        "host/sessions/keys.c",
+        "host/sessions/idempotency.c",
         '#include "host/core/core.h"',
         "sessions may not include core",
       },

@@ -157,8 +157,8 @@ static int figures(lua_State *L)
     lua_createtable(L, 0, 4);
     set_u64(L, "open", sessions->count);
     set_u64(L, "bytes", sessions->bytes);
-    set_u64(L, "keys", keys_count(&sessions->keys));
-    set_u64(L, "key_bytes", keys_bytes(&sessions->keys));
+    set_u64(L, "keys", idempotency_count(&sessions->keys));
+    set_u64(L, "key_bytes", idempotency_bytes(&sessions->keys));
     return 1;
 }
 
@@ -172,17 +172,17 @@ static int keys(lua_State *L)
 {
     const struct fixture *self = check_fixture(L);
     lua_createtable(L, 0, 4);
-    set_u64(L, "promised_bytes", keys_promised_bytes(&self->sessions.keys));
-    set_u64(L, "reach_ms", keys_reach_ms(&self->sessions.keys));
+    set_u64(L, "promised_bytes", idempotency_promised_bytes(&self->sessions.keys));
+    set_u64(L, "reach_ms", idempotency_reach_ms(&self->sessions.keys));
     set_u64(L, "index_bytes", self->sessions.keys.index.capacity * 8);
-    lua_pushboolean(L, keys_overdue(&self->sessions.keys, &self->settings));
+    lua_pushboolean(L, idempotency_overdue(&self->sessions.keys, &self->settings));
     lua_setfield(L, -2, "overdue");
     return 1;
 }
 
 static int index_slice(lua_State *L)
 {
-    lua_pushboolean(L, keys_index_slice(&check_fixture(L)->sessions.keys));
+    lua_pushboolean(L, idempotency_index_slice(&check_fixture(L)->sessions.keys));
     return 1;
 }
 

@@ -12,7 +12,7 @@
 static inline void sessions_encode(const struct sessions *sessions, struct buffer *out)
 {
     struct buffer head = {0};
-    keys_write_head(&sessions->keys, &head);
+    idempotency_write_head(&sessions->keys, &head);
     struct mp_map map = mp_map_begin(out);
     mp_write_integer(mp_put(&map, "clock_ms"), (int64_t)sessions->clock_ms);
     mp_write_string(mp_put(&map, "key_head"), buffer_slice(&head));

@@ -143,7 +143,7 @@ static int finish(lua_State *L)
     set_hex(L, "app", system->app_hash);
     set_u64(L, "format_level", FORMAT_LEVEL);
     set_u64(L, "items", count_values(state_root(trees->state)));
-    set_u64(L, "keys", keys_count(&system->sessions.keys));
+    set_u64(L, "keys", idempotency_count(&system->sessions.keys));
     set_u64(L, "sessions", system->sessions.count);
     return 1;
 }

@@ -180,9 +180,9 @@ static void write_sessions(const struct sessions *sessions, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "bytes", sessions->bytes);
-    mp_put_u64(&map, "key_bytes", keys_bytes(&sessions->keys));
-    mp_put_u64(&map, "key_reach_ms", keys_reach_ms(&sessions->keys));
-    mp_put_u64(&map, "keys", keys_count(&sessions->keys));
+    mp_put_u64(&map, "key_bytes", idempotency_bytes(&sessions->keys));
+    mp_put_u64(&map, "key_reach_ms", idempotency_reach_ms(&sessions->keys));
+    mp_put_u64(&map, "keys", idempotency_count(&sessions->keys));
     mp_put_u64(&map, "open", sessions->count);
 }
 

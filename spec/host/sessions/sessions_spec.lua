@@ -8,7 +8,7 @@ local SECOND = 1000
 local OPEN, CLOSE = sessions.body "open", sessions.body "close"
 -- The bytes that are counted in addition to the replies themselves (sessions.h).
 local SESSION, REPLY, KEY = 256, 64, 47
-local NO_KEYS = "\xD9\x50" .. ("\0"):rep(80) -- the header of an unused key store (keys.c)
+local NO_KEYS = "\xD9\x50" .. ("\0"):rep(80) -- the header of an unused key store (idempotency.c)
 
 -- Returns new sessions with these settings, at a clock of 1,000 seconds.
 local function machine(settings)

@@ -415,19 +415,20 @@ void once_check_end(struct sim_node *node)
     sessions_encode(&again, &more);
     if (!sound || !slice_equal(buffer_slice(&bytes), buffer_slice(&more)) ||
         sessions_hash(held) != sessions_hash(&again) || held->count != again.count ||
-        held->bytes != again.bytes || keys_bytes(&held->keys) != keys_bytes(&again.keys)) {
+        held->bytes != again.bytes ||
+        idempotency_bytes(&held->keys) != idempotency_bytes(&again.keys)) {
         violate(node->sim, node, "sessions_sound",
                 "its sessions, read back from their bytes, differ: %s", error.text);
     }
     const struct sim_once *once = &node->sim->extra->once;
     if (node->sim->extra->ledger.followed == host_applied(node->host).index &&
         (held->count != once->open_count || held->bytes != once->bytes ||
-         keys_bytes(&held->keys) != once->key_bytes)) {
+         idempotency_bytes(&held->keys) != once->key_bytes)) {
         breach(node->sim, node, "once_by_rule",
                "holds %zu sessions of %zu bytes and keys of %" PRIu64
                "; by the rules %zu, %zu and %zu",
-               held->count, held->bytes, keys_bytes(&held->keys), once->open_count, once->bytes,
-               once->key_bytes);
+               held->count, held->bytes, idempotency_bytes(&held->keys), once->open_count,
+               once->bytes, once->key_bytes);
     }
     sessions_deinit(&again);
     buffer_deinit(&bytes);

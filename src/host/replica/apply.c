@@ -488,7 +488,7 @@ enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 static bool index_keys(struct host *host)
 {
     unsigned steps = 0;
-    while (steps < INDEX_STEPS && keys_index_slice(&host->system->sessions.keys))
+    while (steps < INDEX_STEPS && idempotency_index_slice(&host->system->sessions.keys))
         steps++;
     return steps > 0;
 }
@@ -500,7 +500,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
     bool timed = until_us > 0;
     bool resumed = host->timers_firing;
     /* entries wait until index_keys has filled the index */
-    if (!keys_indexed(&host->system->sessions.keys)) return false;
+    if (!idempotency_indexed(&host->system->sessions.keys)) return false;
     if (timed && host->applied < host->committed) host_now(host);
     while (host->applied < host->committed && !over && !host->dead && !host->restoring &&
            !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
@@ -516,7 +516,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         /* queries and snapshots have waited for this entry */
         if (resumed && !half_applied(host)) over = true;
         /* the entry has restored a backup */
-        if (!keys_indexed(&host->system->sessions.keys)) over = true;
+        if (!idempotency_indexed(&host->system->sessions.keys)) over = true;
         if (timed) host->snapshots->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }

@@ -10,7 +10,8 @@
  * A rejected change has no effect. An accepted one applies from the next entry on: idle sessions
  * above a lowered limit are evicted when another session needs room, a session drops the replies
  * above its window with its next command, and sessions that are idle for longer than a new
- * session_timeout_ms expire with the next entry. host/sessions/keys.h says what lower settings do
+ * session_timeout_ms expire with the next entry. host/sessions/idempotency.h says what lower
+ * settings do
  * to idempotency keys.
  *
  * An app that has loaded once loads again at every restore, even if its limits have become too

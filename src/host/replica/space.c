@@ -17,7 +17,7 @@ static uint64_t memory_of_contents(const struct host *host)
     uint64_t bytes = state_bytes(host->system->tree) + sessions->bytes;
     if (host->app_loaded && host->machine.bytes != NULL)
         bytes += host->machine.bytes(host->machine.context);
-    return bytes + keys_bytes(&sessions->keys);
+    return bytes + idempotency_bytes(&sessions->keys);
 }
 
 /* New data is assumed to take as much in a snapshot as in memory. That is true of long strings, and

@@ -118,7 +118,7 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 {
     const struct sessions *sessions = &host->system->sessions;
     uint64_t passed_ms = now_ms > sessions->clock_ms ? now_ms - sessions->clock_ms : 0;
-    uint64_t gap_ms = keys_entry_due_ms(&sessions->keys, &host->settings, passed_ms);
+    uint64_t gap_ms = idempotency_entry_due_ms(&sessions->keys, &host->settings, passed_ms);
     if (gap_ms == 0) return 0;
     uint64_t keys_ms = gap_ms == KEYS_NEVER ? MACHINE_NEVER : sessions->clock_ms + gap_ms;
     uint64_t due_ms = keys_ms < host->timers_due_ms ? keys_ms : host->timers_due_ms;

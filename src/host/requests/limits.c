@@ -28,7 +28,7 @@ void host_limits(const struct host *host, struct limits *limits)
         (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
     of[LIMIT_DISK] = space_limit(host);
     of[LIMIT_IDEMPOTENCY_KEYS] = (struct limit_use){
-        keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
+        idempotency_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
     of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};
     of[LIMIT_QUERY_MEMORY] =
         (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->query_memory_max};

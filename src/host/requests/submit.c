@@ -64,8 +64,8 @@ static enum limit exceeded_limit(const struct host *host, const struct request *
 }
 
 /* Returns until when a command may be sent again. A key expires, and a later retry would be done
- * again, so half of its minimum is a safe limit, even if that is lowered meanwhile (keys.h). Before
- * INIT this node does not know it. */
+ * again, so half of its minimum is a safe limit, even if that is lowered meanwhile (idempotency.h).
+ * Before INIT this node does not know it. */
 static uint64_t ask_again_until(const struct host *host, const struct waiter *waiter)
 {
     if (!waiter_is_deduplicated(waiter)) return 0;

@@ -1,6 +1,6 @@
 /*
  * Finds idempotency keys: a hash table from the hash of a key to its position in the queue
- * (keys.h). The index is not replicated, and no result depends on its layout.
+ * (idempotency.h). The index is not replicated, and no result depends on its layout.
  *
  * It has many shards, each an array with linear probing that is rebuilt on its own. So growing or
  * shrinking takes only microseconds at a time, even with millions of keys. Nothing is ever removed.

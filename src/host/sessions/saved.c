@@ -21,7 +21,7 @@ struct found {
 struct state_snapshot *sessions_snapshot(struct sessions *sessions)
 {
     struct buffer head = {0};
-    keys_write_head(&sessions->keys, &head);
+    idempotency_write_head(&sessions->keys, &head);
     const struct state_value values[PASSING] = {state_integer((int64_t)sessions->clock_ms),
                                                 state_string(buffer_slice(&head)),
                                                 state_integer(FORMAT_LEVEL)};
@@ -53,7 +53,7 @@ static bool take_root(struct sessions *sessions)
     sessions->open = state_get_table(root, state_key_text("open"));
     if (state_count(root) != 5u + (state_get_table(root, KEYS_SHARES) != NULL) ||
         clock.type != STATE_INTEGER || head.type != STATE_STRING || blocks == NULL ||
-        sessions->open == NULL || !keys_restored(&sessions->keys, head.string, blocks))
+        sessions->open == NULL || !idempotency_restored(&sessions->keys, head.string, blocks))
         return false;
     sessions->clock_ms = (uint64_t)clock.integer;
     for (size_t i = 0; i < PASSING; i++)
@@ -121,7 +121,7 @@ static bool take_open(struct sessions *sessions)
 enum error_code sessions_restored(struct sessions *sessions, struct error *error)
 {
     struct state_value version = state_get(state_root(sessions->tree), state_key_text("version"));
-    assert(sessions->count == 0 && keys_count(&sessions->keys) == 0);
+    assert(sessions->count == 0 && idempotency_count(&sessions->keys) == 0);
     if (version.type != STATE_INTEGER) return corrupt(sessions, error);
     if (version.integer != FORMAT_LEVEL) {
         corrupt(sessions, error); /* resets the sessions */

@@ -52,8 +52,8 @@ void sessions_init(struct sessions *sessions)
     sessions->tree = state_new();
     state_begin(sessions->tree);
     struct state_table *root = state_root(sessions->tree);
-    keys_init(&sessions->keys, sessions->tree,
-              state_make_table(sessions->tree, root, state_key_text("keys")));
+    idempotency_init(&sessions->keys, sessions->tree,
+                     state_make_table(sessions->tree, root, state_key_text("keys")));
     sessions->open = state_make_table(sessions->tree, root, state_key_text("open"));
     state_commit(sessions->tree);
 }
@@ -62,7 +62,7 @@ void sessions_deinit(struct sessions *sessions)
 {
     state_free(sessions->tree);
     memory_free(sessions->slots);
-    keys_deinit(&sessions->keys);
+    idempotency_deinit(&sessions->keys);
     memset(sessions, 0, sizeof *sessions);
 }
 
@@ -71,7 +71,7 @@ uint64_t sessions_hash(const struct sessions *sessions)
     uint8_t bytes[24];
     put_u64(bytes, state_hash(sessions->tree));
     put_u64(bytes + 8, sessions->clock_ms);
-    put_u64(bytes + 16, keys_hash(&sessions->keys));
+    put_u64(bytes + 16, idempotency_hash(&sessions->keys));
     return hash_bytes(bytes, sizeof bytes);
 }
 
@@ -283,7 +283,7 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
     sessions->clock_ms += passed_ms;
     while (close_idle(sessions, settings->session_timeout_ms))
         continue;
-    keys_advance(&sessions->keys, settings, passed_ms);
+    idempotency_advance(&sessions->keys, settings, passed_ms);
 }
 
 void sessions_end_all(struct sessions *sessions)
@@ -361,13 +361,13 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     uint8_t name[KEY_NAME_SIZE];
     struct kept kept;
     name_of(entry, name);
-    if (keys_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
-    if (keys_share_is_full(&sessions->keys, settings, sharer_of(entry)))
+    if (idempotency_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
+    if (idempotency_share_is_full(&sessions->keys, settings, sharer_of(entry)))
         return refuse(code, reply, ERROR_OVERLOADED,
                       "this client's recent idempotency keys fill its share of "
                       "idempotency_bytes_max: the command was "
                       "not done. Send fewer commands");
-    if (!keys_full(&sessions->keys, settings)) return true;
+    if (!idempotency_full(&sessions->keys, settings)) return true;
     return refuse(code, reply, ERROR_OVERLOADED,
                   "the idempotency keys of the last %" PRIu64
                   " s fill idempotency_bytes_max, %" PRIu64 " bytes: the command was not done. %s",
@@ -452,7 +452,7 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
     if (keyed) {
         uint8_t name[KEY_NAME_SIZE];
         name_of(entry, name);
-        keys_add(&sessions->keys, settings, name, &kept, entry->seed, sharer_of(entry));
+        idempotency_add(&sessions->keys, settings, name, &kept, entry->seed, sharer_of(entry));
         return;
     }
     struct buffer bytes = {0};

@@ -23,7 +23,7 @@
  * (IDEMPOTENCY_CONFLICT).
  *
  * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence).
- * keys.h says how long its reply is kept.
+ * idempotency.h says how long its reply is kept.
  *
  * The limits are checked before a command is run or a session is opened, so the last reply may
  * exceed a limit of bytes by its own size. At sessions_max or session_bytes_max the least recently
@@ -41,7 +41,7 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "host/settings.h"
-#include "host/sessions/keys.h"
+#include "host/sessions/idempotency.h"
 #include "raft/types.h"
 #include "state/state.h"
 
@@ -66,7 +66,7 @@ struct session {
 struct sessions {
     struct state *tree;
     struct state_table *open;
-    struct keys keys;
+    struct idempotency_keys keys;
     uint64_t clock_ms; /* of the last entry */
     /* the replicated time is so far behind clock_ms; set by the owner, and not saved */
     uint64_t rewind_ms;

@@ -29,8 +29,8 @@
  * committed
  * entries wait until it is complete.
  */
-#ifndef MOONCLAVE_HOST_SESSIONS_KEYS_H
-#define MOONCLAVE_HOST_SESSIONS_KEYS_H
+#ifndef MOONCLAVE_HOST_SESSIONS_IDEMPOTENCY_H
+#define MOONCLAVE_HOST_SESSIONS_IDEMPOTENCY_H
 
 #include "base/buffer.h"
 #include "base/error.h"
@@ -60,7 +60,7 @@ struct key_mark {
     uint64_t position, number;
 };
 
-struct keys {
+struct idempotency_keys {
     struct state *tree;         /* borrowed */
     struct state_table *blocks; /* in that tree */
     struct buffer newest;       /* the block that is being filled; empty: none is begun */
@@ -78,51 +78,61 @@ struct keys {
 };
 
 /* `blocks` is empty */
-void keys_init(struct keys *keys, struct state *tree, struct state_table *blocks);
-void keys_deinit(struct keys *keys);
+void idempotency_init(struct idempotency_keys *keys, struct state *tree,
+                      struct state_table *blocks);
+void idempotency_deinit(struct idempotency_keys *keys);
 
-/* These two change the tree, which must not be in a transaction. keys_advance is called before each
- * entry, with the replicated time since the entry before. keys_add copies the reply to a key that
+/* These two change the tree, which must not be in a transaction. idempotency_advance is called
+ * before each entry, with the replicated time since the entry before. idempotency_add copies the
+ * reply to a key that
  * is not kept yet; `seed` is random; the key counts against the share of `sharer`, which is a
  * user's owner, OWNER_ANONYMOUS, or 0 for none. */
-void keys_advance(struct keys *keys, const struct settings *settings, uint64_t passed_ms);
-void keys_add(struct keys *keys, const struct settings *settings, const uint8_t name[KEY_NAME_SIZE],
-              const struct kept *kept, uint64_t seed, uint64_t sharer);
+void idempotency_advance(struct idempotency_keys *keys, const struct settings *settings,
+                         uint64_t passed_ms);
+void idempotency_add(struct idempotency_keys *keys, const struct settings *settings,
+                     const uint8_t name[KEY_NAME_SIZE], const struct kept *kept, uint64_t seed,
+                     uint64_t sharer);
 
 /* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index
  * first. */
-bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept);
+bool idempotency_find(struct idempotency_keys *keys, const uint8_t name[KEY_NAME_SIZE],
+                      struct kept *kept);
 /* A new key must be rejected. */
-bool keys_full(const struct keys *keys, const struct settings *settings);
+bool idempotency_full(const struct idempotency_keys *keys, const struct settings *settings);
 /* Likewise. */
-bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer);
+bool idempotency_share_is_full(const struct idempotency_keys *keys, const struct settings *settings,
+                               uint64_t sharer);
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
-bool keys_overdue(const struct keys *keys, const struct settings *settings);
+bool idempotency_overdue(const struct idempotency_keys *keys, const struct settings *settings);
 /* Returns how long after the last entry the keys need another one, or KEYS_NEVER. They need it at
  * once if some are overdue. While the young keys are near the limit, they need entries to age by.
  * `passed_ms` is the replicated time since the last entry; call this again when the returned time
  * has come. */
-uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings,
-                           uint64_t passed_ms);
+uint64_t idempotency_entry_due_ms(const struct idempotency_keys *keys,
+                                  const struct settings *settings, uint64_t passed_ms);
 
 /* Does a slice of the work on the index: filling it after a restore, or shrinking it. Returns false
  * if there was none. */
-bool keys_index_slice(struct keys *keys);
-static inline bool keys_indexed(const struct keys *keys) /* keys_find would be quick */
+bool idempotency_index_slice(struct idempotency_keys *keys);
+/* idempotency_find would be quick */
+static inline bool idempotency_indexed(const struct idempotency_keys *keys)
 {
     return keys->indexed >= keys->end.position;
 }
 
-uint64_t keys_count(const struct keys *keys);
-uint64_t keys_bytes(const struct keys *keys); /* as they count against idempotency_bytes_max */
+uint64_t idempotency_count(const struct idempotency_keys *keys);
+/* as they count against idempotency_bytes_max */
+uint64_t idempotency_bytes(const struct idempotency_keys *keys);
 /* of the keys that are younger than the minimum */
-uint64_t keys_promised_bytes(const struct keys *keys);
-uint64_t keys_reach_ms(const struct keys *keys); /* the age of the oldest key; 0: there is none */
+uint64_t idempotency_promised_bytes(const struct idempotency_keys *keys);
+/* the age of the oldest key; 0: there is none */
+uint64_t idempotency_reach_ms(const struct idempotency_keys *keys);
 
-uint64_t keys_hash(const struct keys *keys); /* of the head, cheaply */
-void keys_write_head(const struct keys *keys, struct buffer *out);
+uint64_t idempotency_hash(const struct idempotency_keys *keys); /* of the head, cheaply */
+void idempotency_write_head(const struct idempotency_keys *keys, struct buffer *out);
 /* Takes the head, and the blocks of a restored tree, into fresh `keys`. Returns false if they do
  * not fit together. */
-bool keys_restored(struct keys *keys, struct slice head, struct state_table *blocks);
+bool idempotency_restored(struct idempotency_keys *keys, struct slice head,
+                          struct state_table *blocks);
 
 #endif

@@ -1,6 +1,6 @@
 /*
- * See keys.h. A block is the number of its first key (u64), followed by records. Integers are
- * little-endian.
+ * See idempotency.h. A block is the number of its first key (u64), followed by records. Integers
+ * are little-endian.
  *
  *   16 bytes   the name
  *    5         age_ms when the key was stored, modulo 2^40
@@ -10,10 +10,10 @@
  *    1         the size of the reply; or LONG_REPLY, and then the size as u32
  *              the reply
  *
- * The head is the numbers of `struct keys` (u64 each, in the order of `numbers`), followed by the
- * newest block.
+ * The head is the numbers of `struct idempotency_keys` (u64 each, in the order of `numbers`),
+ * followed by the newest block.
  */
-#include "host/sessions/keys.h"
+#include "host/sessions/idempotency.h"
 
 #include "base/hash.h"
 #include "base/limits.h"
@@ -36,11 +36,16 @@
 #define LONG_REPLY  0xFF
 
 static const size_t numbers[] = {
-    offsetof(struct keys, first.position), offsetof(struct keys, first.number),
-    offsetof(struct keys, end.position),   offsetof(struct keys, end.number),
-    offsetof(struct keys, age_ms),         offsetof(struct keys, min_ms),
-    offsetof(struct keys, setting_ms),     offsetof(struct keys, lower_ms),
-    offsetof(struct keys, chain),          offsetof(struct keys, seed),
+    offsetof(struct idempotency_keys, first.position),
+    offsetof(struct idempotency_keys, first.number),
+    offsetof(struct idempotency_keys, end.position),
+    offsetof(struct idempotency_keys, end.number),
+    offsetof(struct idempotency_keys, age_ms),
+    offsetof(struct idempotency_keys, min_ms),
+    offsetof(struct idempotency_keys, setting_ms),
+    offsetof(struct idempotency_keys, lower_ms),
+    offsetof(struct idempotency_keys, chain),
+    offsetof(struct idempotency_keys, seed),
 };
 #define NUMBERS      (sizeof numbers / sizeof *numbers)
 #define NUMBERS_SIZE (8 * NUMBERS)
@@ -85,7 +90,7 @@ static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_m
 /* A restore checks the hash of each block, but has no time to check millions of records. So in a
  * forged backup, bytes that are not a record count as one old key without a name, up to the end of
  * their block. */
-static struct record record_at(const struct keys *keys, const struct block *block,
+static struct record record_at(const struct idempotency_keys *keys, const struct block *block,
                                uint64_t position)
 {
     const uint8_t *bytes = block->records.data + (position - block->start.position);
@@ -126,14 +131,14 @@ static uint64_t block_end(const struct block *block)
 }
 
 /* Returns where the newest block begins, or would begin. */
-static uint64_t newest_position(const struct keys *keys)
+static uint64_t newest_position(const struct idempotency_keys *keys)
 {
     return keys->end.position - (keys->newest.size > 0 ? keys->newest.size - BLOCK_HEAD : 0);
 }
 
 /* Returns the block with this position, which is in the queue. Its bytes are borrowed until the
  * keys change. */
-static struct block block_at(const struct keys *keys, uint64_t position)
+static struct block block_at(const struct idempotency_keys *keys, uint64_t position)
 {
     assert(position >= keys->first.position && position < keys->end.position);
     if (position >= newest_position(keys))
@@ -147,7 +152,7 @@ static struct block block_at(const struct keys *keys, uint64_t position)
     return block_of((uint64_t)key.integer, value.string);
 }
 
-static void put(struct keys *keys, struct state_table *table, struct state_key key,
+static void put(struct idempotency_keys *keys, struct state_table *table, struct state_key key,
                 struct state_value value)
 {
     state_begin(keys->tree);
@@ -156,12 +161,12 @@ static void put(struct keys *keys, struct state_table *table, struct state_key k
     state_commit(keys->tree);
 }
 
-void keys_init(struct keys *keys, struct state *tree, struct state_table *blocks)
+void idempotency_init(struct idempotency_keys *keys, struct state *tree, struct state_table *blocks)
 {
-    *keys = (struct keys){.tree = tree, .blocks = blocks};
+    *keys = (struct idempotency_keys){.tree = tree, .blocks = blocks};
 }
 
-void keys_deinit(struct keys *keys)
+void idempotency_deinit(struct idempotency_keys *keys)
 {
     buffer_deinit(&keys->newest);
     key_index_deinit(&keys->index);
@@ -169,27 +174,27 @@ void keys_deinit(struct keys *keys)
 
 /* ---- figures ---- */
 
-static uint64_t bytes_from(const struct keys *keys, struct key_mark mark)
+static uint64_t bytes_from(const struct idempotency_keys *keys, struct key_mark mark)
 {
     return keys->end.position - mark.position + (keys->end.number - mark.number) * KEY_INDEX_COST;
 }
 
-static bool is_empty(const struct keys *keys)
+static bool is_empty(const struct idempotency_keys *keys)
 {
     return keys->first.position == keys->end.position;
 }
 
-uint64_t keys_count(const struct keys *keys)
+uint64_t idempotency_count(const struct idempotency_keys *keys)
 {
     return keys->end.number - keys->first.number;
 }
 
-uint64_t keys_bytes(const struct keys *keys)
+uint64_t idempotency_bytes(const struct idempotency_keys *keys)
 {
     return bytes_from(keys, keys->first);
 }
 
-uint64_t keys_reach_ms(const struct keys *keys)
+uint64_t idempotency_reach_ms(const struct idempotency_keys *keys)
 {
     if (is_empty(keys)) return 0;
     struct block block = block_at(keys, keys->first.position);
@@ -197,7 +202,7 @@ uint64_t keys_reach_ms(const struct keys *keys)
 }
 
 /* Bisects to the last block that begins with an older key, and walks on from there. */
-uint64_t keys_promised_bytes(const struct keys *keys)
+uint64_t idempotency_promised_bytes(const struct idempotency_keys *keys)
 {
     struct key_mark mark = keys->first;
     uint64_t low = keys->first.position, high = keys->end.position;
@@ -224,13 +229,13 @@ uint64_t keys_promised_bytes(const struct keys *keys)
 
 /* ---- forgetting ---- */
 
-bool keys_full(const struct keys *keys, const struct settings *settings)
+bool idempotency_full(const struct idempotency_keys *keys, const struct settings *settings)
 {
-    return keys_bytes(keys) >= settings->idempotency_bytes_max &&
-           keys_reach_ms(keys) < keys->min_ms;
+    return idempotency_bytes(keys) >= settings->idempotency_bytes_max &&
+           idempotency_reach_ms(keys) < keys->min_ms;
 }
 
-static uint64_t share_used(const struct keys *keys, uint64_t sharer)
+static uint64_t share_used(const struct idempotency_keys *keys, uint64_t sharer)
 {
     const struct state_table *shares = state_get_table(state_root(keys->tree), KEYS_SHARES);
     struct state_value bytes =
@@ -238,37 +243,39 @@ static uint64_t share_used(const struct keys *keys, uint64_t sharer)
     return bytes.type == STATE_INTEGER ? (uint64_t)bytes.integer : 0;
 }
 
-bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer)
+bool idempotency_share_is_full(const struct idempotency_keys *keys, const struct settings *settings,
+                               uint64_t sharer)
 {
     uint64_t room = settings->idempotency_bytes_max;
     uint64_t needed =
         sharer == 0 ? 0 : share_used(keys, sharer) * (sharer == OWNER_ANONYMOUS ? 1 : USER_PARTS);
-    return needed > 0 && needed + keys_bytes(keys) > room &&
-           needed + keys_promised_bytes(keys) > room;
+    return needed > 0 && needed + idempotency_bytes(keys) > room &&
+           needed + idempotency_promised_bytes(keys) > room;
 }
 
-bool keys_overdue(const struct keys *keys, const struct settings *settings)
+bool idempotency_overdue(const struct idempotency_keys *keys, const struct settings *settings)
 {
-    uint64_t age_ms = keys_reach_ms(keys);
+    uint64_t age_ms = idempotency_reach_ms(keys);
     if (is_empty(keys) || age_ms < keys->min_ms) return false;
     return age_ms >= settings->idempotency_max_ms ||
-           keys_bytes(keys) >= settings->idempotency_bytes_max;
+           idempotency_bytes(keys) >= settings->idempotency_bytes_max;
 }
 
 /* The young keys are counted last, because that takes some microseconds. */
-uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings,
-                           uint64_t passed_ms)
+uint64_t idempotency_entry_due_ms(const struct idempotency_keys *keys,
+                                  const struct settings *settings, uint64_t passed_ms)
 {
     uint64_t bytes_max = settings->idempotency_bytes_max, gap_ms_max = keys->min_ms / GAP_PARTS;
-    if (keys_overdue(keys, settings)) return 0;
-    if (!limit_is_near((struct limit_use){keys_bytes(keys), bytes_max})) return KEYS_NEVER;
+    if (idempotency_overdue(keys, settings)) return 0;
+    if (!limit_is_near((struct limit_use){idempotency_bytes(keys), bytes_max})) return KEYS_NEVER;
     if (passed_ms < gap_ms_max) return gap_ms_max;
-    return limit_is_near((struct limit_use){keys_promised_bytes(keys), bytes_max}) ? gap_ms_max
-                                                                                   : KEYS_NEVER;
+    return limit_is_near((struct limit_use){idempotency_promised_bytes(keys), bytes_max})
+               ? gap_ms_max
+               : KEYS_NEVER;
 }
 
 /* Returns the bytes of the record. */
-static size_t forget_oldest(struct keys *keys)
+static size_t forget_oldest(struct idempotency_keys *keys)
 {
     struct block block = block_at(keys, keys->first.position);
     size_t size = record_at(keys, &block, keys->first.position).size;
@@ -283,14 +290,15 @@ static size_t forget_oldest(struct keys *keys)
     return size;
 }
 
-static void forget_slice(struct keys *keys, const struct settings *settings)
+static void forget_slice(struct idempotency_keys *keys, const struct settings *settings)
 {
     size_t bytes = 0;
-    while (bytes < KEYS_SLICE_BYTES && keys_overdue(keys, settings))
+    while (bytes < KEYS_SLICE_BYTES && idempotency_overdue(keys, settings))
         bytes += forget_oldest(keys);
 }
 
-void keys_advance(struct keys *keys, const struct settings *settings, uint64_t passed_ms)
+void idempotency_advance(struct idempotency_keys *keys, const struct settings *settings,
+                         uint64_t passed_ms)
 {
     bool lowered = settings->idempotency_min_ms < keys->setting_ms;
     keys->setting_ms = settings->idempotency_min_ms;
@@ -308,13 +316,13 @@ void keys_advance(struct keys *keys, const struct settings *settings, uint64_t p
 
 /* ---- adding and finding ---- */
 
-static uint64_t hash_name(const struct keys *keys, const uint8_t *name)
+static uint64_t hash_name(const struct idempotency_keys *keys, const uint8_t *name)
 {
     return hash_seeded(name, KEY_NAME_SIZE, keys->seed);
 }
 
 /* Adds the keys of one block to the index. */
-static void index_block(struct keys *keys)
+static void index_block(struct idempotency_keys *keys)
 {
     struct block block = block_at(keys, keys->indexed);
     while (keys->indexed < block_end(&block)) {
@@ -326,19 +334,20 @@ static void index_block(struct keys *keys)
     }
 }
 
-bool keys_index_slice(struct keys *keys)
+bool idempotency_index_slice(struct idempotency_keys *keys)
 {
     if (keys->indexed < keys->first.position) keys->indexed = keys->first.position;
-    if (keys_indexed(keys))
-        return key_index_shrink(&keys->index, keys_count(keys), keys->first.position);
+    if (idempotency_indexed(keys))
+        return key_index_shrink(&keys->index, idempotency_count(keys), keys->first.position);
     index_block(keys);
     return true;
 }
 
-bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept)
+bool idempotency_find(struct idempotency_keys *keys, const uint8_t name[KEY_NAME_SIZE],
+                      struct kept *kept)
 {
-    while (!keys_indexed(keys))
-        keys_index_slice(keys);
+    while (!idempotency_indexed(keys))
+        idempotency_index_slice(keys);
     struct key_search search =
         key_index_search(&keys->index, hash_name(keys, name), keys->first.position);
     uint64_t position;
@@ -351,10 +360,11 @@ bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept
     return false;
 }
 
-void keys_add(struct keys *keys, const struct settings *settings, const uint8_t name[KEY_NAME_SIZE],
-              const struct kept *kept, uint64_t seed, uint64_t sharer)
+void idempotency_add(struct idempotency_keys *keys, const struct settings *settings,
+                     const uint8_t name[KEY_NAME_SIZE], const struct kept *kept, uint64_t seed,
+                     uint64_t sharer)
 {
-    assert(keys_indexed(keys)); /* keys_find has looked for this key */
+    assert(idempotency_indexed(keys)); /* idempotency_find has looked for this key */
     if (is_empty(keys)) keys->seed = seed;
     if (keys->newest.size == 0) {
         uint8_t head[BLOCK_HEAD];
@@ -386,7 +396,7 @@ void keys_add(struct keys *keys, const struct settings *settings, const uint8_t 
 
 /* ---- the head ---- */
 
-static void write_numbers(const struct keys *keys, uint8_t bytes[NUMBERS_SIZE])
+static void write_numbers(const struct idempotency_keys *keys, uint8_t bytes[NUMBERS_SIZE])
 {
     for (size_t i = 0; i < NUMBERS; i++) {
         uint64_t number;
@@ -395,14 +405,14 @@ static void write_numbers(const struct keys *keys, uint8_t bytes[NUMBERS_SIZE])
     }
 }
 
-uint64_t keys_hash(const struct keys *keys)
+uint64_t idempotency_hash(const struct idempotency_keys *keys)
 {
     uint8_t bytes[NUMBERS_SIZE];
     write_numbers(keys, bytes);
     return hash_bytes(bytes, sizeof bytes - 8); /* The seed is last. No result depends on it. */
 }
 
-void keys_write_head(const struct keys *keys, struct buffer *out)
+void idempotency_write_head(const struct idempotency_keys *keys, struct buffer *out)
 {
     uint8_t bytes[NUMBERS_SIZE];
     write_numbers(keys, bytes);
@@ -412,7 +422,7 @@ void keys_write_head(const struct keys *keys, struct buffer *out)
 
 /* The blocks must follow each other up to the newest one, and the first of all blocks must have the
  * oldest key. */
-static bool blocks_fit(const struct keys *keys)
+static bool blocks_fit(const struct idempotency_keys *keys)
 {
     struct state_cursor cursor;
     struct state_key key;
@@ -431,7 +441,8 @@ static bool blocks_fit(const struct keys *keys)
                         : keys->first.position >= start && keys->first.position < end;
 }
 
-bool keys_restored(struct keys *keys, struct slice head, struct state_table *blocks)
+bool idempotency_restored(struct idempotency_keys *keys, struct slice head,
+                          struct state_table *blocks)
 {
     if (head.size < NUMBERS_SIZE) return false;
     for (size_t i = 0; i < NUMBERS; i++) {
