@@ -14,7 +14,7 @@
 /* clang-format off */
 #define PARTS \
     X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(policy) X(requests) X(restore) X(roster) \
-    X(skips) X(snapshots) X(staged) X(system) X(tables)
+    X(skips) X(snapshots) X(staged) X(system) X(sql)
 /* clang-format on */
 struct host_parts {
     struct host host; /* first, so that host_free can free it */
@@ -463,8 +463,8 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->timers_due_ms = MACHINE_NEVER;
     skips_init(host, &options->crash_marker);
     divergence_init(host->divergence, options);
-    host->tables->exists[SQL_INCOMING] = host->tables->exists[SQL_QUEUE] = true;
-    host->tables->exists[SQL_OF_BACKUP] = options->has_upload;
+    host->sql->exists[SQL_INCOMING] = host->sql->exists[SQL_QUEUE] = true;
+    host->sql->exists[SQL_OF_BACKUP] = options->has_upload;
     bootstrap_init(host, options);
     background_init(host);
     return host;
@@ -493,7 +493,7 @@ void host_free(struct host *host)
     memory_free(host->skips->list);
     memory_free(host->members);
     memory_free(host->roster->contacts);
-    sql_free_changes(host->tables);
+    sql_free_changes(host->sql);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
     buffer_deinit(&host->first_configuration);

@@ -288,7 +288,7 @@ void rows_written(struct sim_node *node, const struct sql_job *job, const struct
     struct sim_sql *tables = &node->disk.tables;
     const struct raft_snapshot_meta *snapshot = &node->disk.snapshots.meta;
     struct sql_digest file;
-    const struct fetch *fetch = &node->host->tables->fetch;
+    const struct fetch *fetch = &node->host->sql->fetch;
     if (job->file == SQL_INCOMING && (fetch->stage == FETCH_NONE || fetch->round != job->token))
         return; /* The copy was given up, perhaps because a piece could not be written. */
     follow_upload(node->disk.extra, job, report);

@@ -194,7 +194,7 @@ struct host {
     struct roster *roster;
     struct requests *requests;
     struct divergence *divergence;
-    struct sql *tables;    /* sql/ */
+    struct sql *sql;       /* sql/ */
     struct staged *staged; /* backup/ */
 };
 

@@ -36,7 +36,7 @@ static void send_gone(struct host *host, const struct raft_id *to, uint64_t roun
 static void read_window(struct host *host, const struct raft_id *to, uint64_t round,
                         uint64_t offset)
 {
-    struct frozen *frozen = &host->tables->frozen;
+    struct frozen *frozen = &host->sql->frozen;
     struct sql_job job = {.kind = SQL_READ, .copy = frozen->copy, .offset = offset, .token = round};
     job.size = host->settings.snapshot_chunk_bytes > PIECE_BYTES_MIN
                    ? host->settings.snapshot_chunk_bytes
@@ -54,7 +54,7 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
  * hash, too. */
 static void serve(struct host *host, const struct raft_id *to, struct slice note)
 {
-    struct frozen *frozen = &host->tables->frozen;
+    struct frozen *frozen = &host->sql->frozen;
     uint64_t copy = note_number(note, "copy"), min = note_number(note, "min_index"),
              round = note_number(note, "round");
     if (copy != 0 && copy != frozen->copy) {
@@ -63,7 +63,7 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
     }
     if (sql_offer(host) == 0 || host->stop.stage != STOP_NONE) return;
     if (copy == 0 && (frozen->copy == 0 || frozen->index < min)) {
-        if (sql_offer(host) >= min) host->tables->to_freeze = min;
+        if (sql_offer(host) >= min) host->sql->to_freeze = min;
         return;
     }
     frozen->asked_us = host->now_us;
@@ -76,7 +76,7 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
 static void send_piece(struct host *host, const struct sql_job *job,
                        const struct sql_report *report)
 {
-    struct frozen *frozen = &host->tables->frozen;
+    struct frozen *frozen = &host->sql->frozen;
     const struct raft_id to = raft_id_of(job->peer);
     if (frozen->reading == job->token && job->offset + job->size >= job->end) frozen->reading = 0;
     if (report->error.code != ERROR_OK || job->copy != frozen->copy || sql_offer(host) == 0) return;
@@ -98,7 +98,7 @@ static void send_piece(struct host *host, const struct sql_job *job,
  * it has acknowledged. The leader repeats its offer meanwhile. */
 bool copies_admit(struct host *host, const struct raft_message *message)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
     if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_sql_tables ||
         host->ports.tables == NULL)
@@ -117,7 +117,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
 /* Returns the least index of a copy that this node has use for, or 0 if it needs none. */
 static raft_index needed(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     const struct fetch *fetch = &tables->fetch;
     raft_index own = host->applied > tables->base ? host->applied : tables->base;
     bool offered = fetch->offered > tables->synced && fetch->offered > host->committed &&
@@ -129,7 +129,7 @@ static raft_index needed(const struct host *host)
 /* The leader is asked every other time, because it is the most likely to have the rows. */
 static void begin(struct host *host)
 {
-    struct fetch *fetch = &host->tables->fetch;
+    struct fetch *fetch = &host->sql->fetch;
     uint64_t attempt = fetch->attempts++;
     fetch->source = attempt % 2 == 0 || host->member_count == 0
                         ? host->leader
@@ -146,14 +146,14 @@ static void begin(struct host *host)
 
 static void give_up(struct host *host, uint64_t pause_us)
 {
-    host->tables->fetch.stage = FETCH_NONE;
-    host->tables->fetch.again_us = host->now_us + pause_us;
+    host->sql->fetch.stage = FETCH_NONE;
+    host->sql->fetch.again_us = host->now_us + pause_us;
 }
 
 static bool takes_window(const struct host *host)
 {
-    return host->tables->fetch.stage == FETCH_RECEIVING &&
-           host->tables->fetch.writing <= host->settings.snapshot_window;
+    return host->sql->fetch.stage == FETCH_RECEIVING &&
+           host->sql->fetch.writing <= host->settings.snapshot_window;
 }
 
 /* A node that can take no more pieces asks at the end of the copy. That keeps the source from
@@ -161,7 +161,7 @@ static bool takes_window(const struct host *host)
  * growing while the copy is checked. */
 static void ask(struct host *host, raft_index min)
 {
-    struct fetch *fetch = &host->tables->fetch;
+    struct fetch *fetch = &host->sql->fetch;
     struct mp_map note = scratch_map(host);
     mp_put_boolean(&note, "hold", true);
     mp_put_text(&note, "tables", "hold");
@@ -185,7 +185,7 @@ static void ask(struct host *host, raft_index min)
  * delivers its answer. */
 void copies_arriving(struct host *host, const char *from)
 {
-    struct fetch *fetch = &host->tables->fetch;
+    struct fetch *fetch = &host->sql->fetch;
     bool asked = fetch->stage == FETCH_RECEIVING && fetch->again_us > host->now_us;
     if (asked && strcmp(fetch->source.text, from) == 0 && fetch->again_us < retry_at(host))
         fetch->again_us = retry_at(host);
@@ -195,7 +195,7 @@ void copies_arriving(struct host *host, const char *from)
  * file makes way. */
 static bool accept_copy(struct host *host, struct slice note)
 {
-    struct fetch *fetch = &host->tables->fetch;
+    struct fetch *fetch = &host->sql->fetch;
     fetch->copy = note_number(note, "copy");
     fetch->index = note_number(note, "index");
     fetch->size = note_number(note, "size");
@@ -211,7 +211,7 @@ static bool accept_copy(struct host *host, struct slice note)
 
 static void take_piece(struct host *host, const struct raft_id *from, struct slice note)
 {
-    struct fetch *fetch = &host->tables->fetch;
+    struct fetch *fetch = &host->sql->fetch;
     struct sql_job job = {.kind = SQL_RECEIVE,
                           .file = SQL_INCOMING,
                           .offset = note_number(note, "offset"),
@@ -246,7 +246,7 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
     struct slice value;
     if (from->cluster != host->identity.cluster) return;
     if (mp_is_true(note, "hold"))
-        host->tables->hold_until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
+        host->sql->hold_until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
     else if (!mp_map_get(note, "min_index", &value))
         take_piece(host, &id, note);
     else if (member_find(host, from->id) != NULL && member_is_accepted(host, from))
@@ -255,8 +255,8 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
 
 static void received(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    assert(host->tables->fetch.writing > 0);
-    struct fetch *fetch = &host->tables->fetch;
+    assert(host->sql->fetch.writing > 0);
+    struct fetch *fetch = &host->sql->fetch;
     fetch->writing--;
     fetch->moved_us = host->now_us;
     if (fetch->stage == FETCH_NONE || job->token != fetch->round) return;
@@ -288,7 +288,7 @@ void copies_reported(struct host *host, const struct sql_job *job, const struct 
 /* The copy replaces the file only if it is at least as recent as both the file and the state. */
 static void adopt(struct host *host)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
     bool applied =
         fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->base;
@@ -301,7 +301,7 @@ static void adopt(struct host *host)
 
 void copies_poll(struct host *host)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
     if (!tables->active || !host_runs(host)) return;
     if (host->holds_offers != (host->now_us < tables->hold_until_us)) {

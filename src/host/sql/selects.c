@@ -96,7 +96,7 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
                        struct live_result *result)
 {
     assert(!half_applied(host));
-    struct selects *selects = &host->tables->selects;
+    struct selects *selects = &host->sql->selects;
     write_select(host, query);
     size_t size = host->scratch.size;
     struct select *select = memory_zero(1, sizeof *select + size);
@@ -138,7 +138,7 @@ void selects_queue(struct host *host, struct waiter *waiter, const struct select
 /* SELECTs mostly end in their order, so the search is short. */
 static struct select *find(const struct host *host, uint64_t token)
 {
-    struct select *select = host->tables->selects.first;
+    struct select *select = host->sql->selects.first;
     while (select != NULL && select->job.token != token)
         select = select->next;
     return select;
@@ -153,7 +153,7 @@ static struct waiter *waiter_of(const struct host *host, const struct select *se
 static void select_free(struct host *host, struct select *select)
 {
     *select->back = select->next;
-    *(select->next != NULL ? &select->next->back : &host->tables->selects.end) = select->back;
+    *(select->next != NULL ? &select->next->back : &host->sql->selects.end) = select->back;
     memory_free(select);
 }
 
@@ -200,8 +200,8 @@ void selects_expire(struct host *host, struct waiter *waiter)
 
 void selects_deinit(struct host *host)
 {
-    while (host->tables->selects.first != NULL)
-        select_free(host, host->tables->selects.first);
+    while (host->sql->selects.first != NULL)
+        select_free(host, host->sql->selects.first);
 }
 
 /* A copy of the tables may take minutes. Meanwhile the leader can answer. */
@@ -228,7 +228,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     if (select == NULL) return;
     struct waiter *waiter = waiter_of(host, select);
     struct slice why = slice_text("");
-    bool same_file = host->tables->open && host->tables->generation == select->generation;
+    bool same_file = host->sql->open && host->sql->generation == select->generation;
     if (outcome->code == ERROR_CORRUPT && same_file &&
         mp_get_string(buffer_slice(&outcome->body), "message", &why)) {
         struct error error;
@@ -252,8 +252,8 @@ bool selects_poll(struct host *host)
 {
     const struct host_sql tables = host_sql(host);
     /* Live queries pass on a rejection in the next iteration of the event loop. */
-    const bool rejects = tables.lacking && host->tables->selects.first != NULL;
-    for (struct select *select = host->tables->selects.first, *next; select != NULL && !host->dead;
+    const bool rejects = tables.lacking && host->sql->selects.first != NULL;
+    for (struct select *select = host->sql->selects.first, *next; select != NULL && !host->dead;
          select = next) {
         bool outdated = select->epoch != host->epoch || !state_trusted(host);
         struct waiter *waiter = outdated ? waiter_of(host, select) : NULL;
@@ -264,7 +264,7 @@ bool selects_poll(struct host *host)
         } else if (tables.lacking) {
             send_elsewhere(host, select);
         } else if (!select->started && tables.reached < select->index) {
-            if (host->tables->wanted < select->index) host->tables->wanted = select->index;
+            if (host->sql->wanted < select->index) host->sql->wanted = select->index;
         } else if (!select->started) {
             assert(tables.readable);
             select->started = true;

@@ -56,17 +56,17 @@
 void sql_submit(struct host *host, const struct sql_job *job)
 {
     /* one job at a time changes the file */
-    assert(job->kind > SQL_RESTORE || !host->tables->busy);
-    host->tables->busy |= job->kind <= SQL_RESTORE;
-    host->tables->open &= job->kind > SQL_RESTORE || job->kind == SQL_WRITE;
+    assert(job->kind > SQL_RESTORE || !host->sql->busy);
+    host->sql->busy |= job->kind <= SQL_RESTORE;
+    host->sql->open &= job->kind > SQL_RESTORE || job->kind == SQL_WRITE;
     host->ports.tables(host->ports.context, job);
 }
 
 void sql_tidy(struct host *host, enum sql_file file, bool is_used)
 {
-    if (host->tables->exists[file] && !is_used)
+    if (host->sql->exists[file] && !is_used)
         sql_submit(host, &(struct sql_job){.kind = SQL_DELETE, .file = file});
-    host->tables->exists[file] = is_used;
+    host->sql->exists[file] = is_used;
 }
 
 void sql_free_changes(struct sql *tables)
@@ -95,7 +95,7 @@ static bool is_whole(const struct sql *tables)
 
 void sql_discard(struct host *host, const char *why)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (!tables->active || tables->discards) return;
     host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s",
              why);
@@ -110,7 +110,7 @@ void sql_discard(struct host *host, const char *why)
  * A diverged state proves nothing. */
 static void verify(struct host *host)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (tables->verified || !is_whole(tables) || host->restoring ||
         host->applied < tables->file.index)
         return;
@@ -136,7 +136,7 @@ static uint64_t changed_by(struct slice changes)
 
 void sql_applied(struct host *host, raft_index index)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     const struct machine *machine = &host->machine;
     bool asks = machine->changes != NULL && host->app_loaded;
     struct slice changes = asks ? machine->changes(machine->context, index) : (struct slice){0};
@@ -159,7 +159,7 @@ void sql_applied(struct host *host, raft_index index)
 
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     host->has_sql = meta->has_sql_tables;
     tables->active |= meta->has_sql_tables && host->ports.tables != NULL;
     tables->restores = tables->verified = false;
@@ -169,7 +169,7 @@ void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 
 void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     host->has_sql |= meta->has_sql_tables;
     tables->restores = host->has_sql && host->ports.tables != NULL;
     tables->backup = (struct sql_position){0};
@@ -185,7 +185,7 @@ static size_t behind_bytes(const struct host *host)
 /* The entry after a file's position waits until that file is verified. */
 bool sql_let_apply(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     if (!tables->active) return true;
     return is_whole(tables) && (tables->verified || host->applied < tables->file.index) &&
            tables->counted + tables->pending.size < STALL_FACTOR * behind_bytes(host);
@@ -193,14 +193,14 @@ bool sql_let_apply(const struct host *host)
 
 bool sql_let_propose(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     return !host->lacks_rows &&
            (!tables->active || tables->counted + tables->pending.size < behind_bytes(host));
 }
 
 bool sql_sync(struct host *host, raft_index index)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (!host->has_sql || !tables->active || tables->synced >= index) return true;
     tables->to_sync = index;
     return false;
@@ -210,7 +210,7 @@ bool sql_sync(struct host *host, raft_index index)
 
 static bool may_write(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     return is_whole(tables) && !tables->busy && !tables->queuing &&
            host->now_us >= tables->again_us;
 }
@@ -222,22 +222,21 @@ static bool has_backlog(const struct sql *tables)
 
 static bool write_is_long(const struct host *host)
 {
-    return host->tables->long_us != 0 && host->now_us >= host->tables->long_us;
+    return host->sql->long_us != 0 && host->now_us >= host->sql->long_us;
 }
 
 /* A file that is ahead of the state stays where it is. */
 static struct sql_position next_position(const struct host *host)
 {
     struct host_applied applied = host_applied(host);
-    if (!host->tables->verified) return host->tables->file;
-    assert(applied.index >= host->tables->file.index);
+    if (!host->sql->verified) return host->sql->file;
+    assert(applied.index >= host->sql->file.index);
     return (struct sql_position){applied.index, applied.state_hash};
 }
 
 raft_index sql_offer(const struct host *host)
 {
-    bool offers =
-        host->has_sql && is_whole(host->tables) && !host->restoring && state_trusted(host);
+    bool offers = host->has_sql && is_whole(host->sql) && !host->restoring && state_trusted(host);
     return offers ? next_position(host).index : 0;
 }
 
@@ -245,7 +244,7 @@ raft_index sql_offer(const struct host *host)
  * commands. */
 static void write_next(struct host *host, uint64_t copy)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (!has_backlog(tables)) {
         const struct buffer empty = tables->batch;
         tables->batch = tables->pending;
@@ -269,7 +268,7 @@ static void write_next(struct host *host, uint64_t copy)
  * go to the disk. */
 static void queue_pending(struct host *host)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (write_is_long(host)) tables->counted = 0;
     if (!write_is_long(host) && tables->queue.size == 0) return;
     if (tables->queuing || tables->pending.size < behind_bytes(host) / 2 ||
@@ -286,7 +285,7 @@ static void queue_pending(struct host *host)
 
 static bool write_is_due(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     if (tables->to_sync > tables->synced && tables->to_sync <= host->applied) return true;
     if (tables->first == 0) return false;
     return has_backlog(tables) || host->now_us >= tables->next_write_us ||
@@ -295,7 +294,7 @@ static bool write_is_due(const struct host *host)
 
 static void start_job(struct host *host)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (tables->discards) {
         sql_submit(host, &(struct sql_job){.kind = SQL_DISCARD});
     } else if (!tables->open) {
@@ -313,7 +312,7 @@ static void start_job(struct host *host)
 
 static bool backups_read(const struct host *host)
 {
-    const struct frozen *frozen = &host->tables->frozen;
+    const struct frozen *frozen = &host->sql->frozen;
     bool awaited = host->snapshots->stage != SNAPSHOT_NONE &&
                    host->snapshots->meta.index == frozen->index && frozen->asked_us == 0;
     return awaited || (frozen->backups > 0 && host->now_us < frozen->backup_until_us);
@@ -321,7 +320,7 @@ static bool backups_read(const struct host *host)
 
 static void note_lack(struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     if (!tables->open || tables->restores ||
         host->lacks_rows == (tables->file.index < tables->base))
         return;
@@ -338,7 +337,7 @@ static void note_lack(struct host *host)
 
 bool sql_poll(struct host *host)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (tables->exists[SQL_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
     bool more = selects_poll(host);
@@ -365,7 +364,7 @@ bool sql_poll(struct host *host)
 
 uint64_t sql_wakes_us(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     if (!tables->active) return 0;
     uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
     if (tables->first != 0 && tables->next_write_us > host->now_us)
@@ -382,7 +381,7 @@ uint64_t sql_wakes_us(const struct host *host)
  * empty. */
 static void written(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     buffer_clear(&tables->batch);
     if (job->size > 0 && tables->queue.size > 0) buffer_consume(&tables->queue, sizeof *job);
     tables->counted -=
@@ -407,7 +406,7 @@ static void written(struct host *host, const struct sql_job *job, const struct s
  * another history. */
 static void opened(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     tables->open = true;
     tables->file = report->position;
     if (job->kind == SQL_DISCARD) tables->discards = false;
@@ -424,7 +423,7 @@ static void opened(struct host *host, const struct sql_job *job, const struct sq
 
 static void refused(struct host *host, const struct sql_job *job, const struct error *error)
 {
-    struct sql *tables = host->tables;
+    struct sql *tables = host->sql;
     if (error->code == ERROR_CORRUPT && job->kind != SQL_DISCARD) {
         if (job->kind == SQL_RESTORE) tables->restores = false;
         sql_discard(host, error->text);
@@ -440,8 +439,8 @@ static void refused(struct host *host, const struct sql_job *job, const struct e
 
 void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    assert(host->tables->busy);
-    struct sql *tables = host->tables;
+    assert(host->sql->busy);
+    struct sql *tables = host->sql;
     tables->busy = false;
     if (report->error.code != ERROR_OK)
         refused(host, job, &report->error);
@@ -462,8 +461,8 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
 
 void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    assert(host->tables->queuing);
-    struct sql *tables = host->tables;
+    assert(host->sql->queuing);
+    struct sql *tables = host->sql;
     if (report->error.code != ERROR_OK) {
         refused(host, job, &report->error);
     } else if (!tables->queue_is_stale) {
@@ -485,16 +484,16 @@ void sql_queued(struct host *host, const struct sql_job *job, const struct sql_r
 
 static bool may_freeze(const struct host *host)
 {
-    const struct frozen *frozen = &host->tables->frozen;
+    const struct frozen *frozen = &host->sql->frozen;
     bool asked = frozen->asked_us != 0 &&
                  host->now_us < frozen->asked_us + timeouts_us(host, SHARED_TIMEOUTS);
-    return may_write(host) && !has_backlog(host->tables) && sql_offer(host) != 0 &&
+    return may_write(host) && !has_backlog(host->sql) && sql_offer(host) != 0 &&
            (frozen->copy == 0 || (!asked && !backups_read(host)));
 }
 
 void sql_freeze(struct host *host)
 {
-    struct frozen *frozen = &host->tables->frozen;
+    struct frozen *frozen = &host->sql->frozen;
     if (!may_freeze(host) || (frozen->copy != 0 && frozen->index == sql_offer(host))) return;
     *frozen =
         (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = sql_offer(host)};
@@ -503,19 +502,19 @@ void sql_freeze(struct host *host)
 
 bool sql_may_back_up(const struct host *host)
 {
-    return may_freeze(host) && host->tables->verified;
+    return may_freeze(host) && host->sql->verified;
 }
 
 uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size)
 {
-    const struct frozen *frozen = &host->tables->frozen;
+    const struct frozen *frozen = &host->sql->frozen;
     *size = frozen->size;
-    return frozen->size > 0 && frozen->index == index && !host->tables->discards ? frozen->copy : 0;
+    return frozen->size > 0 && frozen->index == index && !host->sql->discards ? frozen->copy : 0;
 }
 
 void host_sql_hold(struct host *host, uint64_t copy, int change)
 {
-    struct frozen *frozen = &host->tables->frozen;
+    struct frozen *frozen = &host->sql->frozen;
     if (frozen->copy != copy) return;
     frozen->backups += (unsigned)change;
     frozen->backup_until_us = host->now_us + BACKUP_IDLE_US;
@@ -525,17 +524,17 @@ void host_sql_hold(struct host *host, uint64_t copy, int change)
 
 raft_index sql_restored_index(const struct host *host)
 {
-    return host->tables->restored.index;
+    return host->sql->restored.index;
 }
 
 uint64_t sql_unused_bytes(const struct host *host)
 {
-    return host->tables->unused_bytes;
+    return host->sql->unused_bytes;
 }
 
 struct host_sql host_sql(const struct host *host)
 {
-    const struct sql *tables = host->tables;
+    const struct sql *tables = host->sql;
     bool readable = is_whole(tables) && tables->verified && !host->restoring && state_trusted(host);
     return (struct host_sql){
         .declared = host->has_sql,

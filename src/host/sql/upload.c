@@ -17,13 +17,13 @@
 
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments)
 {
-    struct upload *upload = &host->tables->upload;
+    struct upload *upload = &host->sql->upload;
     struct sql_job job = {.kind = SQL_RECEIVE, .file = SQL_OF_BACKUP};
     uint64_t id = 0;
     bool valid = mp_get_u64(arguments, "id", &id) && mp_get_u64(arguments, "offset", &job.offset) &&
                  mp_get_string(arguments, "bytes", &job.bytes) && id != 0 &&
                  host->ports.tables != NULL;
-    bool in_use = restore_is_staged(host) || host->tables->restores;
+    bool in_use = restore_is_staged(host) || host->sql->restores;
     if (valid && id != upload->id && job.offset == 0 && !upload->busy && !in_use)
         *upload = (struct upload){.id = id};
     if (!valid) {
@@ -46,7 +46,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
         answer_error(host, waiter, upload->error.code, upload->error.text);
     } else {
         if (job.bytes.size == 0) job.kind = SQL_CHECK;
-        upload->busy = host->tables->exists[SQL_OF_BACKUP] = true;
+        upload->busy = host->sql->exists[SQL_OF_BACKUP] = true;
         upload->checked.index = 0;
         sql_submit(host, &job);
         suspend(host, waiter, waiter->deadline_us);
@@ -55,7 +55,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
 
 void upload_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    struct upload *upload = &host->tables->upload;
+    struct upload *upload = &host->sql->upload;
     upload->busy = false;
     upload->active_us = host->now_us;
     upload->size = job->offset + job->bytes.size;
@@ -72,10 +72,10 @@ void upload_reported(struct host *host, const struct sql_job *job, const struct 
 /* A node that is behind may still find in the log the restore that needs the file. */
 void upload_expire(struct host *host)
 {
-    struct upload *upload = &host->tables->upload;
+    struct upload *upload = &host->sql->upload;
     if (upload->active_us == 0) upload->active_us = host->now_us;
     if (host->now_us - upload->active_us < KEPT_US || upload->busy || restore_is_staged(host) ||
-        host->tables->restores || !host->ready || host->applied < host->committed)
+        host->sql->restores || !host->ready || host->applied < host->committed)
         return;
     host_log(host, LOG_LEVEL_INFO,
              "deletes tables.restore, because no restore has used it for an hour");
@@ -86,7 +86,7 @@ void upload_expire(struct host *host)
 enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,
                              struct error *error)
 {
-    const struct sql_position *checked = &host->tables->upload.checked;
+    const struct sql_position *checked = &host->sql->upload.checked;
     if (!meta->has_sql_tables ||
         (checked->index == meta->index && checked->hash == meta->state_hash))
         return ERROR_OK;
