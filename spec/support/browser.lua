@@ -36,10 +36,10 @@ local function hear(self, message)
   end
 end
 
--- Chromium with that page open, until the end of the block. It writes only to the folder, and
--- resolves only *.test. `requests` lists the URLs that the page has asked for, `errors` its
--- exceptions and what its policy has blocked. `detours` maps ports of *.test to the ports that
--- Chromium connects to in their place.
+-- Starts Chromium and opens `url`. Use the result as a `<close>` variable. Chromium writes only to
+-- `folder`, and resolves only *.test. The field `requests` lists the URLs that the page has
+-- requested, and `errors` lists its exceptions and security policy violations. `detours` maps ports
+-- of *.test to the ports that Chromium connects to instead.
 function M.open(folder, url, detours)
   local rules = "MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
   for port, other in pairs(detours or {}) do
@@ -65,34 +65,25 @@ function M.open(folder, url, detours)
     "--remote-debugging-pipe",
     "--no-startup-window",
   }
-  -- it does not start as root otherwise
+  -- Chromium does not start as root without this flag.
   if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end
-  local self = setmetatable(
-    {
-      log = folder .. "/chromium.log",
-      input = uv.new_pipe(),
-      output = uv.new_pipe(),
-      id = 0,
-      session = "",
-      timer = uv.new_timer(),
-      requests = {},
-      errors = {},
-    },
-    M
-  )
+  local self = setmetatable({
+    log = folder .. "/chromium.log",
+    input = uv.new_pipe(),
+    output = uv.new_pipe(),
+    id = 0,
+    session = "",
+    timer = uv.new_timer(),
+    requests = {},
+    errors = {},
+  }, M)
   local log, rest = assert(uv.fs_open(self.log, "a", 420)), ""
-  self.handle, self.pid = assert(
-    uv.spawn(
-      "env",
-      {
-        args = arguments,
-        cwd = folder,
-        detached = true,
-        stdio = { log, log, log, self.input, self.output },
-      },
-      function() self.exited = true end
-    )
-  )
+  self.handle, self.pid = assert(uv.spawn("env", {
+    args = arguments,
+    cwd = folder,
+    detached = true,
+    stdio = { log, log, log, self.input, self.output },
+  }, function() self.exited = true end))
   uv.fs_close(log)
   self.output:read_start(function(_, bytes)
     rest = rest .. (bytes or "")
@@ -121,7 +112,8 @@ function M:__close()
   end
 end
 
--- `parameters` is the inside of a JSON object. Returns the answer's JSON.
+-- Calls a DevTools method. `parameters` is the inside of a JSON object. Returns the JSON of the
+-- response.
 function M:call(method, parameters)
   self.id = self.id + 1
   self.input:write(
@@ -149,7 +141,7 @@ function M:resize(width, height)
   )
 end
 
--- The value of a JavaScript expression as text; nil if it throws.
+-- Returns the value of a JavaScript expression as text, or nil if it throws.
 function M:eval(expression)
   local text = self
     :call(

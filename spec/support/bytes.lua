@@ -1,19 +1,20 @@
--- Bytes as hex and back; and the two ways to test every format: cut short, and with one bit
--- flipped.
+-- Converts bytes to and from hex, and generates the two kinds of damage that every format is tested
+-- with: truncation and a single flipped bit.
 local bytes = {}
 
 function bytes.hex(binary)
   return (binary:gsub(".", function(c) return string.format("%02x", c:byte()) end))
 end
 
--- Blanks are ignored.
+-- Converts hex to bytes, ignoring white space.
 function bytes.unhex(text)
   return (
     text:gsub("%s", ""):gsub("%x%x", function(pair) return string.char(tonumber(pair, 16)) end)
   )
 end
 
--- for size, prefix in bytes.prefixes(binary): every proper prefix, from none to all but one.
+-- `for size, prefix in bytes.prefixes(binary)` visits every proper prefix, starting with the empty
+-- one.
 function bytes.prefixes(binary)
   local size = -1
   return function()
@@ -22,7 +23,7 @@ function bytes.prefixes(binary)
   end
 end
 
--- for bit, changed in bytes.flips(binary): every copy with one bit flipped.
+-- `for bit, changed in bytes.flips(binary)` visits every copy that has exactly one bit flipped.
 function bytes.flips(binary)
   local bit = -1
   return function()

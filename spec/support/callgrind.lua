@@ -22,11 +22,12 @@ local function wrap(c, name, program, arguments)
     }
 end
 
--- The nodes run the built-in kv of `program`. The default is this build.
+-- Returns a cluster whose nodes run the built-in key-value app of `program`, which defaults to this
+-- build.
 function M.cluster(program) return cluster.new { wrap = wrap, program = program, app = false } end
 
--- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns its
--- name.
+-- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns the
+-- leader's name.
 function M.start(c)
   local code, text = cluster.execute(
     "gcc",

@@ -5,8 +5,7 @@
 --   cluster.it("stores a value", function()
 --     local c <close> = cluster.new { nodes = 3 }
 --     c:start()
---     local answer = c:http("n1", "PUT", "/kv/a", "1") -- { status, body, headers } or nil,
---     "refused"|"lost"|"timeout"
+--     local answer = c:http("n1", "PUT", "/kv/a", "1") -- { status, body, headers }
 --   end)
 --
 -- Nothing here waits for a fixed time: each wait is for a condition, with a limit that is only
@@ -18,7 +17,7 @@ local LIMIT_MS = 60000
 
 -- ---- coroutines on the loop ----
 
--- Runs `body` as a coroutine until it ends, with the loop. Raises its errors.
+-- Runs `body` as a coroutine, and runs the event loop until it ends. Raises its errors.
 function M.run(body)
   local done, ok, problem = false, nil, nil
   uv.update_time() -- or the time since the loop last ran would count against the first timer
@@ -29,7 +28,8 @@ function M.run(body)
   while not done do
     uv.run("once")
   end
-  -- closes what was closed last: at the interpreter's end luv would free that twice
+  -- Finish closing the last handles. Otherwise luv would free them twice when the interpreter
+  -- exits.
   uv.run("nowait")
   if not ok then error(problem, 0) end
 end
@@ -112,8 +112,8 @@ function M.with_clients(count, client, body)
   M.all(bodies)
 end
 
--- Calls `condition` until it returns a true value, and returns that. After the limit raises an
--- error with `what`.
+-- Calls `condition` until it returns a true value, and returns that value. After the time limit,
+-- raises an error that includes `what` and the condition's second result.
 function M.eventually(what, condition, limit_ms)
   local deadline = uv.hrtime() + (limit_ms or LIMIT_MS) * 1000000
   local last
@@ -155,7 +155,7 @@ local function are_free(port, count, claims)
   return free and (count == 1 or are_free(port + 1, count - 1, claims))
 end
 
--- With `count`: the first of so many free ports in a row.
+-- Returns a free port or, with `count`, the first of that many consecutive free ports.
 local function free_port(claims, count)
   local below = lowest_ephemeral()
   for _ = 1, 1000 do
@@ -223,7 +223,7 @@ function M.process(path, arguments, options)
   local process = { log = log }
   local environment
   if os.getenv "LD_PRELOAD" then
-    -- the sanitizers are linked into the program itself: no preload in children
+    -- The sanitizers are linked into the program itself, so children must not preload them.
     environment = {}
     for name, value in pairs(uv.os_environ()) do
       if name ~= "LD_PRELOAD" then environment[#environment + 1] = name .. "=" .. value end
@@ -286,7 +286,7 @@ end
 -- Runs `moonclave` with these arguments, as M.execute does.
 function M.moonclave(...) return M.execute(M.program, { ... }) end
 
--- Starts a program of Node.js that may use the packages of spec/redis/package.json.
+-- Starts a Node.js program that may use the packages of spec/redis/package.json.
 function M.nodejs(arguments, options)
   return M.process(
     "env",
@@ -300,7 +300,7 @@ end
 local client = {}
 client.__index = client
 
--- A keep-alive connection to a port. Not connected until the first request.
+-- Returns a keep-alive HTTP client for a port. It connects at the first request.
 function M.client(port) return setmetatable({ port = port, buffer = "" }, client) end
 
 function client:close()
@@ -328,8 +328,8 @@ local function parse_response(text, head_only)
     text:sub(body_from + length)
 end
 
--- One request. Answer: { status, headers, body }; or nil and "refused" (never sent), "lost" (sent,
--- connection broke), "timeout" (sent, no answer within limit_ms).
+-- Sends one request. Returns { status, headers, body }, or nil and one of "refused" (never sent),
+-- "lost" (sent, and the connection broke) or "timeout" (no response within limit_ms).
 function client:request(method, path, body, options)
   options = options or {}
   return await(function(resume)
@@ -383,8 +383,10 @@ local cluster = {}
 cluster.__index = cluster
 cluster.__close = function(self) self:close() end
 
--- options: nodes (3), app ("examples/kv"; false: none given), flags (list, for every node), redis
--- (true: all nodes serve the port `redis_port`, each at its own `redis_host`; n1 has 127.0.0.1).
+-- Returns a cluster that is not yet started. The main options are `nodes` (default 3), `app`
+-- (default "examples/kv", or false to name none), `flags` (a list, for every node) and `redis`. If
+-- `redis` is true, all nodes serve the port `redis_port`, each at its own `redis_host`, and n1 has
+-- 127.0.0.1.
 function M.new(options)
   options = options or {}
   local self = setmetatable({
@@ -412,8 +414,8 @@ function M.new(options)
   return self
 end
 
--- A new cluster whose nodes are all ready. `options` as for `new`. Leaves no process running if a
--- node fails to start.
+-- Returns a new cluster whose nodes are all ready. `options` are as for `new`. Leaves no process
+-- running if a node fails to start.
 function M.started(options)
   local self = M.new(options)
   local ok, problem = xpcall(self.start, debug.traceback, self)
@@ -424,7 +426,7 @@ end
 
 function cluster:address(name) return "127.0.0.1:" .. self.nodes[name].port end
 
--- The names of all nodes but one.
+-- Returns the names of all nodes except one.
 function cluster:others(except)
   local names = {}
   for _, name in ipairs(self.names) do
@@ -443,7 +445,7 @@ function cluster:peers()
   return table.concat(list, ",")
 end
 
--- Adds a node that will be started with --join to the named nodes. It needs no app.
+-- Adds a node, and launches it with --join and the addresses of the named members. It needs no app.
 function cluster:join(name, ...)
   local addresses = {}
   for i, member in ipairs { ... } do
@@ -472,7 +474,7 @@ end
 function cluster:arguments(name, extra)
   local node = self.nodes[name]
   local arguments = { "start" }
-  -- who joins is to vote soon
+  -- Promote a node that joins quickly, unless the spec asks for the default.
   if not self.options.patient then arguments[2] = "--policy-stable-ms=300" end
   if self.app and not node.join then arguments[#arguments + 1] = self.app end
   for _, flag in ipairs {
@@ -575,15 +577,15 @@ function cluster:signal(name, signal) M.signal(self.nodes[name].process, signal)
 
 function cluster:log(name) return M.read_file(self.folder .. "/" .. name .. ".log") end
 
--- The value at `path` ("/v1/status") as its JSON text; fields are picked with patterns by the
--- specs.
+-- Returns the JSON text of /v1/status, or nil if the node does not answer. Specs extract its fields
+-- with patterns.
 function cluster:status(name)
   local answer = self:http(name, "GET", "/v1/status", nil, { limit_ms = 5000 })
   return answer and answer.status == 200 and answer.body or nil
 end
 
--- The members as a node sees them, with their "role" or "address": "n1 voter, n4 learner"; nil if
--- it does not answer.
+-- Returns the members as a node sees them, each with its "role" or "address", such as "n1 voter, n4
+-- learner". Returns nil if the node does not answer.
 function cluster:members(name, field)
   local answer = self:http(name, "GET", "/v1/members", nil, { limit_ms = 3000 })
   if not answer or answer.status ~= 200 then return nil end
@@ -603,7 +605,7 @@ function cluster:wait_for_members(name, wanted, field)
   end)
 end
 
--- The name of the leader; waits until there is one.
+-- Waits until a node other than `except` is the leader, and returns its name.
 function cluster:leader(except)
   return M.eventually("a leader", function()
     for _, name in ipairs(self.names) do

@@ -1,6 +1,6 @@
--- Counts what a "put" or a linearizable "get" of examples/kv costs a cluster of callgrind.lua. The
--- requests are those of `moonclave bench`. They arrive in batches at one node after another, so two
--- thirds are forwarded.
+-- Measures the cost of a put or a linearizable get of examples/kv on a cluster from callgrind.lua.
+-- The requests are those of `moonclave bench`. They arrive in batches at one node after another, so
+-- two thirds are forwarded.
 local uv = require "luv"
 local callgrind = require "support.callgrind"
 local channel = require "moonclave.channel"

@@ -1,11 +1,11 @@
--- Checks of how a call has ended. Each takes the call's results, and returns those that it has not
--- checked.
+-- Assertions about the outcome of a call. Each takes the call's results, and returns the ones that
+-- it has not checked.
 --
 --   local text = expect.failure("corrupt", formats.entry_decode(bytes))
 --   local text = expect.exit(2, cluster.moonclave "nonsense")
 local M = {}
 
--- The call has returned nil and the error code `wanted`.
+-- Asserts that the call has returned nil and the error code `wanted`.
 function M.failure(wanted, result, code, ...)
   if result ~= nil then
     error(("expected the error %s, got the result %s"):format(wanted, result), 2)
@@ -16,7 +16,7 @@ function M.failure(wanted, result, code, ...)
   return ...
 end
 
--- The program has ended with the exit code `wanted`.
+-- Asserts that the program has exited with the code `wanted`.
 function M.exit(wanted, code, ...)
   if code ~= wanted then
     error(("expected exit code %d, got %s:\n%s"):format(wanted, code, (...)), 2)

@@ -1,7 +1,7 @@
--- Nodes that a spec plays, for the client library. Each speaks msgpack-RPC on its own port. They
--- share one state machine, a counter that keeps replies by session and by key, as the real one
--- does. The spec decides what a node does with a request: it may lose the request or the answer,
--- send only a part, disconnect, or keep silent.
+-- Fake nodes for the specs of the client library. Each speaks msgpack-RPC on its own port. They
+-- share one state machine, a counter that stores replies by session and by idempotency key, as the
+-- real one does. The spec decides what a node does with a request: it may lose the request or the
+-- response, send only a part, disconnect, or stay silent.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
@@ -10,10 +10,10 @@ local wire = require "native.wire"
 
 local M = {}
 
-local LARGE, QUIET_MS = 256 * 1024, 20 -- a large request is looked at when nothing more comes
+local LARGE, QUIET_MS = 256 * 1024, 20 -- a large request is parsed once the input pauses
 
--- The system's lua5.4, for cluster.process: program, arguments. If the modules were built with a
--- sanitizer, its runtime must be loaded first.
+-- Returns the program and arguments with which cluster.process runs the system's lua5.4. If the
+-- modules were built with a sanitizer, its runtime must be loaded first.
 function M.lua(arguments)
   local all = { "lua5.4", table.unpack(arguments) }
   if os.getenv "LD_PRELOAD" then
@@ -28,10 +28,17 @@ end
 local machine = {}
 machine.__index = machine
 
--- window: of sessions it opens
+-- Returns a new state machine. `window` is the window of the sessions that it opens.
 function M.machine(window)
   return setmetatable(
-    { total = 0, done = 0, sessions = {}, next_session = 100, kept = {}, window = window or 128 },
+    {
+      total = 0,
+      done = 0,
+      sessions = {},
+      next_session = 100,
+      kept = {},
+      window = window or 128,
+    },
     machine
   )
 end
@@ -46,7 +53,7 @@ function machine:add(by)
   return self.total
 end
 
--- result; or nil, an error
+-- Returns the result, or nil and an error.
 function machine:command(arguments, options)
   local function act()
     if arguments.refuse then
@@ -97,7 +104,7 @@ local function members_of(nodes)
   return list
 end
 
--- The whole answer as bytes.
+-- Executes a request, and returns the bytes of the whole response.
 local function answer_bytes(self, request)
   local params = base.unpack(request.params)
   if request.method == "members" then
@@ -123,12 +130,12 @@ end
 
 -- The spec's `fault(request)` returns one of these:
 --   nil                          no fault
---   { lose = true }              the request is not done, and never answered
---   { first = n, after = how }   it is done; n bytes of the answer are sent, and then: "close",
---                                "reset", or nothing
---   { bytes = text }             these instead of an answer; it is not done
---   { err = code }               this refusal; it is not done
---   { by_byte = true }           it is done, and answered one byte at a time
+--   { lose = true }              the request is not executed, and never answered
+--   { first = n, after = how }   it is executed, and n bytes of the response are sent; `how` is
+--                                "close", "reset" or nil
+--   { bytes = text }             it is not executed, and these bytes are sent instead
+--   { err = code }               it is not executed, and is rejected with this error
+--   { by_byte = true }           it is executed, and answered one byte at a time
 local function serve(self, connection, request)
   self.seen[#self.seen + 1] = request.method
   local fault = self.fault and self.fault(request) or {}
@@ -216,7 +223,7 @@ function node:events(ask)
   }
 end
 
--- On a port; or at the path of a unix socket.
+-- Listens on a TCP port or, with `path`, on a Unix socket.
 function node:listen(path)
   if path then
     self.path, self.address, self.server = path, "unix:" .. path, uv.new_pipe(false)
@@ -238,7 +245,8 @@ function node:close()
   if not self.server:is_closing() then self.server:close() end
 end
 
--- Starts so many nodes with one state machine; n1 leads. Closing the list closes all nodes.
+-- Starts `count` nodes that share one state machine, with n1 as the leader. Closing the list closes
+-- all nodes.
 function M.nodes(count, counter)
   local nodes = setmetatable({ machine = counter or M.machine() }, {
     __close = function(self)
@@ -248,19 +256,16 @@ function M.nodes(count, counter)
     end,
   })
   for i = 1, count do
-    nodes[i] = setmetatable(
-      {
-        id = "n" .. i,
-        leads = i == 1,
-        nodes = nodes,
-        machine = nodes.machine,
-        connections = {},
-        seen = {},
-        boot_id = i,
-        happened = 0,
-      },
-      node
-    )
+    nodes[i] = setmetatable({
+      id = "n" .. i,
+      leads = i == 1,
+      nodes = nodes,
+      machine = nodes.machine,
+      connections = {},
+      seen = {},
+      boot_id = i,
+      happened = 0,
+    }, node)
     nodes[i]:listen()
   end
   function nodes.addresses()
@@ -281,8 +286,8 @@ function M.connect(nodes, options)
   return assert(moonclave.connect(options))
 end
 
--- Runs body(client, nodes) with so many fake nodes. options: for connect, and the window of
--- sessions.
+-- Runs body(client, nodes) with `count` fake nodes. `options` has the options of connect, and the
+-- `window` of sessions.
 function M.with(count, options, body)
   cluster.run(function()
     local nodes <close> = M.nodes(count, M.machine(options.window))
@@ -292,7 +297,7 @@ function M.with(count, options, body)
   end)
 end
 
--- A fault for the first request of this method only.
+-- Injects a fault into the first request for this method only.
 function M.strike_once(one, method, fault)
   one.fault = function(request)
     if request.method ~= method then return nil end
@@ -301,7 +306,7 @@ function M.strike_once(one, method, fault)
   end
 end
 
--- The size in bytes of an answer with a small number.
+-- The size in bytes of a response whose result is a small number.
 M.ANSWER_BYTES = #"\x94\x01\x01\xc0\x01"
 
 return M

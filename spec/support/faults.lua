@@ -1,6 +1,6 @@
--- Five ways in which a handler fails, and an app that has them: for spec/node/workers_spec.lua and
--- the benchmark. `says`: what the log calls the fault. `traced`: the fault is in Lua code, so the
--- log has a traceback.
+-- Five ways in which a handler can fail, and an app that has them, for spec/node/workers_spec.lua
+-- and the benchmark. `says` is the log's description of the fault. `traced` is true if the fault is
+-- in Lua code, so that the log has a traceback.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
@@ -48,7 +48,7 @@ function M.write(folder, more)
   cluster.write_file(folder .. "/api.lua", text .. (more or "") .. "\nreturn api\n")
 end
 
--- A cluster with that app, not yet started. `options` as for cluster.new.
+-- Returns a cluster with that app, not yet started. `options` are as for cluster.new.
 function M.cluster(options, more)
   local c = cluster.new(options)
   c.app = c.folder .. "/app"

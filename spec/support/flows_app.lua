@@ -1,5 +1,5 @@
--- The fsm.lua of an app whose workflows wait, branch and are parked, for the specs of the page and
--- the prompt.
+-- The fsm.lua of an app whose workflows wait, branch and get suspended, for the specs of the
+-- dashboard and the REPL.
 return [[
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")

@@ -1,10 +1,8 @@
 -- Clients of the key-value example, whose history is checked for linearizability.
 --
---   local load <close> = history.start(c, { clients = 4, seed = 7 })  -- within cluster.run
---   load:enough(40)                          -- returns once so many more operations were
---                                            acknowledged
---   load:finish()                            -- all have ended; raises unless what they saw is
---                                            linearizable
+--   local load <close> = history.start(c, { clients = 4, seed = 7 }) -- within cluster.run
+--   load:enough(40) -- waits until 40 more operations have been acknowledged
+--   load:finish()   -- stops the clients, and raises unless their history is linearizable
 local cluster = require "support.cluster"
 local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
@@ -15,7 +13,8 @@ local M = {}
 local Load = {}
 Load.__index = Load
 
--- What an HTTP answer, or the lack of one, says about an operation: "ok", "failed" or "unknown".
+-- Returns the outcome of an operation, given its HTTP response or the reason why there is none:
+-- "ok", "failed" or "unknown".
 function M.outcome_of(answer, why)
   if not answer then return why == "refused" and "failed" or "unknown" end
   if answer.status == 503 or answer.status == 429 then return "failed" end
@@ -71,7 +70,7 @@ end
 
 Load.__close = function(self) self.over = true end
 
--- Waits until so many more operations were acknowledged.
+-- Waits until `count` more operations have been acknowledged.
 function Load:enough(count)
   local from = self.acknowledged
   cluster.eventually(

@@ -2,8 +2,10 @@
 -- cluster.run.
 --
 --   local provider <close> = oidc.start { audience = "chat" }
---   local access_token, id_token = provider:tokens "ada" -- for { issuer = provider.issuer,
---   audience = "chat" } provider:change_keys()
+--   local access_token, id_token = provider:tokens "ada"
+--   provider:change_keys()
+--
+-- The tokens are valid for a verifier with { issuer = provider.issuer, audience = "chat" }.
 local cluster = require "support.cluster"
 
 local M = {}
@@ -21,9 +23,9 @@ function M.jose(...)
   return text
 end
 
--- Starts a provider, whose URL is in the field `issuer`. options: audience, which is also the id of
--- its client; redirect_uris, a list, for a browser. That goes to ISSUER/auth with PKCE,
--- scope=openid+app and login_hint=USER.
+-- Starts a provider, whose URL is in the field `issuer`. `options.audience` is also the id of the
+-- provider's client. `options.redirect_uris` is a list for browsers, which sign in at ISSUER/auth
+-- with PKCE, scope=openid+app and login_hint=USER.
 function M.start(options)
   local self = setmetatable({ claims = {} }, provider)
   self.port = cluster.free_port(self.claims)

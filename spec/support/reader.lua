@@ -75,7 +75,8 @@ local function with_address(first, second)
     and ("moonclave %s --addr 127.0.0.1:5001%s"):format(name, rest)
 end
 
--- The arguments of sh for a command. The default address is a port like any other.
+-- Returns the arguments of sh for a command, with the page's ports replaced by real ones. A command
+-- that relies on the default address gets an explicit --addr.
 function reader:shell(command)
   local line = command:find "%-%-addr" and command
     or command:gsub("moonclave (%l+)( ?[%l-]*)", with_address)
@@ -104,7 +105,7 @@ end
 
 local function pattern_of(shown) return (shown:gsub("%p", "%%%0"):gsub("%%%.%%%.%%%.", ".*")) end
 
--- The first ```text block of a guide's page that contains `part`.
+-- Returns the first ```text block of a guide's page that contains `part`.
 local function block_with(topic, part)
   for block in
     cluster.read_file("lua/moonclave/guide/" .. topic .. ".md"):gmatch "```text(\n.-)```"
@@ -197,7 +198,7 @@ function reader:save(before, block)
   return true
 end
 
--- Returns the number of commands.
+-- Follows the page, and returns the number of commands that it has run.
 function reader:follow(page)
   local count = 0
   for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do

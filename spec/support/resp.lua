@@ -31,7 +31,8 @@ function M.encode(command)
   return table.concat(parts)
 end
 
--- The position after the value at `at`, and the value; nothing if it is incomplete.
+-- Returns the position after the value at `at`, and the value. Returns nothing if the value is
+-- incomplete.
 function M.decode(bytes, at)
   local stop = bytes:find("\r\n", at, true)
   if not stop then return end
@@ -55,7 +56,7 @@ end
 local client = {}
 client.__index = client
 
--- Nil and the reason if nothing listens there. The default host is 127.0.0.1.
+-- Returns a client, or nil and the reason if nothing listens there. The default host is 127.0.0.1.
 function M.connect(port, host)
   local self = setmetatable({ socket = uv.new_tcp(), input = "", at = 1 }, client)
   local problem = cluster.await(
@@ -77,8 +78,8 @@ end
 
 function client:send(command) self:write(M.encode(command)) end
 
--- The next reply and its bytes; or nil and "closed" or "timeout". The socket is read only during
--- this call.
+-- Returns the next reply and its bytes, or nil and "closed" or "timeout". The socket is read only
+-- during this call.
 function client:receive(limit_ms)
   while true do
     local after, value = M.decode(self.input, self.at)

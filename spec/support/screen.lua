@@ -36,19 +36,17 @@ function screen:tmux(...)
   return text, pipe:close()
 end
 
--- command: words. options: columns (80), rows (24), environment = { NAME = value }.
+-- Runs `command`, a list of words. The options are `columns` (default 80), `rows` (default 24) and
+-- `environment`, a map from names to values.
 function M.open(command, options)
   options = options or {}
   opened = opened + 1
-  local self = setmetatable(
-    {
-      name = ("moonclave-%d-%d"):format(uv.os_getpid(), opened),
-      configuration = os.tmpname(),
-      status = os.tmpname(),
-    },
-    screen
-  )
-  -- so that its last words can be read
+  local self = setmetatable({
+    name = ("moonclave-%d-%d"):format(uv.os_getpid(), opened),
+    configuration = os.tmpname(),
+    status = os.tmpname(),
+  }, screen)
+  -- Keep the pane after the program exits, so that its last output can be read.
   cluster.write_file(self.configuration, "set-option -g remain-on-exit on\n")
   local words = { "env", "-u", "NO_COLOR", "TERM=screen-256color", "LC_ALL=C.UTF-8" }
   for name, value in pairs(options.environment or {}) do
@@ -87,7 +85,7 @@ end
 
 function screen:keys(...) self:tmux("send-keys", "-t", "main", ...) end
 
--- Pastes text as a terminal does: between marks, if the program has asked for them.
+-- Pastes text as a terminal does, with bracketed paste if the program has enabled it.
 function screen:paste(text)
   local name = os.tmpname()
   cluster.write_file(name, text)
@@ -100,15 +98,15 @@ function screen:resize(columns, rows)
   self:tmux("resize-window", "-t", "main", "-x", tostring(columns), "-y", tostring(rows))
 end
 
--- The screen, without blanks at the ends of lines and empty lines at its end. `escapes`: with
--- colours.
+-- Returns the screen, without trailing spaces and trailing empty lines. With `escapes`, the colour
+-- codes are included.
 function screen:text(escapes)
   local text =
     self:tmux("capture-pane", "-p", "-t", "main", table.unpack(escapes and { "-e" } or {}))
   return (text:gsub("[ \t]+\n", "\n"):gsub("\n+$", ""))
 end
 
--- The last `count` lines of it.
+-- Returns the last `count` lines of the screen.
 function screen:tail(count)
   local lines = {}
   for line in (self:text() .. "\n"):gmatch "(.-)\n" do

@@ -70,8 +70,8 @@ function M.write(path, text)
   file:close()
 end
 
--- A new folder with a space in its name, without links in its path; removed at the end of a block
--- it is `<close>` in.
+-- Returns a new temporary folder, which a `<close>` variable removes. Its name contains a space,
+-- and its path has no symbolic links.
 function M.folder()
   local path = M.must 'cd "${TMPDIR:-/tmp}" && mktemp -d "$(pwd -P)/moonclave spec XXXXXX"'
     :sub(1, -2)
@@ -82,7 +82,7 @@ function M.folder()
   )
 end
 
--- Everything below a folder, sorted; folders end with a slash.
+-- Returns the sorted paths of everything below a folder. Folders end with a slash.
 function M.tree(path)
   local list = M.lines(
     M.must("cd '%s' && find . -mindepth 1 -type d -printf '%%P/\\n' -o -printf '%%P\\n'", path)

@@ -1,15 +1,19 @@
 /*
- * Preloaded into a node by the rehearsals (support/shim.lua): a disk that fills, a disk that
- * stalls, and a wall clock that jumps, as a file tells while the node runs. The file, named by
- * MOONCLAVE_SHIM, has three numbers: 1 where writes to the node's database are refused with "no
- * space left", how many milliseconds a sync of it takes, and how many milliseconds the wall clock
- * is ahead (or, with a minus, behind). It is read before each call that it bears on.
+ * A library that support/shim.lua preloads into a node to inject faults: a full disk, a stalled
+ * disk, and jumps of the wall clock.
  *
- * With a fourth number, 1, writes with O_DIRECT are refused as invalid. A fifth is the free space
- * in MiB. A sixth says how the writes of batches to the journal fail: see enum batch_fault.
+ * MOONCLAVE_SHIM names a file that is read before each affected call, so the faults can change
+ * while the node runs. The file has up to six numbers:
  *
- * MOONCLAVE_SHIM_HOSTS is a line of a hosts file with any number of addresses:
- * "name=address,address".
+ *   1. 1 if writes to the node's database fail with ENOSPC
+ *   2. the duration of a sync of the database, in milliseconds
+ *   3. the offset of the wall clock in milliseconds, negative if it is behind
+ *   4. 1 if writes with O_DIRECT fail with EINVAL
+ *   5. the free space to report in MiB, or 0 for the real figure
+ *   6. how writes of batches to the journal fail (enum batch_fault)
+ *
+ * MOONCLAVE_SHIM_HOSTS overrides name resolution. It is either "name=address,address", with any
+ * number of addresses, or the path of a folder with one file per name that holds its address.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -24,7 +28,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum batch_fault { SOUND, NO_SPACE, SHORT_WRITE, IO_ERROR, SYNC_WITHOUT_SPACE };
+enum batch_fault { NO_FAULT, NO_SPACE, SHORT_WRITE, IO_ERROR, SYNC_WITHOUT_SPACE };
 
 struct orders {
     int full, no_direct, batch_fault;
@@ -46,7 +50,8 @@ static struct orders read_orders(void)
     return orders;
 }
 
-/* The log's database and what belongs to it, and snapshots; not the sockets, not the node's log. */
+/* Returns true for the log's database and its WAL, the journal, and snapshots. Sockets and the
+ * node's text log are not affected by faults. */
 static int is_database(int file)
 {
     char link[64], path[512];
@@ -58,7 +63,7 @@ static int is_database(int file)
            strstr(path, "/snapshot-") != NULL;
 }
 
-static int refuses(int file)
+static int write_fails(int file)
 {
     int kept = errno;
     int full = is_database(file) && read_orders().full;
@@ -67,7 +72,7 @@ static int refuses(int file)
     return full || invalid;
 }
 
-/* Slept in pieces, so that a stall ends soon after it is ordered to. */
+/* Sleeps in short steps, so that a stall ends soon after the file is changed. */
 static void stall(int file)
 {
     long slept_ms = 0;
@@ -84,7 +89,7 @@ ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset)
     static ssize_t (*next)(int, const void *, size_t, off64_t);
     if (!next) next = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
     if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
-    return refuses(file) ? -1 : next(file, data, size, offset);
+    return write_fails(file) ? -1 : next(file, data, size, offset);
 }
 
 ssize_t pwrite(int file, const void *data, size_t size, off_t offset)
@@ -92,18 +97,18 @@ ssize_t pwrite(int file, const void *data, size_t size, off_t offset)
     static ssize_t (*next)(int, const void *, size_t, off_t);
     if (!next) next = (ssize_t(*)(int, const void *, size_t, off_t))dlsym(RTLD_NEXT, "pwrite");
     if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
-    int fault = size >= 4 && memcmp(data, "mcJ1", 4) == 0 ? read_orders().batch_fault : SOUND;
+    int fault = size >= 4 && memcmp(data, "mcJ1", 4) == 0 ? read_orders().batch_fault : NO_FAULT;
     if (fault == SHORT_WRITE) return 0;
     if (fault == SYNC_WITHOUT_SPACE) next(file, data, size, offset);
-    if (fault != SOUND) return errno = fault == IO_ERROR ? EIO : ENOSPC, -1;
-    return refuses(file) ? -1 : next(file, data, size, offset);
+    if (fault != NO_FAULT) return errno = fault == IO_ERROR ? EIO : ENOSPC, -1;
+    return write_fails(file) ? -1 : next(file, data, size, offset);
 }
 
 ssize_t write(int file, const void *data, size_t size)
 {
     static ssize_t (*next)(int, const void *, size_t);
     if (!next) next = (ssize_t(*)(int, const void *, size_t))dlsym(RTLD_NEXT, "write");
-    return refuses(file) ? -1 : next(file, data, size);
+    return write_fails(file) ? -1 : next(file, data, size);
 }
 
 int fdatasync(int file)
@@ -132,8 +137,8 @@ int statvfs(const char *path, struct statvfs *found)
     return status;
 }
 
-/* Each address is resolved by itself, and the answers are put in a row: glibc frees them one by
- * one. */
+/* Each address is resolved separately, and the results are chained into one list. That is safe
+ * because glibc frees the elements one by one. */
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints,
                 struct addrinfo **found)
 {

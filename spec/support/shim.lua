@@ -1,21 +1,18 @@
--- Full or stalled disks and jumping clocks for the nodes of support.cluster. A small library
--- (shim.c, compiled once) is preloaded into each node, and reads from a file what to do.
+-- Injects full or stalled disks and clock jumps into the nodes of support.cluster. A small library
+-- (shim.c, compiled once) is preloaded into each node, and reads its instructions from a file.
 --
 --   local c <close> = cluster.new { wrap = shim.wrap }
---   shim.set(c, "n1", { full = true })          -- writes to its database are refused: no space
---                                               left
---   shim.set(c, "n1", { sync_ms = 60000 })      -- a sync takes so long, or until it is told
---                                               otherwise
+--   shim.set(c, "n1", { full = true })          -- writes to its database fail with ENOSPC
+--   shim.set(c, "n1", { sync_ms = 60000 })      -- a sync takes this long, or until the next `set`
 --   shim.set(c, "n1", { clock_ms = -3600000 })  -- its wall clock is an hour behind
---   shim.set(c, "n1", { no_direct = true })     -- its file system refuses O_DIRECT
---   shim.set(c, "n1", { free_mib = 40 })        -- its file system reports so much free space
---   shim.set(c, "n1", { batches = "io_error" }) -- writes of batches to its journal fail: see
---   BATCH_FAULTS
---   shim.set(c, "n1", {})                       -- all is well
+--   shim.set(c, "n1", { no_direct = true })     -- its file system rejects O_DIRECT
+--   shim.set(c, "n1", { free_mib = 40 })        -- its file system reports this much free space
+--   shim.set(c, "n1", { batches = "io_error" }) -- writes to its journal fail (see BATCH_FAULTS)
+--   shim.set(c, "n1", {})                       -- no faults
 --
--- With the option `hosts = "name=address,address"` that name has these addresses, for the nodes and
--- shim.execute. With `hosts = "/folder"` each name is a file in that folder, which holds its
--- current address.
+-- With the option `hosts = "name=address,address"`, that name resolves to these addresses for the
+-- nodes and for shim.execute. With `hosts = "/folder"`, each name is a file in that folder, which
+-- holds its current address.
 local cluster = require "support.cluster"
 
 local M = {}
@@ -23,7 +20,7 @@ local library
 
 local BATCH_FAULTS = { no_space = 1, short_write = 2, io_error = 3, sync_without_space = 4 }
 
--- The path of the library; or nil, why: there is no compiler, or the system has no LD_PRELOAD.
+-- Returns the path of the library, or nil and the compiler's output if it cannot be built.
 function M.library()
   if library then return library end
   local path = cluster.folder() .. "/shim.so"
@@ -35,7 +32,7 @@ function M.library()
   return path
 end
 
--- For the option of cluster.new.
+-- Pass this function as the option `wrap` of cluster.new.
 function M.wrap(c, name, program, arguments)
   local orders = c.folder .. "/" .. name .. ".shim"
   if cluster.read_file(orders) == "" then cluster.write_file(orders, "0 0 0\n") end

@@ -1,9 +1,9 @@
--- What surrounds a real cluster of examples/orders: a payment service, the workers of
+-- The environment of a real cluster of examples/orders: a payment service, the workers of
 -- examples/workers, and an audit.
 --
--- An order's fate follows from its number: the payment service refuses some, some are large and get
--- their approval or not, and some ask for an item that is sold out. The service also fails some
--- first attempts, after it has charged.
+-- An order's fate follows from its number: the payment service rejects some, some are large and are
+-- approved or not, and some ask for an item that is sold out. The service also fails some first
+-- attempts, after it has charged.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local uv = require "luv"
@@ -34,7 +34,8 @@ end
 
 -- ---- the payment service ----
 
--- Does what a request with a new key asks for. Returns the status and the body of the answer.
+-- Books a charge or refund that has a new idempotency key. Returns the status and the body of the
+-- response, and the order's number.
 function shop:book(path, body)
   local number = tonumber((body.id or body.receipt):match "%d+")
   local keys = self.keys[path]
@@ -81,25 +82,23 @@ function shop:accept()
   end)
 end
 
----Starts the payment service, and sets PAY_URL. So call it before the cluster `c` starts. Close the
----result. It counts `requests` by the worker's name, and those that are `repeated`.
+---Starts the payment service and sets PAY_URL, so it must be called before the cluster `c` starts.
+---Close the result. Its field `requests` counts requests by the worker's name, and `repeated`
+---counts the retries.
 function M.open(c)
-  local self = setmetatable(
-    {
-      c = c,
-      server = uv.new_tcp(),
-      sockets = {},
-      workers = {},
-      replies = {},
-      requests = {},
-      keys = { ["/charges"] = {}, ["/refunds"] = {} },
-      cents = 0,
-      repeated = 0,
-      idle = {},
-      turn = 0,
-    },
-    shop
-  )
+  local self = setmetatable({
+    c = c,
+    server = uv.new_tcp(),
+    sockets = {},
+    workers = {},
+    replies = {},
+    requests = {},
+    keys = { ["/charges"] = {}, ["/refunds"] = {} },
+    cents = 0,
+    repeated = 0,
+    idle = {},
+    turn = 0,
+  }, shop)
   assert(self.server:bind("127.0.0.1", 0))
   assert(self.server:listen(1024, function() self:accept() end))
   self.sigpipe = uv.new_signal()
@@ -199,8 +198,9 @@ function shop:is_quiet()
   return counts.running + counts.undoing == 0, json.encode(counts)
 end
 
----Raises unless the orders from 1 to `count` have met their fates, each with one key for a charge
----or refund, and stock and money add up. Returns the number of sold orders, and their cents.
+---Raises unless the orders from 1 to `count` have their expected fates, each with one idempotency
+---key per charge or refund, and stock and money add up. Returns the number of sold orders, and
+---their cents.
 function shop:audit(count)
   local statuses, page, sold, cents = {}, {}, 0, 0
   repeat

@@ -1,7 +1,7 @@
 -- The soak test: three nodes with a secret and default settings serve ledger/fsm.lua over HTTP.
--- Writers send keyed transfers at a fixed rate, listeners follow live queries, other clients never
--- read their answers, an auditor scans all accounts, and the leader and a follower are killed in
--- turn.
+-- Writers send transfers with idempotency keys at a fixed rate, listeners follow live queries,
+-- other clients never read their responses, an auditor scans all accounts, and the leader and a
+-- follower are killed alternately.
 --
 -- Like a load balancer, the clients use only nodes that are ready. If a connection breaks, they ask
 -- another node.
@@ -296,7 +296,7 @@ end
 -- Returns { failures = { text }, commands, scans, live_results, kills = { { time_s, leader } },
 -- samples = { { time_s, commands_per_s, median_s, longest_s, memory, disk } } }. `memory` and
 -- `disk` have the bytes of each node. A command's delay counts from the time at which it was due. A
--- failure is a refused, lost or repeated write, a wrong scan, a broken connection or an election
+-- failure is a rejected, lost or repeated write, a wrong scan, a broken connection or an election
 -- that no kill explains, or a warning about a limit.
 return function(plan)
   local c <close> = cluster.new { app = false }

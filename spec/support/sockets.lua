@@ -12,8 +12,8 @@ local M = {}
 local socket = {}
 socket.__index = socket
 
--- Reads until `done(text)` is true of all that has come, or the connection ends. `done` may also be
--- a plain text to find. Returns all that has come, and whether the connection has ended.
+-- Reads until `done(text)` returns true for all bytes received, or the connection ends. `done` may
+-- also be a plain string to find. Returns all bytes received, and whether the connection has ended.
 function socket:read_until(done)
   local function is_done()
     if type(done) == "string" then return self.text:find(done, 1, true) end

@@ -54,6 +54,6 @@ int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex,
                            const struct timespec *until)
 {
     if (stopped) return pthread_cond_wait(condition, mutex);
-    /* the clock that libuv chooses */
+    /* libuv creates its condition variables with this clock. */
     return pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, until);
 }

@@ -1,6 +1,6 @@
 -- Parses the output of strace for one process (-f -ttt -xx -s 1000000 -y). Returns the calls in the
--- order in which they began: { name, fd, path, arguments, data, began, ended, result }, with times
--- in seconds; data: the bytes of a write.
+-- order in which they began, each as { name, fd, path, arguments, data, began, ended, result }.
+-- Times are in seconds, and `data` has the bytes of a write.
 local M = {}
 
 local function bytes_of(hex)

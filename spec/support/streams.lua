@@ -22,7 +22,8 @@ function Stream:sees(pattern)
   )
 end
 
--- Sends a GET to the named node, or a POST if there is a body. `header` is a line without its end.
+-- Sends a GET to the named node, or a POST if there is a body. `header` is a header line without
+-- its line ending.
 function M.open(c, name, path, header, body)
   local stream = setmetatable({ socket = uv.new_tcp(), text = "" }, Stream)
   local problem = cluster.await(

@@ -1,4 +1,4 @@
--- An app with users, for their specs and their benchmark.
+-- An app with signed-in users, for the specs and the benchmark of authentication.
 local fsm = { commands = {}, queries = {} }
 
 function fsm.init() return { inboxes = {}, sessions = {}, notice = "none" } end

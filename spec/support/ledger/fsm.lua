@@ -1,4 +1,4 @@
--- The app of the soak test: a ledger in which a lost or repeated command shows.
+-- The app of the soak test: a ledger in which a lost or repeated command is detectable.
 local fsm = { commands = {}, queries = {} }
 
 fsm.arguments = { balance = { id = "integer" }, page = { limit = "integer" } }
