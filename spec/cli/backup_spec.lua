@@ -418,7 +418,7 @@ describe("backup and restore", function()
       end
       local function slow_reader()
         local made = uv.new_tcp "inet"
-        uv.recv_buffer_size(made, 65536) -- the system is not to take it all
+        uv.recv_buffer_size(made, 65536) -- so that the kernel cannot buffer the whole backup
         cluster.await(
           function(resume) made:connect("127.0.0.1", c.nodes.n1.http_port, resume) end
         )
@@ -440,7 +440,7 @@ describe("backup and restore", function()
       read()
       cluster.eventually("it begins", function() return size > 0 end)
       socket:read_stop()
-      for i = 1, 3 do -- each of these deletes what nobody needs
+      for i = 1, 3 do -- each snapshot deletes those that nobody needs
         assert.is_true(put(c, "n1", "small", tostring(i)))
         assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
       end
@@ -654,7 +654,7 @@ describe("Ctrl-C", function()
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
     assert.equal("members status config members members status begin chunk abort", asked)
-    code, text, asked = restore "begin" -- what is begun is ended, too
+    code, text, asked = restore "begin" -- a restore that has begun is aborted too
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
     assert.equal("members status config members members status begin abort", asked)

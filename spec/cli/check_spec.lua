@@ -443,7 +443,7 @@ describe("moonclave check", function()
     )
   end)
 
-  for _, row in ipairs { -- a field of api.lua, a field of fsm.lua, what is said
+  for _, row in ipairs { -- a field of api.lua, a field of fsm.lua, and the expected message
     {
       "access = { Audit = 'admin' }",
       "",

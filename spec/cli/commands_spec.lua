@@ -513,7 +513,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
         term = 7,
         commit_index = 42,
         commit_latency = { count = 1, p50_us = 1, p99_us = 1 },
-      } -- of when it led itself
+      } -- from when this node was the leader
     end)
     for _, address in ipairs { leader.address, node.address } do
       local text = expect.exit(0, run("status", "--addr", address))

@@ -82,7 +82,7 @@ describe("moonclave config", function()
       for _, name in ipairs(c.names) do
         cluster.eventually(name .. " is ready", function() return c:ready(name) end)
       end
-      local cluster_has = value(c, "n1", "command_steps_max") -- the first leader has said so
+      local cluster_has = value(c, "n1", "command_steps_max") -- the first leader's value applies
 
       -- The tables have this form.
       local text = done(c, "n2", "list")

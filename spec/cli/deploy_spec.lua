@@ -62,7 +62,7 @@ describe("moonclave deploy", function()
       for i = 1, 12 do
         c:http("n1", "POST", "/v1/command/put", ('{"key":"k%02d","value":"v%d"}'):format(i, i))
       end
-      c:signal("n1", "sigterm") -- what is tried is on the disk
+      c:signal("n1", "sigterm") -- so that the commands for the dry run are on the disk
       cluster.wait(c.nodes.n1.process)
       c:start "n1"
     end)
@@ -243,7 +243,8 @@ describe("moonclave deploy", function()
         assert.is_truthy(complaint:find(row[2], 1, true), complaint)
         assert.is_truthy(complaint:find("nothing was sent", 1, true), complaint)
         if row[3] then assert.is_truthy(complaint:find(row[3], 1, true), complaint) end
-        assert.is_nil(complaint:find("^%[C%]: in %?"), complaint) -- a trace that names no line
+        -- such a traceback would name no line
+        assert.is_nil(complaint:find("^%[C%]: in %?"), complaint)
         assert.not_matches("moonclave/app.lua", complaint, 1, true)
         local printed = expect.exit(1, deploy(row[1], "--dry-run", "--json"))
         assert.matches('"deployed":false', printed, 1, true)

@@ -214,7 +214,7 @@ describe("the guide's page about HTTP", function()
     local written = page
       :match("\n## " .. section .. "\n.-\n## ")
       :gsub("/%u+`", "/`")
-      :gsub("(\n| `[^|]*| %l+ )|[^|\n]*", "%1") -- without what a route does
+      :gsub("(\n| `[^|]*| %l+ )|[^|\n]*", "%1") -- drop the description of each route
     for _, one in ipairs(rows) do
       assert(written:find("\n" .. one, 1, true), "http.md lacks " .. one)
     end

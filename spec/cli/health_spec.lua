@@ -107,7 +107,7 @@ describe("moonclave health", function()
       "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n",
     }, { code, text })
     c:join("n2", "n1")
-    cluster.eventually("n2 votes", function() -- first it has to be let in
+    cluster.eventually("n2 votes", function() -- retried until n2 has been admitted
       local done, output = moonclave("member", "promote", "n2", "--addr", c:address "n1")
       return done == 0, output
     end)

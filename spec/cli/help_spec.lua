@@ -283,7 +283,7 @@ describe("manual pages", function()
         0,
         (sh(("'%s' help --man settings >'%s/moonclave-settings.7'"):format(program, folder)))
       )
-      if mandoc then -- a page has no date: it is that of a version
+      if mandoc then -- the pages have a version instead of a date
         local _, text =
           sh(("mandoc -T lint -W warning '%s'/* | grep -v 'missing date'"):format(folder))
         assert.equal("", text)

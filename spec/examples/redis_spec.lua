@@ -31,7 +31,7 @@ describe("compared with a real Redis, examples/redis", function()
         (
           select(
             2,
-            compare.replies(pair, { -- what only longer runs come upon
+            compare.replies(pair, { -- cases that only longer runs generate
               words "BITFIELD bits OVERFLOW SAT SET i8 0 -9223372036854775808 GET i8 0",
               words "SET vast 7e4900",
               words "INCRBYFLOAT vast 1",
@@ -261,7 +261,8 @@ describe("in a single state machine, examples/redis", function()
         call("PEXPIRE k%d 100", i)
       end
 
-      local name = "hash" -- the overdraft has an end, and scans go on beyond it
+      -- grow it until the allowance beyond the limit is used up; scans still work
+      local name = "hash"
       while code_of("RENAME", { name, name .. ("n"):rep(500) }) == "ok" do
         name = name .. ("n"):rep(500)
         assert.is_true(#name < 200000)

@@ -417,7 +417,8 @@ return { routes = {
         return counts(now, "command", "crawl")[1] > 0 and now
       end)
       assert.same({ 1, 0, 0 }, counts(families, "command", "crawl"))
-      assert.is_true(value(families, "moonclave_long_calls_total") > 1) -- loading the app was one
+      -- loading the app also counts
+      assert.is_true(value(families, "moonclave_long_calls_total") > 1)
       local longest = value(families, "moonclave_app_longest_seconds", { name = "crawl" })
       assert.is_true(
         longest > 0.001

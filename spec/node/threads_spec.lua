@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local threads = require "native.threads"
 
-local LIMIT = 60 -- seconds that only a hang takes
+local LIMIT = 60 -- in seconds, and only reached if something hangs
 
 local function in_folder(body)
   local folder = cluster.folder()
@@ -389,7 +389,7 @@ describe("a node's disk threads on a full disk", function()
     ok(ask(t, { kind = "begin", meta = meta_of(last, chain) }))
     t:fail("full", 1)
     local sequence = t:append(10, 100)
-    local refusal = collect(t, 1)[1] -- collected: from here on writes count again
+    local refusal = collect(t, 1)[1] -- once the failure is collected, writes are accepted again
     assert.are.same(
       { "persisted", "disk_full", sequence },
       { refusal.what, refusal.code, refusal.sequence }

@@ -606,7 +606,7 @@ describe("the Redis port", function()
       cluster.eventually("it is refused", function() return other:call "INCR".err end)
       pusher:call("PUSH", "job")
       local reply = taker:receive()
-      if reply then refused("^NOAUTH", reply) end -- or its grace is over, and it is closed
+      if reply then refused("^NOAUTH", reply) end -- or its grace period has ended, and it is closed
       assert.same({ "job" }, pusher:call("TAKE", 1))
       refused("^EXECABORT", other:call "EXEC")
       assert.same(OK, other:call("AUTH", token "admin"))
@@ -731,7 +731,7 @@ describe("the Redis port", function()
     refused("more than 16384 bytes: send AUTH first", client:call("AUTH", ("x"):rep(20000)))
     refused("^WRONGPASS", client:call("AUTH", "guess"))
     assert.same(OK, client:call("AUTH", token "read"))
-    refused("^WRONGPASS", client:call("AUTH", "guess")) -- and the token before it still counts
+    refused("^WRONGPASS", client:call("AUTH", "guess")) -- the previous token stays in force
     assert.equal(resp.null, client:call("get", "key", "a"))
     refused("^NOPERM", client:call("put", "key", "a", "value", "1"))
     assert.is_table(client:call("HELLO", 3, "AUTH", "default", token "write").map)

@@ -597,7 +597,7 @@ describe("flows.result", function()
       assert.same({}, { app:query("flows.result", { id = id }) })
       app:answer(app:take "charge"[1], answer)
     end
-    assert.same({}, { app:query("flows.result", { id = "failed" }) }) -- it is undoing
+    assert.same({}, { app:query("flows.result", { id = "failed" }) }) -- it is still compensating
     app:answer(app:take "refund"[1], {})
     local done, failed =
       app:query("flows.result", { id = "done" }), app:query("flows.result", { id = "failed" })

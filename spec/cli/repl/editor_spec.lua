@@ -44,7 +44,7 @@ local function edit(test)
       screen:keys "Enter"
       number = number + 1
       local pattern = ('\n%d: "(.*)"\n>$'):format(number)
-      return (screen:expect(pattern):match(pattern):gsub("\n", "")) -- the terminal has broken it
+      return (screen:expect(pattern):match(pattern):gsub("\n", "")) -- the terminal has wrapped it
     end)
   end)
 end

@@ -191,8 +191,8 @@ describe("a deploy to a cluster of three", function()
           text = expect.exit(0, deploy(v2, "-y"))
           assert.matches("the cluster runs this app already", text)
 
-          c:start(dead) -- with the files of the old one
-          cluster.eventually("it has caught up", function() -- it is ready a moment before that
+          c:start(dead) -- its command line still names the old version
+          cluster.eventually("it has caught up", function() -- it reports ready slightly earlier
             return c:http(dead, "GET", "/new").body == "new"
               and c:http(dead, "GET", "/old").status == 404
           end)
@@ -226,7 +226,7 @@ describe("a deploy to a cluster of three", function()
       connection:close()
       agree(c, c.names)
 
-      for _, name in ipairs(c.names) do -- a snapshot has it too
+      for _, name in ipairs(c.names) do -- snapshots must contain the new version too
         assert.equal(200, c:http(name, "POST", "/v1/snapshot").status)
       end
       c:kill(table.unpack(c.names))

@@ -672,7 +672,7 @@ describe("the WAL of the SQL database #extra", function()
       local function post(path, body)
         return assert(alone:http("n1", "POST", path, encode(body), admin))
       end
-      local function wal() -- how often it has begun again, and its size
+      local function wal() -- returns how often the WAL was reset, and its size
         local file <close> = assert(io.open(alone.nodes.n1.data .. "/tables.db-wal", "rb"))
         return (">I4"):unpack(file:read(16), 13), file:seek "end"
       end

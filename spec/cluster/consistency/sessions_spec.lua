@@ -119,7 +119,7 @@ describe("clients that retry while leaders are killed", function()
             assert.are.equal(200, answer.status, answer.body)
             replies[#replies + 1] = assert(math.tointeger(tonumber(answer.body)), answer.body)
             if sent > 1 then resent = resent + 1 end
-            if sequence % 16 == 0 then -- a late retry: the first reply
+            if sequence % 16 == 0 then -- a late retry gets the first reply
               local again = until_done(
                 c,
                 connections,

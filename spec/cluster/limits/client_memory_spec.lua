@@ -388,7 +388,7 @@ describe("a JSON body", function()
     local c <close> = cluster.new { nodes = 1 }
     c:start()
     local function post(body) return assert(c:http("n1", "POST", "/v1/query/get", body)) end
-    local unfinished = "[" .. ("0,"):rep(270000) -- The parser refuses this with 400.
+    local unfinished = "[" .. ("0,"):rep(270000) -- The parser would reject this with 400.
     local answer = post(unfinished)
     assert.equal(413, answer.status)
     assert.matches("more than 262144 JSON values.*entry_bytes_max", answer.body)

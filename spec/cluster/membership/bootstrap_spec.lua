@@ -51,7 +51,7 @@ describe("an uninitialized cluster", function()
       local a, b = c:http("n1", "GET", "/healthz"), c:http("n2", "GET", "/healthz")
       return a and b and a.status == 200 and b.status == 200
     end)
-    cluster.sleep(1500) -- longer than an election takes: there is nothing to elect for yet
+    cluster.sleep(1500) -- long enough for an election, which must not happen
     for _, name in ipairs { "n1", "n2" } do
       assert.are.equal(503, assert(c:http(name, "GET", "/readyz")).status)
       local status = assert(c:status(name))

@@ -92,7 +92,7 @@ describe("a cluster of real processes", function()
           end
           c:wait_for_members("n1", table.concat(all, ", "))
         end
-        for number = 1, 4 do -- the leader among them
+        for number = 1, 4 do -- one of them is the leader
           local victim = "n" .. number
           remove(c, "n5", victim)
           stopped_by_itself(c, victim)
@@ -188,7 +188,7 @@ describe("a cluster of real processes", function()
     assert.are.equal(200, c:http(mover, "PUT", "/kv/moved", "1").status)
     local members = c:http(c:leader(), "GET", "/v1/members").body
     assert.is_truthy(members:find("127.0.0.1:" .. port, 1, true), members)
-    c:kill(mover == "n1" and "n2" or "n1") -- the one that moved is needed now
+    c:kill(mover == "n1" and "n2" or "n1") -- the majority now needs the moved node
     local answer = cluster.eventually("a majority with the one that moved", function()
       local a = c:http(mover, "PUT", "/kv/moved", "2", { limit_ms = 4000 })
       return a and a.status == 200 and a

@@ -89,7 +89,7 @@ describe("a host name whose first address is dead", function()
     local c <close> = cluster.started {
       nodes = 1,
       hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
-      wrap = function(c, name, program, arguments) -- the first is not this machine's
+      wrap = function(c, name, program, arguments) -- the first address is not local
         for i, argument in ipairs(arguments) do
           if argument:find "^%-%-addr=" then
             arguments[i] = argument:gsub("127%.0%.0%.1", NAME)

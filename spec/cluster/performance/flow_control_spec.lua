@@ -144,7 +144,7 @@ describe("a cluster", function()
       end)
       _, answers = told(connections)
       answers.overloaded = nil
-      for code in pairs(answers) do -- done, or said to be unknown, or said not to be done
+      for code in pairs(answers) do -- applied, unknown, or definitely not applied
         assert.is_true(
           code == "ok" or code == "timeout" or code == "unavailable",
           summary(answers)

@@ -262,7 +262,7 @@ describe("a cluster with a secret", function()
     local function check(role, row, verb)
       local target, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
       local may = RANK[role] >= RANK[row[1]]
-      if may and row[4] == "/v1/events" then return end -- does not end
+      if may and row[4] == "/v1/events" then return end -- this stream never ends
       local answer = c:http(
         "n1",
         verb,
@@ -454,7 +454,7 @@ describe("a client without the secret", function()
       "does not accept this secret",
     } do
       is_denied("n1", function()
-        os.remove(path "n4.log") -- of an attempt that was not noted
+        os.remove(path "n4.log") -- left by an attempt that caused no event
         c:join("n4", "n1")
         cluster.eventually(
           "n4 is told",

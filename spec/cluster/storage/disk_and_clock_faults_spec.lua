@@ -117,7 +117,7 @@ describe("under disk and clock faults", function()
       local slow = c:leader()
       shim.set(c, slow, { sync_ms = 600000 })
       local leader = c:leader(slow)
-      load:enough(40) -- while it stands
+      load:enough(40) -- while the disk still hangs
       local stalled_ms, over_ms
       for _, event in ipairs(events(c, slow, "slow_disk,transfer,role")) do
         if event.type == "slow_disk" and not stalled_ms then
@@ -278,7 +278,7 @@ describe("under disk and clock faults", function()
       load:enough(40)
       local leader = c:leader()
       local term, clock = number(c:status(leader), "term"), 0
-      local function goes_on() -- at real time
+      local function goes_on() -- checks that the cluster serves, and keeps the real time
         load:enough(40)
         local status = c:status(leader)
         assert.equal(term, number(status, "term"))

@@ -23,7 +23,7 @@ local function type_in(line)
     assert(os.rename(words[2], words[3]))
     return
   end
-  assert.are.equal(cluster.program, words[1]) -- as the command that told the steps was called
+  assert.are.equal(cluster.program, words[1]) -- the steps name the program as it was called
   local code, text = run(table.unpack(words, 2))
   assert.are.equal(0, code, line .. "\n" .. text)
 end
@@ -113,7 +113,7 @@ describe("a cluster that has permanently lost its majority", function()
 
       local data = c.nodes.n1.data
       local code, text = run("repair", "doctor", data)
-      assert.are.equal(0, code, text) -- with its snapshot, down to the trees' hashes
+      assert.are.equal(0, code, text) -- doctor also checks the snapshot's tree hashes
       text = expect.exit(0, run("repair", "recover", data, "--yes", "--id", "n1"))
       local steps = steps_of(text)
       assert.are.equal(4, #steps, text)

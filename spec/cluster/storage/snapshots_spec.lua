@@ -302,7 +302,7 @@ describe("snapshots of real nodes", function()
     assert.are.equal(200, answer.status, answer.body)
     assert.are.equal(snapshot_of(c, "n1").index, tonumber(answer.body:match '"index":(%d+)'))
     c:kill "n1"
-    c.app = false -- it comes from the snapshot
+    c.app = false -- the app comes from the snapshot
     c:start()
     assert.are.equal("3", c:http("n1", "GET", "/v1/query/get?name=apples").body)
   end)
@@ -336,7 +336,7 @@ describe("snapshots of real nodes", function()
               cluster.sleep(math.random(0, 60))
               c:kill(victim)
               cluster.sleep(math.random(0, 300))
-              if round % 4 == 0 then -- and all of them
+              if round % 4 == 0 then -- kill the other two as well
                 c:kill(c.names[(round + 1) % 3 + 1], c.names[(round + 2) % 3 + 1])
                 c:start()
               else
