@@ -11,7 +11,7 @@ describe("an idle event loop iteration", function()
     w:settle()
     local steps = w.n1:counters().steps
     for _ = 1, 5 do
-      assert.is_false(w.n1.host:turn())
+      assert.is_false(w.n1.host:iterate())
     end
     assert.equal(steps, w.n1:counters().steps)
   end)
@@ -19,7 +19,7 @@ describe("an idle event loop iteration", function()
   it("does not reset the timer", function()
     local w <close> = cluster()
     w.n2.timer = "untouched"
-    w.n2.host:turn()
+    w.n2.host:iterate()
     assert.equal("untouched", w.n2.timer)
   end)
 end)
@@ -33,7 +33,7 @@ describe("a follower that was started with an app", function()
     w:advance(150)
     local steps = w.n2:counters().steps
     for _ = 1, 5 do
-      w.n2.host:turn()
+      w.n2.host:iterate()
     end
     assert.equal(steps, w.n2:counters().steps)
   end)
@@ -47,9 +47,9 @@ describe("a node that is ready", function()
     for i = 1, 5 do
       w.n1:submit("c" .. i)
     end
-    w.n1.host:turn()
+    w.n1.host:iterate()
     w.n1:flush()
-    assert.is_true(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
     assert.is_true(w.n1.host:ready())
   end)
 end)
@@ -63,7 +63,7 @@ describe("the host's timer", function()
     local steps = w.n1:counters().steps
     w.now = w.now + 10000000
     w.n1.host:timer()
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.equal(steps, w.n1:counters().steps)
   end)
 
@@ -71,12 +71,12 @@ describe("the host's timer", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local t = w.n1:submit("x", { timeout_ms = 10 })
-    w.n1:turn()
+    w.n1:iterate()
     w.now = w.now + 9999
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(w.n1:answer(t))
     w.now = w.now + 1
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal("unavailable", w.n1:answer(t))
   end)
 end)
@@ -87,10 +87,10 @@ describe("an event loop iteration", function()
     w.n1:start()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     local loaded_in
-    for turn = 1, 20 do
-      local more = w.n1.host:turn()
+    for iteration = 1, 20 do
+      local more = w.n1.host:iterate()
       if #w.n1.loaded > 0 and not loaded_in then
-        loaded_in = turn
+        loaded_in = iteration
         assert.is_true(more)
       end
       if not more then w.n1:flush() end
@@ -102,7 +102,7 @@ describe("an event loop iteration", function()
     local w <close> = lone()
     local t = w.n1:submit(("x"):rep(20000000), { timeout_ms = 1 })
     w.now = w.now + 1000000
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal("too_large", w.n1:answer(t))
   end)
 end)
@@ -112,11 +112,11 @@ describe("a timer that fires for a client's deadline", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     w.n1:submit("x", { timeout_ms = 1 })
-    w.n1:turn()
+    w.n1:iterate()
     local steps = w.n1:counters().steps
     w.now = w.now + 1000
     w.n1.host:timer()
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.equal(steps, w.n1:counters().steps)
   end)
 end)
@@ -128,7 +128,7 @@ describe("a node is ready", function()
     w:isolate "n1"
     -- No other node receives the change, so n1 remains the leader.
     w.n1:admin("remove", { id = "n1" })
-    w.n1:turn()
+    w.n1:iterate()
     assert.same(
       { true, false, false },
       { w.n1.host:is_leader(), w.n1.host:ready(), w.n1.host:status().stopping }
@@ -147,7 +147,7 @@ describe("a node is ready", function()
     w.n1:start { apply_slice_us = 10 }
     local ready_at
     for _ = 1, 100 do
-      w.n1.host:turn()
+      w.n1.host:iterate()
       w.n1:flush()
       w.n1:read_log()
       if w.n1.host:ready() then ready_at = ready_at or #w.n1.machine.commands end
@@ -165,7 +165,7 @@ describe("a node is ready", function()
     w:isolate "n3"
     while w.n3.leader ~= "" do
       w.n3:fire_timer()
-      w.n3:turn()
+      w.n3:iterate()
     end
     assert.is_false(w.n3.host:ready())
     for i = 1, 5 do
@@ -175,14 +175,14 @@ describe("a node is ready", function()
     w:heal "n3"
     repeat
       w.n1:fire_timer()
-      w.n1:turn()
+      w.n1:iterate()
       w:deliver_all()
-      w.n2:turn()
+      w.n2:iterate()
     until #w.n3.writes > 0
     w:deliver_all()
     w.n3:flush()
     for applied = 1, 5 do
-      w.n3.host:turn()
+      w.n3.host:iterate()
       assert.same(
         { "n1", applied, applied == 5 },
         { w.n3.leader, #w.n3.machine.commands, w.n3.host:ready() }

@@ -9,10 +9,10 @@ function M.elect_at_once(w, id, meanwhile)
   for _ = 1, 50 do
     node:fire_timer()
     for _ = 1, 3 do
-      node:turn()
+      node:iterate()
       if meanwhile then meanwhile() end
       node:flush()
-      node:turn()
+      node:iterate()
       w:deliver_all(function(p) return p.to ~= id end)
       for _, other in ipairs(w.nodes) do
         if other ~= node then other:persist() end

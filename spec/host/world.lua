@@ -413,11 +413,11 @@ function Node:migrate()
   return true
 end
 
-function Node:turn()
-  local turns = 0
-  while self.host and not self.fatal and (self.host:turn() or self:migrate()) do
-    turns = turns + 1
-    assert(turns < 10000, "a turn without end")
+function Node:iterate()
+  local iterations = 0
+  while self.host and not self.fatal and (self.host:iterate() or self:migrate()) do
+    iterations = iterations + 1
+    assert(iterations < 10000, "the iterations do not end")
   end
 end
 
@@ -468,9 +468,9 @@ end
 
 -- Runs the host, completes the writes that it requests, and runs it again. No packet is delivered.
 function Node:persist()
-  self:turn()
+  self:iterate()
   self:flush()
-  self:turn()
+  self:iterate()
 end
 
 -- Reports a full disk: the first pending write and all later ones are rolled back.
@@ -741,12 +741,12 @@ function World:settle()
     local moved = false
     for _, node in ipairs(self.nodes) do
       if node.host and not node.fatal then
-        node:turn()
+        node:iterate()
         if not node.held then moved = node:flush() or moved end
         moved = node.host and node:read_log() or moved
         moved = node.host and node:decide() or moved
         if not node.held then moved = node.host and node:work() or moved end
-        node:turn()
+        node:iterate()
       end
     end
     say_hello_again(self)
@@ -777,7 +777,7 @@ function World:advance(ms)
     self.now = math.max(self.now, first.timer)
     first.timer = 0
     first.host:timer()
-    first:turn()
+    first:iterate()
     self:settle()
   end
   self.now = until_us
@@ -794,7 +794,7 @@ function World:elect(id)
     self.now = math.max(self.now, node.timer)
     node.timer = 0
     node.host:timer()
-    node:turn()
+    node:iterate()
     self:settle()
   end
   error(id .. " is not elected", 2)
@@ -848,7 +848,7 @@ function M.restarted(count, body)
   w:settle()
   w.n1:restart()
   for _ = 1, 10 do
-    w.n1.host:turn()
+    w.n1.host:iterate()
     if #w.n1.log_reads > 0 then return w end
     w.n1:flush()
   end

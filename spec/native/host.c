@@ -32,7 +32,7 @@ static struct world *check_world(lua_State *L)
     return world;
 }
 
-/* ---- in: starting, turns and stopping ---- */
+/* ---- in: starting, iterations and stopping ---- */
 
 static void check_settings(lua_State *L, struct settings *settings)
 {
@@ -227,7 +227,7 @@ static int start(lua_State *L)
     return finish(world, 0);
 }
 
-static int turn(lua_State *L)
+static int iterate(lua_State *L)
 {
     struct world *world = check_world(L);
     lua_pushboolean(L, host_iterate(world->host));
@@ -755,7 +755,7 @@ int luaopen_native_host(lua_State *L)
 {
     static const luaL_Reg methods[] = {
         {"start", start},
-        {"turn", turn},
+        {"iterate", iterate},
         {"timer", timer},
         {"background_done", end_background},
         {"interrupted", interrupted},

@@ -60,7 +60,7 @@ describe("a backup", function()
   it("is not started by a request that another node has forwarded", function()
     local w <close> = cluster_with_writes()
     w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = ASKED })
-    w.n1:turn()
+    w.n1:iterate()
     local reply =
       w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
     assert.equal("no_such_command", reply.code)
@@ -77,7 +77,7 @@ describe("a backup", function()
     w:advance(4000) -- n2 has looked for a leader and found none.
     assert.equal("", w.n2.host:status().leader or "")
     local asked = ask(w.n2)
-    w.n2:turn()
+    w.n2:iterate()
     local reads = w.n2:counters().reads
     w:advance(900)
     assert.is_nil(w.n2:reply_to(asked))
@@ -168,7 +168,7 @@ describe("a backup", function()
     w:isolate "n2"
     assert.matches("^ok", w.n1:request "put late") -- committed by n1 and n3
     local asked, stale = ask_backup(w.n2), ask_backup(w.n2, true)
-    w.n2:turn()
+    w.n2:iterate()
     w.n2:work()
     w:settle()
     assert.is_nil(w.n2:reply_to(asked)) -- n2 cannot learn the commit index.

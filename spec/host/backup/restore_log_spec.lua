@@ -350,7 +350,7 @@ describe("in the middle of a restore", function()
     local backup = backup_of(w)
     write(w, 60, 8000)
     local request_id = w.n1:admin "snapshot"
-    w.n1:turn() -- The snapshot has begun, but none of its disk jobs has run.
+    w.n1:iterate() -- The snapshot has begun, but none of its disk jobs has run.
     w.n1.host:submit(1000, {
       kind = "admin",
       timeout_ms = 60000,

@@ -14,7 +14,7 @@ end
 
 local function turn_at(w, us)
   w.now = us
-  w.n1:turn()
+  w.n1:iterate()
   return #w.n1:events_of "peer_lost"
 end
 
@@ -163,21 +163,21 @@ describe("the commit latency", function()
     end
     w.n1:submit "x"
     w.n1:submit "y"
-    w.n1:turn()
+    w.n1:iterate()
     w.now = w.now + 1000
     w.n1:submit "z"
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ 0, 0 }, took())
     w.now = w.now + 4000
     w.n1:flush(1)
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ 1, 5000 }, took())
     w.now = w.now + 2000
     w.n1:flush()
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ 2, 5000 + 6000 }, took())
     w.now = w.now + 2000
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ 2, 11000 }, took())
   end)
 
@@ -186,17 +186,17 @@ describe("the commit latency", function()
     local before = commits(w.n1)
     for i = 1, 70 do
       w.n1:submit("c" .. i)
-      w.n1:turn()
+      w.n1:iterate()
     end
     w.now = w.now + 3000
     w.n1:flush(1)
-    w.n1:turn()
+    w.n1:iterate()
     assert.same(
       { 1, 3000 },
       { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us }
     )
     w.n1:flush()
-    w.n1:turn()
+    w.n1:iterate()
     local count = commits(w.n1).count - before.count
     assert.is_true(count > 1 and count <= 70, count)
     assert.equal(count * 3000, commits(w.n1).sum_us - before.sum_us)
@@ -207,7 +207,7 @@ describe("the commit latency", function()
     local before = commits(w.n1)
     w:isolate "n1"
     w.n1:submit("lost", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     w:elect "n2"
     for i = 1, 3 do
       w.n2:submit("c" .. i)
@@ -225,7 +225,7 @@ describe("the commit latency", function()
     assert.same(before, commits(w.n1))
     w:elect "n1"
     w.n1:submit "x"
-    w.n1:turn()
+    w.n1:iterate()
     w.now = w.now + 7000
     w:settle()
     assert.same(
@@ -266,7 +266,7 @@ describe("events", function()
     w:settle()
     assert.is_false(w.n1.host:status().snapshot.taking)
     w.n1:admin "snapshot"
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_true(w.n1.host:status().snapshot.taking)
     w:settle()
     assert.is_false(w.n1.host:status().snapshot.taking)

@@ -46,10 +46,10 @@ end
 -- Completes a write after `us` microseconds, with no event loop iteration in between.
 local function write(w, us)
   w.n1:submit "x"
-  w.n1.host:turn()
+  w.n1.host:iterate()
   w.now = w.now + us
   w.n1:flush()
-  w.n1:turn()
+  w.n1:iterate()
 end
 
 local function apply(w, us)
@@ -290,11 +290,11 @@ describe("a full disk", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     local request_id = w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     local now_us = w.now
     w.n1:refuse()
     w.n1.held = true
-    w.n1:turn()
+    w.n1:iterate()
     w:settle()
     w:advance(50) -- less than a heartbeat
     assert.is_true(w.n2.host:is_leader() or w.n3.host:is_leader())
@@ -577,10 +577,10 @@ describe("a leader whose disk is stalled", function()
     local since = stand(w)
     w:advance(950)
     w.now = since + 999999
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
     w.now = since + 1000000
-    w.n1:turn()
+    w.n1:iterate()
     assert.same(
       { 1, { { reason = "slow_disk" } } },
       { w.n1:counters().transfers, w.n1:events_of "transfer" }
@@ -594,7 +594,7 @@ describe("a leader whose disk is stalled", function()
     local steps = w.n1:counters().steps
     local function turn_at(us)
       w.now = since + us
-      w.n1:turn()
+      w.n1:iterate()
       return w.n1:counters().steps - steps
     end
     assert.same({ 0, 1, 1, 1, 2, 2, 3 }, {
@@ -652,7 +652,7 @@ describe("a follower whose disk is stalled", function()
     local steps = w.n2:counters().steps
     for _ = 1, 3 do
       w.now = w.now + 200000
-      w.n2:turn()
+      w.n2:iterate()
     end
     assert.equal(steps, w.n2:counters().steps)
   end)

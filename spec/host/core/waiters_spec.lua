@@ -11,7 +11,7 @@ describe("many waiting requests", function()
       local t = w.n1:submit("x", { timeout_ms = ms })
       asked[#asked + 1] = { request_id = t, ms = ms }
     end
-    w.n1:turn()
+    w.n1:iterate()
     for i = 1, 200, 3 do
       w.n1.host:cancel(asked[i].request_id)
       asked[i].cancelled = true
@@ -45,7 +45,7 @@ describe("the memory of a request", function()
       for i = 1, 50 do
         w.n1:submit(("x"):rep(i * 370))
       end -- These are still waiting when the host is freed.
-      w.n1:turn()
+      w.n1:iterate()
     end
     assert.are.equal(before, world.host.blobs())
   end)
@@ -58,11 +58,11 @@ describe("the host's timer", function()
     local now = w.now
     for _, ms in ipairs { 50, 20, 80, 10, 90, 30, 70 } do
       w.n1:submit("x", { timeout_ms = ms })
-      w.n1:turn()
+      w.n1:iterate()
     end
     assert.equal(now + 10000, w.n1.timer)
     w.n1:submit("x", { timeout_ms = 5000 })
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(now + 10000, w.n1.timer)
   end)
 end)
@@ -75,9 +75,9 @@ describe("requests with the same deadline", function()
     for i = 1, 9 do
       request_ids[i] = w.n1:submit("x", { timeout_ms = 10 })
     end
-    w.n1:turn()
+    w.n1:iterate()
     w.now = w.now + 10000
-    w.n1:turn()
+    w.n1:iterate()
     assert.same(request_ids, w.n1.reply_order)
   end)
 end)

@@ -242,7 +242,7 @@ describe("a node whose hash differs from a voter's", function()
       77,
       { kind = "command", body = "x", timeout_ms = 1000 }
     )
-    node:turn()
+    node:iterate()
     assert.same({}, w:take(function(p) return p.request_id == 77 end))
   end)
 
@@ -371,7 +371,7 @@ describe("a node that does not trust its state", function()
       local w <close>, node = cluster "n1"
       local command, query, change =
         node:submit "x", node:query "q", node:admin("config", { state_bytes_max = 0 })
-      node:turn()
+      node:iterate()
       answer(node, "n3", WRONG)
       w:advance(100)
       assert.same(
@@ -404,7 +404,7 @@ describe("a node that does not trust its state", function()
         77,
         { kind = "command", body = "x", timeout_ms = 1000 }
       )
-      node:turn()
+      node:iterate()
       assert.equal("not_leader", w:take(function(p) return p.request_id == 77 end)[1].code)
       node.held = false
       w.n1:run_admin("transfer", { id = "n2" })

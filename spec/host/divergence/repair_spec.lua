@@ -110,7 +110,7 @@ describe("the repair of a diverged node", function()
     local function pass(ms)
       w:pass(ms)
       w.n1.host:peer_reached "n2"
-      w.n1:turn()
+      w.n1:iterate()
       w:deliver_all()
       w:settle()
     end
@@ -212,7 +212,7 @@ describe("a diverged node that fetches the leader's snapshot", function()
       w.n1.muted = false
       w:advance(300)
     end,
-    ["another node leads before its next turn"] = function(w)
+    ["another node leads before its next iteration"] = function(w)
       w:isolate "n2"
       w.n1:run_admin("transfer", { id = "n3" })
       w:heal "n2"

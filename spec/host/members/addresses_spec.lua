@@ -428,7 +428,7 @@ describe("a restarted node", function()
     local w <close> = restarted { address = at(6001), peers = {} }
     for _, step in ipairs { { 9999, "5002 5003 5001" }, { 1, "5002 5003" } } do
       w:pass(step[1])
-      w.n1:turn()
+      w.n1:iterate()
       assert.equal(step[2], called_ports(w.n1))
     end
   end)
@@ -457,7 +457,7 @@ describe("a member that an operator has given a new address", function()
     n1_hears(w, "n2")
     for times, ms in ipairs { 29999, 1 } do
       w:pass(ms)
-      w.n1:turn()
+      w.n1:iterate()
       assert.equal(times - 1, w.n1:logged "n2 did not move")
     end
     w.n3.host:peer_lost "n2"
@@ -499,7 +499,7 @@ describe("a hello", function()
     local w <close> = world.cluster()
     n1_hears(w, "n2", { address = at(6002) })
     w.n1.host:stop()
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(at(5002), w.n1.host:members()[2].address)
   end)
 

@@ -221,10 +221,10 @@ describe("an operator", function()
     w:isolate "n2"
     w:isolate "n3"
     local first = w.n1:admin("remove", { id = "n3" })
-    w.n1:turn()
+    w.n1:iterate()
     local second = w.n1:admin("remove", { id = "n2" })
-    w.n1:turn()
-    w.n1:turn()
+    w.n1:iterate()
+    w.n1:iterate()
     local code, body = w.n1:reply_to(second)
     assert.are.equal("unavailable", code)
     assert.matches("another change", body.message)
@@ -236,9 +236,9 @@ describe("leadership", function()
   it("moves to the named node, and commands during the transfer follow it", function()
     local w <close> = cluster()
     local t = w.n2:admin("transfer", { id = "n3" })
-    w.n2:turn()
+    w.n2:iterate()
     w:deliver_all()
-    w.n1:turn()
+    w.n1:iterate()
     local c = w.n1:submit "x"
     w:advance(500)
     assert.are.equal("ok", (w.n2:reply_to(t)))
@@ -283,7 +283,7 @@ describe("leadership", function()
   it("is not transferred if the named node is already the leader", function()
     local w <close> = cluster()
     local t = w.n1:admin("transfer", { id = "n1" })
-    w.n1:turn()
+    w.n1:iterate()
     local code, answer = w.n1:reply_to(t)
     assert.same({ "ok", "n1" }, { code, answer and answer.leader })
     w:advance(500)
@@ -294,9 +294,9 @@ describe("leadership", function()
     local w <close> = cluster()
     w:isolate "n3"
     local first = w.n1:admin("transfer", { id = "n3" })
-    w.n1:turn()
+    w.n1:iterate()
     local second = w.n1:admin("transfer", { id = "n2" })
-    w.n1:turn()
+    w.n1:iterate()
     local code, answer = w.n1:reply_to(second)
     assert.equal("unavailable", code)
     assert.matches("no voter can take over now, or a transfer is under way", answer.message)
@@ -403,7 +403,7 @@ describe("an admin request", function()
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
     local index = w.n1.host:status().configuration_index
     local t = w.n1:admin("priority", { id = "n2", priority = 7 })
-    w.n1:turn()
+    w.n1:iterate()
     local code, answer = w.n1:reply_to(t)
     assert.same({ "ok", index }, { code, answer and answer.index })
     assert.equal(index, w.n1.host:status().configuration_index)
@@ -441,13 +441,10 @@ describe("an admin request", function()
     for action, id in pairs { add = "n9", address = "n3" } do
       for _, taken in ipairs { "127.0.0.1:5002", "127.0.0.1:05002" } do
         local code, answer = admin(w, action, { id = id, address = taken })
-        assert.same(
-          {
-            "conflict",
-            "127.0.0.1:5002 is the address of n2: move or remove that member first",
-          },
-          { code, answer.message }
-        )
+        assert.same({
+          "conflict",
+          "127.0.0.1:5002 is the address of n2: move or remove that member first",
+        }, { code, answer.message })
       end
     end
     assert.equal("ok", (admin(w, "address", { id = "n2", address = "127.0.0.1:5002" })))
@@ -474,10 +471,10 @@ describe("an admin request", function()
       w:deliver_all()
       w.n2:persist()
       w:deliver_all(function(p) return p.to == "n1" end)
-      w.n1:turn()
+      w.n1:iterate()
     end
     local t = w.n1:admin("priority", { id = "n2", priority = 3 })
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(w.n1:reply_to(t)) -- The leader's first entry is not committed yet.
     assert.equal("ok", (done(w, w.n1, t)))
     assert.equal(3, server(w.n1, "n2").priority)
@@ -521,7 +518,7 @@ describe("a change that leaves no responsive majority", function()
     w:advance(999)
     assert.is_nil(w.n1:answer(request_id))
     w:pass(1)
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal("membership_denied", w.n1:answer(request_id))
   end)
 

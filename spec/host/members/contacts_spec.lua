@@ -50,7 +50,7 @@ local function asks(node, identity, kind)
     incarnation = identity.incarnation or 7,
     cluster = identity.cluster or 0,
   }, request_id, { kind = kind or "admin", timeout_ms = 1000, body = body })
-  node:turn()
+  node:iterate()
   local answers = w:take(
     function(p) return p.kind == "forward_reply" and p.request_id == request_id end
   )
@@ -355,7 +355,7 @@ describe("a server that was removed", function()
   it("does not contact itself if it is the leader that made the change", function()
     local w <close> = cluster()
     local t = w.n1:admin("remove", { id = "n1" })
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(w.n1:reply_to(t)) -- n1 stays the leader until the change is committed.
     assert.equal("n2 5002, n3 5003", calls(w.n1))
   end)

@@ -95,7 +95,7 @@ describe("an uninitialized node", function()
     local w <close> = cluster()
     started_to_join(w, "n4")
     w.n4.host:refused("n2", "removed", "it was removed")
-    w.n4:turn()
+    w.n4:iterate()
     assert.same({ false, 0 }, { w.n4.host:status().stopping, w.n4.stopped })
     assert(w:connect("n4", "n1"))
     w:advance(1000)
@@ -141,7 +141,7 @@ describe("a learner", function()
       w.now = math.max(w.now, w.n4.timer)
       w.n4.timer = 0
       w.n4.host:timer()
-      w.n4:turn()
+      w.n4:iterate()
     end
     assert.is_true(w.now - now >= 7000000) -- eight election timeouts after the last message
   end)
@@ -152,18 +152,18 @@ describe("a deposed leader", function()
     local w <close> = cluster()
     -- The request waits for n5.
     local t = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
-    w.n1:turn()
+    w.n1:iterate()
     w:isolate "n1"
     w:elect "n2"
     w:heal "n1"
     repeat -- Repeat until a message from n2 reaches n1.
       w.now = w.n2.timer
       w.n2.host:timer()
-      w.n2:turn()
-      w.n1:turn() -- n1 still believes that it is the leader, and has just looked for n5.
+      w.n2:iterate()
+      w.n1:iterate() -- n1 still believes that it is the leader, and has just looked for n5.
     until w:deliver_all(function(p) return p.to == "n1" and p.kind == "message" end)
     assert.equal("n2", w.n1.leader)
-    assert.is_false(w.n1.host:turn())
+    assert.is_false(w.n1.host:iterate())
     local passed = w:take(function(p) return p.kind == "forward" end)
     assert.same({ 1, "n2" }, { #passed, passed[1].to })
     assert.is_nil(w.n1:reply_to(t))

@@ -31,7 +31,7 @@ end
 
 -- Runs n4, and returns the node that it asks to join and the request id, or nil if it asks no node.
 local function asks(w)
-  w.n4:turn()
+  w.n4:iterate()
   local packets = w:take(function(p) return p.from == "n4" end)
   assert(#packets < 2, "it asks two at a time")
   local p = packets[1]
@@ -230,12 +230,12 @@ describe("a node started with --join", function()
     newcomer(w, "n4")
     w:connect("n4", "n1")
     for _ = 1, 5 do
-      w.n4:turn()
+      w.n4:iterate()
       w:deliver_all()
-      w.n1:turn()
+      w.n1:iterate()
       w:deliver_all()
       w.now = w.now + 200000
-      w.n4:turn()
+      w.n4:iterate()
     end
     assert.are.equal(0, w.n4.disk.cluster)
     assert.is_true(w.n4:logged "does not accept n4" <= 1)
@@ -527,7 +527,7 @@ describe("a node that joins", function()
     v:take()
     local hello = u.n1.host:hello()
     assert(v.n3.host:receive_hello(hello))
-    v.n3:turn()
+    v.n3:iterate()
     local asked = v:take(function(p) return p.from == "n3" end)[1]
     assert.equal("n1", asked.to)
     assert(v.n3.host:receive_hello(v.n2.host:hello()))
@@ -655,12 +655,12 @@ describe("a node that joins", function()
     started_to_join(w, "n4")
     assert.equal(0, w.n4.timer) -- It knows no member to ask yet.
     assert(w:hello("n1", "n4"))
-    w.n4:turn()
+    w.n4:iterate()
     assert.equal(w.now + 4000000, w.n4.timer) -- four election timeouts
     w:take()
     w.now = w.n4.timer
     w.n4.host:timer()
-    w.n4:turn()
+    w.n4:iterate()
     assert.equal(1, #w:take(function(p) return p.kind == "forward" end))
   end)
 end)

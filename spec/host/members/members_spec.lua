@@ -149,17 +149,17 @@ describe("a membership change", function()
   it("does not make a node forget that a connection is broken", function()
     local w <close> = cluster()
     w.n1:admin("priority", { id = "n3", priority = 1 })
-    w.n1:turn()
+    w.n1:iterate()
     local packet = w:take(function(p) return p.to == "n2" end)[1]
     w.n2.host:peer_lost "n1"
     -- This message had arrived before the connection broke.
     w.n2.host:receive(w.n1:identity(), packet.frame)
     assert.equal(3, w.n2.host:status().configuration_index)
     w.n2:submit "x"
-    w.n2:turn()
+    w.n2:iterate()
     assert.same({}, w:take(function(p) return p.kind == "forward" end))
     assert(w:hello("n1", "n2"))
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(1, #w:take(function(p) return p.kind == "forward" end))
   end)
 
@@ -212,7 +212,7 @@ describe("a member that hears no leader", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 60000 } }
     w:isolate "n1"
     w.n1:submit("x", { timeout_ms = 100000 })
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.host:stop()
     local told = w.n1.peers_updates
     w:advance(25000)
@@ -223,10 +223,10 @@ describe("a member that hears no leader", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
     for _ = 1, 3 do
-      w.n1:turn()
+      w.n1:iterate()
       w.now = w.now + 20000000
     end
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(1, w.n1.peers_updates)
     assert.same(
       { { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } },
@@ -239,10 +239,10 @@ describe("a member that hears no leader", function()
     function()
       local w <close> = world.cluster()
       w.n2:crash()
-      w.n2:start():turn()
+      w.n2:start():iterate()
       assert(w:hello("n3", "n2"))
       w:pass(8000)
-      w.n2:turn()
+      w.n2:iterate()
       local asked, told = forwards(w), w.n2.peers_updates
       assert.same({ 1, "n3" }, { #asked, asked[1].to })
       for _, address in ipairs { "nonsense", "127.0.0.1:6001", "127.0.0.1:6001" } do
@@ -521,10 +521,10 @@ describe("after a membership change,", function()
     w.n2.host:peer_lost "n1"
     change(w)
     w.n2:submit "x"
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(0, w.n2:counters().forwards)
     assert(w.n2.host:receive_hello(w.n1.host:hello()))
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(1, w.n2:counters().forwards)
   end)
 

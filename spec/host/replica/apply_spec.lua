@@ -17,7 +17,7 @@ end
 -- Runs the node and completes its writes until it reads the log. Returns that read.
 local function until_reading(node)
   for _ = 1, 10 do
-    node:turn()
+    node:iterate()
     if #node.log_reads > 0 then return node.log_reads[1] end
     node:flush()
   end
@@ -204,20 +204,20 @@ describe("committed entries", function()
     for i = 1, 10 do
       request_ids[i] = w.n1:submit("c" .. i)
     end
-    w.n1.host:turn()
+    w.n1.host:iterate()
     w.n1:flush()
-    assert.is_true(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
     assert.are.equal(0, #w.n1.machine.commands) -- Messages and writes are sent first.
-    assert.is_true(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
     assert.are.equal(4, #w.n1.machine.commands) -- 120 us
     assert.are.equal("ok done 4 c4", w.n1:answer(request_ids[4]))
     assert.is_nil(w.n1:answer(request_ids[5]))
-    assert.is_true(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
     assert.are.equal(4, #w.n1.machine.commands) -- Each further slice waits in the same way.
-    assert.is_true(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
     assert.are.equal(8, #w.n1.machine.commands)
-    assert.is_true(w.n1.host:turn())
-    assert.is_false(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
+    assert.is_false(w.n1.host:iterate())
     assert.are.equal(10, #w.n1.machine.commands)
     assert.are.equal(w.n1.host:status().commit_index, w.n1.host:status().applied_index)
   end)
@@ -247,7 +247,7 @@ describe("committed entries", function()
     local reads = 0
     while w.n1:read_log(3) do
       reads = reads + 1
-      w.n1:turn()
+      w.n1:iterate()
     end
     assert.is_true(reads >= 10, "reads: " .. reads)
     assert.is_true(w.n1.host:ready())
@@ -266,7 +266,7 @@ describe("committed entries", function()
     w.n1.host:log_read(read.token, {})
     assert.are.equal("corrupt", w.n1.fatal.code)
     assert.is_truthy(w.n1.fatal.text:find("entry " .. read.first, 1, true))
-    assert.is_false(w.n1.host:turn())
+    assert.is_false(w.n1.host:iterate())
   end)
 
   it("stop the node if the disk returns a different entry", function()
@@ -296,7 +296,7 @@ describe("a state machine that runs out of memory", function()
     local later = w.n1:submit "after it"
     for _ = 1, 5 do
       if w.n1.fatal then break end
-      w.n1:turn()
+      w.n1:iterate()
       w:advance(10)
     end
     assert.are.equal("internal", w.n1.fatal.code)
@@ -306,7 +306,7 @@ describe("a state machine that runs out of memory", function()
     assert.is_nil(w.n1:answer(request_id))
     assert.is_nil(w.n1:answer(later))
     assert.are.equal(index, (w.n1.host:applied()))
-    assert.is_false(w.n1.host:turn())
+    assert.is_false(w.n1.host:iterate())
   end
 
   it("in a command stops the node without a reply", function()
@@ -326,13 +326,13 @@ describe("after an entry that was slow to apply,", function()
     w.n1.on_apply = function() w.now = w.now + apply_us end
     commands(w, 1)
     w.n1:submit "committed"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:flush()
     w.n1:submit "new"
-    local more = w.n1.host:turn()
+    local more = w.n1.host:iterate()
     assert.equal(1, #w.n1.writes)
     local deferred = more and #w.n1.machine.commands == 1
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.equal(2, #w.n1.machine.commands)
     return deferred
   end
@@ -552,10 +552,10 @@ describe("a node", function()
           node.timer = 0
           node.host:timer()
         end
-        node.host:turn()
+        node.host:iterate()
         node:flush()
         node:read_log()
-        node.host:turn()
+        node.host:iterate()
       end
       w:deliver_all()
       if w.n2.host:ready() then
@@ -587,11 +587,11 @@ describe("a time slice", function()
     for i = 1, 3 do
       w.n1:submit("c" .. i)
     end
-    w.n1.host:turn()
+    w.n1.host:iterate()
     w.n1:flush()
-    assert.same({ true, 1 }, { w.n1.host:turn(), #w.n1.machine.commands })
-    assert.same({ true, 2 }, { w.n1.host:turn(), #w.n1.machine.commands })
-    assert.same({ false, 3 }, { w.n1.host:turn(), #w.n1.machine.commands })
+    assert.same({ true, 1 }, { w.n1.host:iterate(), #w.n1.machine.commands })
+    assert.same({ true, 2 }, { w.n1.host:iterate(), #w.n1.machine.commands })
+    assert.same({ false, 3 }, { w.n1.host:iterate(), #w.n1.machine.commands })
   end)
 
   it("without a limit applies all committed entries", function()
@@ -600,9 +600,9 @@ describe("a time slice", function()
     for i = 1, 50 do
       w.n1:submit("c" .. i)
     end
-    w.n1.host:turn()
+    w.n1.host:iterate()
     w.n1:flush()
-    assert.same({ false, 50 }, { w.n1.host:turn(), #w.n1.machine.commands })
+    assert.same({ false, 50 }, { w.n1.host:iterate(), #w.n1.machine.commands })
   end)
 
   it("for queries also ends exactly on time", function()
@@ -615,8 +615,8 @@ describe("a time slice", function()
     for i = 1, 3 do
       w.n1:query("q" .. i)
     end
-    for turn = 1, 3 do
-      assert.same({ turn < 3, turn }, { w.n1.host:turn(), asked })
+    for iteration = 1, 3 do
+      assert.same({ iteration < 3, iteration }, { w.n1.host:iterate(), asked })
     end
   end)
 end)
@@ -663,7 +663,7 @@ describe("entries that are only on the disk", function()
       w.n1.timer = 0
       w.n1.host:timer()
       for _, node in ipairs(w.nodes) do
-        node:turn()
+        node:iterate()
         node:flush()
         if node ~= w.n1 then node:read_log() end
       end
@@ -690,7 +690,7 @@ describe("entries that are only on the disk", function()
   it("are all read if the disk returns only one at a time", function()
     local w <close> = restarted(3)
     while w.n1:read_log(1) do
-      w.n1:turn()
+      w.n1:iterate()
     end
     assert.equal(3, #w.n1.machine.commands)
   end)
@@ -698,13 +698,13 @@ describe("entries that are only on the disk", function()
   it("are read once, and entries in memory are not read at all", function()
     local w <close> = restarted(20)
     w.n1:flush()
-    w.n1:turn() -- The entry of the node's own term is now committed too.
+    w.n1:iterate() -- The entry of the node's own term is now committed too.
     local reads, last = 0, 0
     while #w.n1.log_reads > 0 do
       assert(w.n1.log_reads[1].first > last, "read again")
       reads, last = reads + #w.n1.log_reads, w.n1.log_reads[1].last
       w.n1:read_log()
-      w.n1:turn()
+      w.n1:iterate()
     end
     assert.same({ 1, 20 }, { reads, #w.n1.machine.commands })
     w.n1:submit "new"
@@ -722,7 +722,7 @@ describe("entries that are only on the disk", function()
         early = #w.n1.machine.commands
       end
     end
-    w.n1.host:turn()
+    w.n1.host:iterate()
     -- No read may start while the buffer is more than half full.
     assert.is_nil(early, "the next piece is asked for too soon")
     assert.equal(1, #w.n1.log_reads)
@@ -775,14 +775,14 @@ describe("the state machine", function()
     w.n1.disk.entries[2] = formats.entry_encode(first)
     w.n1:start()
     for _ = 1, 10 do
-      w.n1.host:turn()
+      w.n1.host:iterate()
       if #w.n1.log_reads > 0 then break end
       w.n1:flush()
     end
     w.n1:read_log()
     local steps = w.n1:counters().steps
     w.n1.timer = "untouched"
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.equal("corrupt", w.n1.fatal.code)
     assert.equal(1, w.n1.host:applied())
     assert.same({ steps, "untouched" }, { w.n1:counters().steps, w.n1.timer })

@@ -240,13 +240,13 @@ describe("the replicated time", function()
     while #w.n1.jobs > 0 or not w.n1.host:is_leader() do -- No entry is read from the disk.
       w.n1:work()
       w.n1:fire_timer()
-      w.n1:turn()
+      w.n1:iterate()
       w.n1:flush()
     end
     for i = 1, 3 do
       w:pass(1000)
       w.n1:submit("late", { timeout_ms = 60000 })
-      w.n1:turn()
+      w.n1:iterate()
       w.n1:flush()
       local entries = w.n1.disk.entries
       local time_ms = formats.entry_decode(entries[#entries]).time_ms
@@ -446,7 +446,7 @@ describe("a new leader's time", function()
     for _, step in ipairs { { 2001, 0 }, { 2000, 2 }, { 2001, 3 } } do
       w.n2.clock_ms = step[1]
       w.n2:submit "x"
-      w.n2:turn()
+      w.n2:iterate()
       assert.equal(last + step[2], w.n2.host:status().last_index)
     end
   end)
@@ -631,7 +631,7 @@ describe("a new leader that does not know the time yet", function()
     policy.elect_at_once(w, "n2")
     w.n2:query "q"
     local command, request_id = w.n2:submit "x", w.n2:admin("deploy", { bundle = "version 2" })
-    w.n2:turn()
+    w.n2:iterate()
     assert.same({ 1, 0 }, { w.n2:counters().read_rounds, w.n2:counters().proposals })
     w:settle()
     assert.same({ "ok done 1 x", "ok" }, { w.n2:answer(command), (w.n2:reply_to(request_id)) })

@@ -372,7 +372,7 @@ describe("a long deploy", function()
   local function once(w)
     for _, node in ipairs(w.nodes) do
       if node.host then
-        node.host:turn()
+        node.host:iterate()
         node:migrate()
         node:flush()
       end
@@ -509,7 +509,7 @@ describe("a long deploy", function()
     end
     w:settle()
     local asked = w.n1:admin "snapshot"
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.is_truthy(w.n1.machine.writing)
     local request_id = halfway(w, w.n1, 2)
     local writing, size = w.n1.machine.writing, #w.n1.jobs
@@ -540,8 +540,8 @@ describe("a long deploy", function()
     end
     local begun = w.n3.machine.upgrade
     w.n3.machine.upgrade.left = 1 << 40
-    w.n3.turn = function(node)
-      node.host:turn()
+    w.n3.iterate = function(node)
+      node.host:iterate()
       node:migrate()
     end
     w:advance(500)
@@ -555,7 +555,7 @@ describe("a long deploy", function()
     w:connect_all()
     w:advance(3000)
     assert.is_nil(w.n3.machine.upgrade)
-    w.n3.turn = nil
+    w.n3.iterate = nil
     write(w, w.n1, "c")
     same_everywhere(w)
     assert.equal(BUNDLE, w.n3.machine.bundle)
@@ -576,8 +576,8 @@ describe("a long deploy", function()
     end
     w:connect("n1", "n2")
     w.n3.machine.upgrade.left = 1 << 40
-    w.n3.turn = function(node)
-      node.host:turn()
+    w.n3.iterate = function(node)
+      node.host:iterate()
       node:migrate()
     end
     w:advance(5000)
@@ -591,7 +591,7 @@ describe("a long deploy", function()
     w:advance(3000)
     assert.is_nil(w.n3.machine.upgrade)
     assert.is_true(steps() >= done)
-    w.n3.turn = nil
+    w.n3.iterate = nil
     assert.equal("ok done 1 a", write(w, leader, "a"))
     same_everywhere(w)
     assert.equal(FIRST, w.n3.machine.bundle)
@@ -603,7 +603,7 @@ describe("the list of last commands", function()
     local w <close> = world.lone()
     for i = 1, 201 do
       w.n1:submit "\1"
-      if i == 2 then w.n1:turn() end
+      if i == 2 then w.n1:iterate() end
       if i == 2 then w.n1:admin("config", { session_window = 7 }) end
       if i == 2 or i == 201 then w:settle() end
     end

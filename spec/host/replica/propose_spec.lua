@@ -23,7 +23,7 @@ describe("the commands of one event loop iteration", function()
       request_ids[i] = w.n1:submit("c" .. i)
     end
     assert.are.same({}, w.n1.replies)
-    w.n1.host:turn()
+    w.n1.host:iterate()
     local after = w.n1:counters()
     assert.are.equal(64, after.proposals - before.proposals)
     assert.are.equal(1, after.propose_steps - before.propose_steps)
@@ -131,7 +131,7 @@ describe("a command", function()
       assert.are.equal("overloaded", w.n1:answer(request_ids[i]))
     end
     local late = w.n1:submit(("x"):rep(928))
-    w.n1:turn()
+    w.n1:iterate()
     assert.are.equal("overloaded", w.n1:answer(late))
     w:heal "n2"
     w:heal "n3"
@@ -147,7 +147,7 @@ describe("a command", function()
     local w <close> = single { settings = { uncommitted_bytes_max = 4096 } }
     local t = w.n1:submit(("x"):rep(10000))
     local u = w.n1:submit "small"
-    w.n1:turn()
+    w.n1:iterate()
     assert.are.equal(10072, w.n1.host:status().uncommitted_bytes)
     w:settle()
     assert.is_truthy(w.n1:answer(t):match "^ok")
@@ -171,7 +171,7 @@ describe("a command", function()
     for i = 1, 5 do
       request_ids[i] = w.n1:submit "x"
     end
-    w.n1:turn()
+    w.n1:iterate()
     for i = 1, 3 do
       assert.is_nil(w.n1:answer(request_ids[i]))
     end
@@ -195,7 +195,7 @@ describe("a command", function()
       for i = 1, 3 do
         request_ids[i] = w.n1:submit(("x"):rep(30000))
       end
-      w.n1.host:turn()
+      w.n1.host:iterate()
       assert.are.equal("overloaded", w.n1:answer(request_ids[3]))
       assert.are.equal(60000, w.n1.host:status().waiting_bytes)
       w:settle()
@@ -253,7 +253,7 @@ describe("a command in the log", function()
   it("gets its reply if the next leader commits it", function()
     local w <close> = world.elected()
     local t = w.n1:submit("kept", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     local appends = w:take() -- These are on their way to n2 and n3.
     w:isolate "n1"
     for _, p in ipairs(appends) do
@@ -263,7 +263,7 @@ describe("a command in the log", function()
         w.cut.n1 = true
       end
     end
-    w.n2:turn()
+    w.n2:iterate()
     w.n2:flush()
     w:elect "n2" -- n2 has the entry in its log.
     assert.are.equal("kept", w.n2.machine.commands[1].body)
@@ -292,7 +292,7 @@ describe("a command in the log", function()
   it("that is cancelled gets no reply, but is still applied", function()
     local w <close> = world.elected()
     local t = w.n1:submit "x"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.host:cancel(t)
     w:settle()
     assert.is_nil(w.n1.replies[t])
@@ -324,7 +324,7 @@ describe("a command", function()
   it("that is rejected gets a message that explains why", function()
     local w <close> = cluster()
     local t = w.n1:submit(("x"):rep(20000000))
-    w.n1:turn()
+    w.n1:iterate()
     assert.truthy(w.n1.replies[t].body:find("message", 1, true))
     assert.truthy(#w.n1.replies[t].body > 40, w.n1.replies[t].body)
   end)

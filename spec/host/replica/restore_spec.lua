@@ -244,11 +244,11 @@ describe("proposed commands that a new leader's snapshot covers", function()
     w:advance(150)
     w:isolate "n1"
     local plain = w.n1:submit "first"
-    w.n1:turn()
+    w.n1:iterate()
     local once = w.n1:submit("second", { session = session, sequence = 1, timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     local behind = w.n1:submit("third", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:flush()
     local at = w.n1.host:status().last_index - 2 -- the index of `plain`
     w:elect "n2" -- The first entry of n2 has the index of `plain`.

@@ -71,7 +71,7 @@ local function passed_on(w, arguments)
     77,
     { kind = "admin", timeout_ms = 5000, body = "\x92" .. base.pack "config" .. arguments }
   )
-  w.n1:turn()
+  w.n1:iterate()
   local reply =
     w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
   return reply.code, (base.unpack(reply.body)).message
@@ -259,7 +259,7 @@ describe("replicated settings", function()
       timeout_ms = 5000,
       body = base.pack { "config", base.object { waiting_requests_max = 9 } },
     })
-    w.n1:turn()
+    w.n1:iterate()
     local reply =
       w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
     assert.equal("bad_request", reply.code)
@@ -533,9 +533,9 @@ describe("a node's own setting", function()
     support.write(w, 20)
     w.n1:run_admin "snapshot"
     w.n1:restart()
-    w.n1:turn() -- The first piece of the snapshot is requested.
+    w.n1:iterate() -- The first piece of the snapshot is requested.
     local request_id = w.n1:admin("config", { waiting_requests_max = 4321 })
-    w.n1:turn()
+    w.n1:iterate()
     w:settle()
     assert.equal("ok", (w.n1:reply_to(request_id)))
     assert.same(

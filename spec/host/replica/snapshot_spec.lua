@@ -60,7 +60,7 @@ local function large()
   local w = support.lone()
   write(w, 60, 8000)
   local request_id = w.n1:admin "snapshot"
-  w.n1:turn()
+  w.n1:iterate()
   return w, request_id
 end
 
@@ -259,10 +259,10 @@ describe("a snapshot", function()
   it("does not begin in the event loop iteration in which the state machine fails", function()
     local w <close> = support.lone()
     w.n1:submit "exhaust"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:flush()
     w.n1:admin "snapshot"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.host:snapshot_done { kind = "write", token = 1 } -- Late reports are ignored.
     w.n1.host:policy_decided(1, "")
     assert.same({ "internal", 0 }, { w.n1.fatal.code, job_count(w.n1, "begin") })
@@ -282,11 +282,11 @@ describe("a snapshot", function()
     local w <close> = support.lone()
     support.write(w, 7, 60000)
     local request_id = w.n1:admin "snapshot"
-    w.n1.host:turn()
+    w.n1.host:iterate()
     w.n1.host:cancel(request_id) -- The snapshot continues without the request.
     for _, row in ipairs { { "write", 4 }, { "finish", 1 } } do
       for _ = 1, 20 do
-        local more = w.n1.host:turn()
+        local more = w.n1.host:iterate()
         assert.equal(job_count(w.n1, row[1]) < row[2], more)
       end
       assert.equal(row[2], job_count(w.n1, row[1]))
@@ -318,13 +318,13 @@ describe("a request for a snapshot", function()
     local w <close> = lone { snapshot_log_bytes = 1 << 30 }
     write(w, 3)
     local first = ask(w.n1)
-    w.n1:turn() -- The first snapshot begins.
+    w.n1:iterate() -- The first snapshot begins.
     local second
     w.n1.held = true
     w.n1:submit "between"
     w.n1:persist()
     second = ask(w.n1)
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.held = false
     w:settle()
     local one, two =
@@ -346,10 +346,10 @@ describe("a request for a snapshot", function()
     write(w, 3)
     for _, where in ipairs { "begin", "write", "finish" } do
       local request_id = ask(w.n1)
-      w.n1:turn()
+      w.n1:iterate()
       while w.n1.jobs[1].kind ~= where do
         w.n1:work(1)
-        w.n1:turn()
+        w.n1:iterate()
       end
       local refused = table.remove(w.n1.jobs, 1)
       w.n1.host:snapshot_done { kind = where, token = refused.token, code = "disk_full" }
@@ -373,10 +373,10 @@ describe("a request for a snapshot", function()
     local w <close> = lone { snapshot_log_bytes = 1 << 30 }
     write(w, 60, 8000)
     local request_id = ask(w.n1)
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(job(w.n1, "finish")) -- The snapshot is only a few writes ahead of the disk.
     w.n1.host:stop()
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_truthy(job(w.n1, "abort"))
     w:settle()
     w:advance(20000)
@@ -429,7 +429,7 @@ describe("a leader's snapshot", function()
     w:isolate "n1"
     local plain = w.n1:submit "lost"
     local opened = w.n2
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:flush()
     w:elect "n2"
     write(w, 60, 20, opened)
@@ -452,13 +452,13 @@ describe("a leader's snapshot", function()
     }
     w.n3.held = true
     local request_id = ask(w.n3)
-    w.n3:turn()
+    w.n3:iterate()
     assert.is_true(w.n3.host:status().snapshot.taking)
     w:heal "n3"
     for _ = 1, 50 do
       w:advance(100)
       w.n3:flush()
-      w.n3:turn()
+      w.n3:iterate()
       if job(w.n3, "install") then break end
       local received = job(w.n3, "receive")
       if received then w.n3:work(#w.n3.jobs) end
@@ -497,11 +497,11 @@ describe("a snapshot being taken", function()
   it("is never more than four writes ahead of the disk", function()
     local w <close> = large()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
     w.n1:work(2) -- The snapshot has begun, and its first piece is written.
     assert.equal(AHEAD - 1, #jobs(w.n1, "write"))
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
     assert.equal(0, #jobs(w.n1, "finish"))
     w:settle()
@@ -556,10 +556,10 @@ describe("a snapshot being taken", function()
     done(w.n1, refused, { code = "disk_full" })
     w.n1.jobs = {}
     w.now = from + 299999
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(0, #w.n1.jobs)
     w.now = from + 300000
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(1, #jobs(w.n1, "begin"))
     assert.equal(1, w.n1:logged "no space for a snapshot")
   end)
@@ -570,13 +570,13 @@ describe("a snapshot being taken", function()
     done(w.n1, jobs(w.n1, "begin")[1], { code = "unavailable" })
     w.n1.jobs = {}
     w.n1:admin "snapshot"
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
     for _, one in ipairs(old) do
       done(w.n1, one)
     end
     done(w.n1, { kind = "finish", token = old[1].token }, { offset = 5 })
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
     assert.equal(0, w.n1.host:status().snapshot.taken)
     w:settle()
@@ -594,7 +594,7 @@ describe("a snapshot being taken", function()
     assert.matches("too many snapshots", body.message)
     local again = w.n1:admin "snapshot"
     w.n1.jobs = {}
-    w.n1:turn()
+    w.n1:iterate()
     done(w.n1, jobs(w.n1, "begin")[1], { code = "disk_full" })
     code, body = w.n1:reply_to(again)
     assert.equal("disk_full", code)
@@ -626,10 +626,10 @@ describe("a snapshot being taken", function()
     write(w, 60, 8000)
     for stage = 0, 8 do
       w.n1:admin "snapshot"
-      w.n1:turn()
+      w.n1:iterate()
       for _ = 1, stage do
         done(w.n1, table.remove(w.n1.jobs, 2))
-        w.n1:turn()
+        w.n1:iterate()
       end
       done(w.n1, jobs(w.n1, "write")[1], { code = "disk_full" })
       assert.is_true(#jobs(w.n1, "abort") == 1 or #jobs(w.n1, "finish") == 1)
@@ -666,7 +666,7 @@ describe("a snapshot being taken", function()
       assert.equal(code, w.n2.replies[request_id].code)
     end
     w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = asked })
-    w.n1:turn()
+    w.n1:iterate()
     local reply =
       w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
     assert.equal("no_such_command", reply.code)
@@ -683,7 +683,7 @@ describe("a snapshot being taken", function()
     w.n1:restart()
     w.n1.held = true
     local request_id = w.n1:admin "snapshot"
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(w.n1:reply_to(request_id))
     assert.equal(0, #jobs(w.n1, "begin"))
     w.n1.held = false
@@ -692,7 +692,7 @@ describe("a snapshot being taken", function()
     local v <close> = world.new { nodes = 3 }
     v:bootstrap()
     local early = v.n1:admin "snapshot"
-    v.n1:turn()
+    v.n1:iterate()
     assert.equal("unavailable", (v.n1:reply_to(early)))
   end)
 
@@ -701,12 +701,12 @@ describe("a snapshot being taken", function()
     write(w, 3)
     w.n1.held = true
     w.n1:submit "under way"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.host:stop()
-    w.n1:turn()
+    w.n1:iterate()
     w.now = w.now + 6000000
     w.n1.host:timer()
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(0, w.n1.stopped) -- A write is still pending.
     local steps = w.n1:counters().steps
     done(w.n1, { kind = "read", token = 5 }, { bytes = "x" })
@@ -742,13 +742,13 @@ describe("a follower that installs a snapshot", function()
     local w <close> = installing()
     local request_id = w.n3:admin "snapshot"
     repeat
-      w.n3:turn()
+      w.n3:iterate()
       assert.same({ 0 }, { job_count(w.n3, "begin"), w.n3:answer(request_id) })
       w.n3:work(1)
       local status = w.n3.host:status()
       assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
     until not status.snapshot.restoring
-    w.n3:turn()
+    w.n3:iterate()
     assert.equal("ok", (w.n3:reply_to(request_id)))
   end)
 
@@ -757,9 +757,9 @@ describe("a follower that installs a snapshot", function()
     w.n3.on_query = function() w:pass(1) end
     w.n3:query("first", { stale = true })
     local request_id = w.n3:query("second", { stale = true })
-    w.n3.host:turn()
+    w.n3.host:iterate()
     while w.n3:work(1) do
-      w.n3:turn()
+      w.n3:iterate()
     end
     assert.equal("ok answer 30 second", w.n3:answer(request_id))
   end)

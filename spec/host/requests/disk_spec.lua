@@ -12,9 +12,9 @@ describe("a full disk", function()
   it("makes a leader step down and answer commit_unknown, while the others continue", function()
     local w <close> = world.cluster()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:refuse()
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_false(w.n1.host:is_leader())
     assert.is_true(w.n1.host:status().disk_full)
     assert.are.equal(1, w.n1:logged "warn .*disk is full")
@@ -35,9 +35,9 @@ describe("a full disk", function()
   it("is logged once, however many writes fail", function()
     local w <close> = world.cluster()
     w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:refuse()
-    w.n1:turn()
+    w.n1:iterate()
     w:isolate "n1"
     local refusals = 0
     for _ = 1, 20 do
@@ -45,11 +45,11 @@ describe("a full disk", function()
         w.now = math.max(w.now, w.n1.timer)
         w.n1.timer = 0
         w.n1.host:timer()
-        w.n1:turn()
+        w.n1:iterate()
       end
       if #w.n1.writes > 0 then
         w.n1:refuse()
-        w.n1:turn()
+        w.n1:iterate()
         refusals = refusals + 1
       end
     end
@@ -60,13 +60,13 @@ describe("a full disk", function()
   it("also fails the later writes, but a lone voter applies all entries afterwards", function()
     local w <close> = world.lone()
     local first = w.n1:submit("first", { timeout_ms = 60000 })
-    w.n1.host:turn()
+    w.n1.host:iterate()
     local second = w.n1:submit("second", { timeout_ms = 60000 })
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.are.equal(2, #w.n1.writes)
     w.n1:flush(1)
     w.n1:refuse() -- The host has not yet processed the completion of the first write.
-    w.n1:turn()
+    w.n1:iterate()
     w:settle()
     assert.same(
       { "commit_unknown", "commit_unknown" },
@@ -80,10 +80,10 @@ describe("a full disk", function()
   it("is reported to clients at once after an election timeout without a leader", function()
     local w <close> = world.lone()
     local first = w.n1:submit "first"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:refuse()
     w.n1.held = true
-    w.n1:turn()
+    w.n1:iterate()
     local soon = w.n1:submit "soon"
     w:advance(900)
     assert.same({ "commit_unknown", nil }, { w.n1:answer(first), w.n1:answer(soon) })
@@ -91,7 +91,7 @@ describe("a full disk", function()
     assert.equal("disk_full", w.n1:answer(soon))
     for _, kind in ipairs { "command", "query" } do
       local later = w.n1:submit("later", { kind = kind })
-      w.n1:turn()
+      w.n1:iterate()
       assert.equal("disk_full", w.n1:answer(later))
     end
   end)
@@ -118,16 +118,16 @@ describe("a disk that fails", function()
   it("stops the node at once, and no port is called afterwards", function()
     local w <close> = world.cluster()
     w.n1:submit "x"
-    w.n1:turn()
+    w.n1:iterate()
     w:take()
     w.n1.host:persisted(w.n1.writes[1].sequence, "io_error", "the sync failed")
     assert.are.same({ code = "io_error", text = "the sync failed" }, w.n1.fatal)
     w.n1.writes = {}
     w.n1:submit "y"
     w.n1.host:timer()
-    assert.is_false(w.n1.host:turn())
+    assert.is_false(w.n1.host:iterate())
     w.n1.host:stop()
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.are.same({}, w.n1.writes)
     assert.are.same({}, w:take())
     assert.are.same({}, w.n1.replies)
@@ -140,15 +140,15 @@ describe("writes that complete in the same event loop iteration", function()
     local w <close> = world.cluster()
     for i = 1, 8 do
       w.n1:submit("c" .. i)
-      w.n1.host:turn()
+      w.n1.host:iterate()
     end
     w:deliver_all()
-    w.n2.host:turn()
+    w.n2.host:iterate()
     assert.is_true(#w.n2.writes >= 2, #w.n2.writes)
     local before = w.n2.host:status().counters.steps
     w.n2:flush()
     assert.are.equal(before, w.n2.host:status().counters.steps)
-    w.n2.host:turn()
+    w.n2.host:iterate()
     assert.are.equal(1, #w:take(function(p) return p.from == "n2" end))
     -- one acknowledgement for all writes
   end)
@@ -159,9 +159,9 @@ describe("a full disk", function()
   local function refused()
     local w = cluster()
     w.n1:submit "x"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:submit "y"
-    w.n1:turn()
+    w.n1:iterate()
     local first, second = w.n1.writes[1].sequence, w.n1.writes[2].sequence
     w.n1.writes = {}
     w.n1.host:persisted(first, "disk_full")
@@ -192,10 +192,10 @@ describe("a node whose disk does not respond", function()
     w:settle()
     w.n2:query "q"
     w:advance(999)
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(0, #forwards(w))
     w:pass(1)
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(1, #forwards(w))
   end)
 
@@ -205,7 +205,7 @@ describe("a node whose disk does not respond", function()
     w.n2.held, w.n2.on_query = true, function() w:pass(1000) end
     w.n2:query "first"
     local request_id = w.n2:query "second"
-    w.n2:turn()
+    w.n2:iterate()
     w:deliver_all()
     w.n1:submit "x"
     w:settle()
@@ -220,9 +220,9 @@ describe("a node whose disk does not respond", function()
     local query = w.n1:query "q"
     w:settle()
     w:pass(1000)
-    w.n1:turn()
+    w.n1:iterate()
     w.n1:flush()
-    w.n1:turn()
+    w.n1:iterate()
     assert.same(
       { "ok done 1 x", "ok answer 1 q" },
       { w.n1:answer(command), w.n1:answer(query) }
@@ -244,9 +244,9 @@ describe("a follower with a full disk", function()
     local w <close> = full()
     w:lose("n1", "n2")
     w.n2:submit "y"
-    w.n2:turn()
+    w.n2:iterate()
     w:pass(100)
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(1, #forwards(w))
   end)
 
@@ -254,9 +254,9 @@ describe("a follower with a full disk", function()
     local w <close> = full()
     w:pass(950)
     local request_id = w.n2:query "q"
-    w.n2:turn()
+    w.n2:iterate()
     w:pass(50)
-    w.n2:turn()
+    w.n2:iterate()
     w:settle()
     assert.equal("ok answer 1 q", w.n2:answer(request_id))
   end)

@@ -38,9 +38,9 @@ local function follow(w, names, seconds)
     local began, command = w.now, w.n1:submit "x"
     local more
     repeat
-      w.n1.host:turn()
+      w.n1.host:iterate()
       w.n1:flush()
-      more = w.n1.host:turn()
+      more = w.n1.host:iterate()
     until w.n1.replies[command]
     assert.equal("ok", w.n1.replies[command].code)
     longest_wait = math.max(longest_wait, w.now - began)
@@ -123,12 +123,12 @@ describe("live queries on a busy node", function()
     w:advance(2000)
     local before, command = spent(runs), w.n1:submit "x"
     repeat
-      w.n1.host:turn()
+      w.n1.host:iterate()
       w.n1:flush()
     until w.n1.replies[command]
     local request_id = ask(w, "100 new")
     repeat
-      w.n1.host:turn()
+      w.n1.host:iterate()
     until w.n1.replies[request_id]
     assert.is_true(spent(runs) - before < 0.01, spent(runs) - before)
     w:advance(200)

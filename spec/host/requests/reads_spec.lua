@@ -25,7 +25,7 @@ describe("the queries of one event loop iteration", function()
   it("are not answered before a majority has confirmed the leader", function()
     local w <close> = world.elected()
     local t = w.n1:query "q"
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(w.n1:answer(t))
     w:settle()
     assert.are.equal("ok answer 0 q", w.n1:answer(t))
@@ -47,20 +47,20 @@ describe("the queries of one event loop iteration", function()
     for i = 1, 10 do
       w.n1:submit("c" .. i)
     end
-    w.n1.host:turn()
+    w.n1.host:iterate()
     w.n1:flush()
     local q = w.n1:query "q"
-    assert.is_true(w.n1.host:turn()) -- All ten are committed, and messages are sent.
+    assert.is_true(w.n1.host:iterate()) -- All ten are committed, and messages are sent.
     assert.is_nil(w.n1:answer(q))
-    assert.is_true(w.n1.host:turn()) -- A slice of four commands is applied.
+    assert.is_true(w.n1.host:iterate()) -- A slice of four commands is applied.
     assert.are.equal(4, #w.n1.machine.commands)
     assert.is_nil(w.n1:answer(q))
     -- Another slice follows, between two iterations that handle messages.
     for _ = 1, 3 do
-      assert.is_true(w.n1.host:turn())
+      assert.is_true(w.n1.host:iterate())
     end
     assert.is_nil(w.n1:answer(q))
-    w.n1.host:turn()
+    w.n1.host:iterate()
     assert.are.equal("ok answer 10 q", w.n1:answer(q))
   end)
 end)
@@ -99,7 +99,7 @@ describe("a stale query", function()
     w:advance(5000)
     local before = w.n3:counters()
     local q = w.n3:query("q", { stale = true })
-    w.n3:turn()
+    w.n3:iterate()
     assert.is_truthy(w.n3:answer(q):match "^ok answer %d q")
     assert.are.equal(before.read_rounds, w.n3:counters().read_rounds)
     assert.are.equal(before.forwards, w.n3:counters().forwards)
@@ -110,8 +110,8 @@ describe("a stale query", function()
     w:bootstrap()
     local q = w.n2:query("q", { stale = true })
     local late = w.n3:query("q", { stale = true, timeout_ms = 50 })
-    w.n2:turn()
-    w.n3:turn()
+    w.n2:iterate()
+    w.n3:iterate()
     assert.is_nil(w.n2:answer(q))
     w:elect "n1"
     w:advance(150)
@@ -136,11 +136,11 @@ describe("many queries", function()
     for i = 1, 20 do
       request_ids[i] = w.n1:query("q" .. i)
     end
-    w.n1:turn()
+    w.n1:iterate()
     w:deliver_all(function(p) return p.from == "n1" end)
-    w.n2:turn()
+    w.n2:iterate()
     w:deliver_all(function(p) return p.from == "n2" end)
-    assert.is_true(w.n1.host:turn())
+    assert.is_true(w.n1.host:iterate())
     assert.are.equal(4, ran) -- 120 us
     w:settle()
     assert.are.equal(20, ran)
@@ -161,7 +161,7 @@ describe("the queries of one event loop iteration", function()
     for i = 1, 3 do
       w.n1:query("q" .. i, { stale = i < 3 })
     end
-    assert.same({ true, 1 }, { w.n1.host:turn(), asked })
+    assert.same({ true, 1 }, { w.n1.host:iterate(), asked })
   end)
 
   it("are all answered in that iteration if there is no time slice", function()
@@ -174,7 +174,7 @@ describe("the queries of one event loop iteration", function()
     for i = 1, 5 do
       w.n1:query("q" .. i, { timeout_ms = 60000 })
     end
-    assert.same({ false, 5 }, { w.n1.host:turn(), asked })
+    assert.same({ false, 5 }, { w.n1.host:iterate(), asked })
   end)
 end)
 
@@ -196,7 +196,7 @@ describe("a follower with follower_reads", function()
     end
     assert.equal("ok done 1 x", w.n1:request "x")
     local q = w.n2:query "q" -- n2 does not know yet that x is committed.
-    w.n2:turn()
+    w.n2:iterate()
     assert.is_nil(w.n2:answer(q))
     w:advance(150)
     assert.equal("ok answer 1 q", w.n2:answer(q))
@@ -239,7 +239,7 @@ describe("a query that accepts the leader's lease", function()
     local w <close> = cluster_with { leases = 1 }
     local before = w.n1:counters()
     local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ "ok answer 0 q", nil }, { w.n1:answer(q), w.n1:answer(r) })
     local after = w.n1:counters()
     assert.same(
@@ -254,7 +254,7 @@ describe("a query that accepts the leader's lease", function()
     local w <close> = cluster_with()
     local before = w.n1:counters()
     local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({}, w.n1.replies)
     local after = w.n1:counters()
     assert.same(
@@ -268,9 +268,9 @@ describe("a query that accepts the leader's lease", function()
   it("is answered without a confirmation round when a follower forwards it", function()
     local w <close> = cluster_with { leases = 1 }
     local q = w.n2:query("q", { lease = true })
-    w.n2:turn()
+    w.n2:iterate()
     w:deliver_all()
-    w.n1:turn()
+    w.n1:iterate()
     w:deliver_all(function(p) return p.kind == "forward_reply" end)
     assert.equal("ok answer 0 q", w.n2:answer(q))
   end)
@@ -280,12 +280,12 @@ describe("a confirmation round", function()
   it("is neither completed nor lost when a lease query is answered", function()
     local w <close> = cluster_with { leases = 1 }
     local q = w.n1:query "q" -- This query needs a majority's confirmation.
-    w.n1:turn()
+    w.n1:iterate()
     local r = w.n1:query("r", { lease = true })
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ nil, "ok answer 0 r" }, { w.n1:answer(q), w.n1:answer(r) })
     local s = w.n1:query "s"
-    w.n1:turn()
+    w.n1:iterate()
     assert.is_nil(w.n1:answer(s))
     w:settle()
     assert.same({ "ok answer 0 q", "ok answer 0 s" }, { w.n1:answer(q), w.n1:answer(s) })
@@ -295,13 +295,13 @@ describe("a confirmation round", function()
     local w <close> = cluster_with()
     w.n1.host:cancel(w.n1:query "q")
     local gone = w.n1:query "gone"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.host:cancel(gone)
-    w.n1:turn()
+    w.n1:iterate()
     local late = w.n1:query("late", { timeout_ms = 1 })
-    w.n1:turn()
+    w.n1:iterate()
     w.now = w.now + 1000
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal("timeout", w.n1:answer(late))
     w:settle()
     local r = w.n1:query "r"
@@ -315,7 +315,7 @@ describe("a confirmation round", function()
     for _ = 1, 3000 do
       -- If finished rounds were kept, millions would be scanned, which the mutant runner detects.
       local q = w.n1:query "q"
-      w.n1.host:turn()
+      w.n1.host:iterate()
       assert.equal("ok answer 0 q", w.n1:answer(q))
     end
     assert.equal(before + 3000, w.n1:counters().read_rounds)
@@ -329,14 +329,14 @@ describe("a confirmation round", function()
       local command = body:match "command"
       if command then
         w.n1:submit(body)
-        w.n1:turn()
+        w.n1:iterate()
         w.n1:flush()
       end
       local expected = command and {} or { body }
       if not command then w.n1:query(body, { stale = true }) end
       w.n1:query("q", { stale = true })
       w.n1:query "r"
-      w.n1.host:turn()
+      w.n1.host:iterate()
       assert.same({ "internal", expected, {} }, { w.n1.fatal.code, asked, w.n1.replies })
     end
   end)

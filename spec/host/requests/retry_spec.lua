@@ -59,17 +59,17 @@ end
 -- request id.
 local function done_without_reply(w, options)
   local request_id = w.n2:submit("x", options)
-  w.n2:turn()
+  w.n2:iterate()
   w:deliver_all(function(p) return p.kind == "forward" end)
-  w.n1:turn()
+  w.n1:iterate()
   w.n1:flush()
   for _ = 1, 4 do -- n3 acknowledges and n1 commits. n2 receives only the entry.
     w:deliver_all(function(p) return p.kind == "message" and p.from ~= "n2" end)
-    w.n2:turn()
+    w.n2:iterate()
     w.n2:flush()
     w.n3:persist()
   end
-  w.n1:turn()
+  w.n1:iterate()
   assert.is_nil(w.n2:answer(request_id))
   w:kill "n1"
   return request_id
@@ -283,7 +283,7 @@ describe("a command that was forwarded to a lost leader", function()
       local options = options_of(w)
       local before = w.n2:counters().forwards
       local request_id = w.n2:submit("x", options)
-      w.n2:turn()
+      w.n2:iterate()
       assert.are.equal(1, #w:take_forwards("n2")) -- It is lost silently.
       w:advance(999)
       assert.are.equal(0, #w:take_forwards("n2"))
@@ -310,7 +310,7 @@ describe("a command that was forwarded to a lost leader", function()
     local request_id =
       w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
     local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
-    w.n2:turn()
+    w.n2:iterate()
     w:take()
     w:kill "n1"
     w:kill "n3"
@@ -332,7 +332,7 @@ describe("a command that was forwarded to a lost leader", function()
     assert.are.equal("ok done 1 x", w.n2:answer(request_id))
     -- This time the session is closed before the retry arrives.
     local second = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 20000 })
-    w.n2:turn()
+    w.n2:iterate()
     w:take_forwards("n2")
     w.n3:submit(CLOSE, { kind = "session", session = s })
     w:settle()
@@ -380,19 +380,19 @@ describe("a command that was forwarded to a lost leader", function()
       assert.are.same({ 0, 1000 }, sent)
       w.deliver = nil
       w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "overloaded", "")
-      w.n2:turn()
+      w.n2:iterate()
       assert.is_nil(w.n2:answer(request_id)) -- The first attempt may have been applied.
       w:advance(150)
       assert.are.equal("ok done 1 y", w.n2:answer(request_id))
       local fresh = w.n2:submit("z", { session = s, sequence = 3, timeout_ms = 4000 })
-      w.n2:turn()
+      w.n2:iterate()
       w.n2.host:forward_reply(
         w.n1:identity(),
         w:take_forwards("n2")[1].request_id,
         "overloaded",
         ""
       )
-      w.n2:turn()
+      w.n2:iterate()
       assert.are.equal("overloaded", w.n2:answer(fresh)) -- This command had no earlier attempt.
     end
   )
@@ -407,7 +407,7 @@ describe("a command that was forwarded to a lost leader", function()
       assert.are.same({ 0, 1000 }, sent)
       local refusal = base.pack { code = "no", status = status }
       w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
-      w.n2:turn()
+      w.n2:iterate()
       assert.are.equal(answer, w.n2:answer(request_id))
     end
   end)
@@ -416,9 +416,9 @@ describe("a command that was forwarded to a lost leader", function()
     local w <close> = cluster()
     local request_id =
       w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
-    w.n2:turn()
+    w.n2:iterate()
     w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, "timeout", "")
-    w.n2:turn()
+    w.n2:iterate()
     assert.is_nil(w.n2:answer(request_id))
     w:advance(150)
     assert.are.equal("ok done 1 x", w.n2:answer(request_id))
@@ -429,13 +429,13 @@ describe("a command that was forwarded to a lost leader", function()
     local request_id =
       w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
     local suspended
-    w.n2:turn()
+    w.n2:iterate()
     w:take()
     w:kill "n1"
-    w.n2:turn()
+    w.n2:iterate()
     suspended = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 60000 })
     w.n2.host:stop()
-    w.n2:turn()
+    w.n2:iterate()
     assert.are.equal("timeout", w.n2:answer(request_id))
     assert.are.equal("shutting_down", w.n2:answer(suspended))
   end)
@@ -453,7 +453,7 @@ describe("a command whose entry was superseded", function()
       local options = options_of(w)
       w:advance(150)
       local request_id = w.n1:submit("x", options)
-      w.n1:turn() -- n1 proposes the command,
+      w.n1:iterate() -- n1 proposes the command,
       w:take() -- but its messages are lost.
       w:isolate "n1"
       w:elect "n3"
@@ -571,7 +571,7 @@ describe("a command with a term", function()
     local w <close> = cluster()
     local s = open(w, "n1")
     w.n1:admin("transfer", { id = "n2" })
-    w.n1:turn()
+    w.n1:iterate()
     local answers = submit_each(w.n1, s, w.n1.host:status().term)
     w:advance(300)
     assert.same(REJECTED, answers())

@@ -107,7 +107,7 @@ describe("an error in a port of the test world", function()
     local w <close> = world.lone()
     w.n1.on_query = function() error "here" end
     w.n1:query "q"
-    assert.has_error(function() w.n1.host:turn() end)
+    assert.has_error(function() w.n1.host:iterate() end)
   end)
 end)
 

@@ -56,7 +56,7 @@ describe("a command with an idempotency key", function()
   local function asked(idempotency_ms, options)
     local w = cluster_with { idempotency_min_ms = idempotency_ms }
     local t = w.n2:submit("x", options or keyed "key")
-    w.n2:turn()
+    w.n2:iterate()
     return w, t, w:take_forwards("n2")[1]
   end
 
@@ -64,7 +64,7 @@ describe("a command with an idempotency key", function()
     for idempotency_ms, count in pairs { [2000] = 1, [2002] = 2 } do
       local w <close> = (asked(idempotency_ms))
       w.now = w.now + 1000000 -- an election timeout
-      w.n2:turn()
+      w.n2:iterate()
       assert.equal(count, w.n2:counters().forwards)
     end
   end)
@@ -88,7 +88,7 @@ describe("a command with an idempotency key", function()
     w.n2:submit("x", { session = s, sequence = 1, timeout_ms = 60000 })
     for count, ms in ipairs { 0, 1000, 2000, 4000 } do -- The delay doubles each time.
       w.now = w.now + ms * 1000
-      w.n2:turn()
+      w.n2:iterate()
       assert.equal(before + count, w.n2:counters().forwards)
     end
   end)
@@ -100,13 +100,13 @@ describe("a command with an idempotency key", function()
     w:elect "n1"
     w:advance(150)
     w.n2:submit("x", keyed "key")
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(1, w.n2:counters().forwards)
     w:lose("n1", "n2")
     assert(w:connect("n1", "n2"))
-    w.n2:turn()
+    w.n2:iterate()
     w.now = w.now + 5000000
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(1, w.n2:counters().forwards)
   end)
 end)
@@ -121,7 +121,7 @@ describe("a busy leader", function()
     for i = 1, 3 do
       perhaps[i] = w.n2:submit(large, { session = s, sequence = i, timeout_ms = 60000 })
     end
-    w.n2:turn()
+    w.n2:iterate()
     assert.equal(3, #w:take_forwards("n2")) -- n2 cannot know whether n1 has proposed them.
     w:kill "n1"
     local deliver = w.deliver
@@ -150,7 +150,7 @@ describe("a busy leader", function()
     for i = 1, 64 do
       w.n1:submit("x" .. i)
     end
-    w.n1:turn()
+    w.n1:iterate()
     local after = w.n1:counters()
     assert.same(
       { 64, 1 },
@@ -166,10 +166,10 @@ describe("a leader that transfers leadership", function()
     local w <close> = cluster_with()
     w:isolate "n3"
     local transfer = w.n1:admin("transfer", { id = "n3" })
-    w.n1:turn()
+    w.n1:iterate()
     local before = w.n1:counters()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
+    w.n1:iterate()
     local after = w.n1:counters()
     assert.same(
       { before.proposals, before.propose_steps },
@@ -201,7 +201,7 @@ describe("the limit", function()
         w:isolate "n3"
         for _ = 1, 2 do
           w.n1:submit(half)
-          w.n1:turn()
+          w.n1:iterate()
         end
         local crowd, order =
           w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
@@ -218,14 +218,14 @@ describe("the limit", function()
     local w <close> = with { uncommitted_bytes_max = 4096 }
     local function wait_in_vain()
       w:pass(500)
-      w.n1:turn()
+      w.n1:iterate()
     end
     local request_ids = {}
     for i = 1, 3 do
       request_ids[i] = w.n1:submit(half)
     end
     local batches = w.n1:counters().propose_steps
-    w.n1:turn()
+    w.n1:iterate()
     assert.equal(batches + 1, w.n1:counters().propose_steps)
     wait_in_vain()
     assert.same(
@@ -236,9 +236,9 @@ describe("the limit", function()
     assert.equal(4096, w.n1.host:status().uncommitted_bytes)
     w:settle()
     local one = w.n1:submit(half)
-    w.n1:turn()
+    w.n1:iterate()
     local two = w.n1:submit(half)
-    w.n1:turn()
+    w.n1:iterate()
     local three = w.n1:submit(half)
     wait_in_vain()
     assert.same(
@@ -252,7 +252,7 @@ describe("the limit", function()
     w:bootstrap()
     local a, b = w.n1:submit(("x"):rep(60000)), w.n1:submit(("x"):rep(5536))
     local c = w.n1:submit "x"
-    w.n1:turn()
+    w.n1:iterate()
     assert.same({ nil, nil, "overloaded" }, { w.n1:answer(a), w.n1:answer(b), w.n1:answer(c) })
     names(w, c, "client_memory_max is 64KiB")
     assert.same({ 2, 65536 }, { w.n1.host:status().waiting, w.n1.host:status().waiting_bytes })
@@ -285,7 +285,7 @@ describe("the host", function()
     w:elect "n1"
     w.now = w.now + 100000
     w.n1.host:timer()
-    w.n1:turn()
+    w.n1:iterate()
     local packet = w:take(function(p) return p.kind == "message" and p.to == "n2" end)[1]
     local steps = w.n2:counters().steps
     w.n2.host:receive(w.n3:identity(), packet.frame) -- n1's message arrives on n3's connection.

@@ -39,7 +39,7 @@ describe("a node that has lost its SQL tables", function()
     local w <close> = restarted(function(w) w:isolate "n2" end)
     w:advance(100)
     assert.equal(1, w.n2:logged "applies nothing until another member has sent a copy")
-    assert.is_false(w.n2.host:turn())
+    assert.is_false(w.n2.host:iterate())
   end)
 
   it("accepts a copy from a leader that it knows only in an earlier incarnation", function()

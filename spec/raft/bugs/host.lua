@@ -23,10 +23,10 @@ return function(bug)
   bug(26, "the host stops after a failed write", { "failed_write_ignored" }, function()
     local w <close> = world.elected { nodes = 3 }
     w.n1:submit "x"
-    w.n1:turn()
+    w.n1:iterate()
     w.n1.host:persisted(w.n1.writes[1].sequence, "io_error", "it clicks")
     assert.equal("io_error", w.n1.fatal and w.n1.fatal.code)
-    assert.is_false(w.n1.host:turn())
+    assert.is_false(w.n1.host:iterate())
   end)
 
   bug(
