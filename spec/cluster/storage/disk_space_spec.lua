@@ -114,6 +114,22 @@ local function never_full(c)
   end
 end
 
+describe("a new cluster below its free-space threshold", function()
+  cluster.it("loads its app, and accepts data when the reserve is lowered", function()
+    local c <close> = cluster.started { nodes = 3, flags = { "--disk-reserve-bytes=1TiB" } }
+    local leader = c:leader()
+    assert.matches('"state_full"', c:http(leader, "PUT", "/kv/a", "small").body)
+    expect.exit(
+      0,
+      cluster.moonclave("config", "set", "disk_reserve_bytes=1MiB", "--addr", c:address(leader))
+    )
+    cluster.eventually(
+      "a new key is accepted",
+      function() return c:http(leader, "PUT", "/kv/a", "small").status == 200 end
+    )
+  end)
+end)
+
 describe("doctor", function()
   cluster.it("reports a disk that is below the free-space threshold", function()
     if not shim.library() then return pending "there is no C compiler" end
