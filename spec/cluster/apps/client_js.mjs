@@ -38,7 +38,7 @@ async function proxy(t, loses = () => false) {
   return Object.assign(seen, { addresses: `127.0.0.1:${server.address().port}` });
 }
 
-test("calls commands and queries as its user, and throws what is refused", async t => {
+test("calls commands and queries as its user, and throws rejections", async t => {
   const app = client(t);
   assert.equal(await app.command("say", { to: "ann", text: "grüß\n\n😀" }), 1);
   assert.deepEqual(await app.query("inbox"), ["ann: grüß\n\n😀"]);
@@ -54,14 +54,14 @@ test("keeps large integers exact", async t => {
   assert.deepEqual(await client(t).query("echo", value), value);
 });
 
-test("does a command once although its answers are lost", async t => {
+test("applies a command once although its responses are lost", async t => {
   let lost = 0;
   const via = await proxy(t, () => lost++ < 3);
   assert.equal(await client(t, via).command("say", { to: "once", text: "x" }), 1);
   assert.equal(via.paths.length, 4);
 });
 
-test("says when the outcome of a command is unknown, and with which key to find out", async t => {
+test("says when the outcome of a command is unknown, and gives its idempotency key", async t => {
   const stop = new AbortController(), message = { to: "unknown", text: "x" };
   const via = await proxy(t, () => stop.abort() ?? true);
   const error = await client(t, via).command("say", message, stop).catch(error => error);
@@ -69,7 +69,7 @@ test("says when the outcome of a command is unknown, and with which key to find 
   assert.equal(await client(t).command("say", message, { key: error.key }), 1);
 });
 
-test("does not send a command again after the computer has slept beyond its time", async t => {
+test("does not send a command again after the computer has slept past its timeout", async t => {
   const now = Date.now;
   const via = await proxy(t, () => via.paths.length === 1 && t.mock.method(Date, "now", () => now() + 86_400_000));
   await assert.rejects(client(t, via).command("caller"), { code: "timeout", maybeDone: true });
@@ -120,7 +120,7 @@ test("gives each live query its own errors", async t => {
   assert.deepEqual(seen.sort(), ["command_failed", "forbidden", "me"]);
 });
 
-test("signs in again when the user's time ends, once for all requests", async t => {
+test("signs in again when the sign-in expires, once for all requests", async t => {
   const asked = [], results = [];
   const app = client(t, { token: async reason => `bob.${Date.now() + (asked.push(reason) === 1 ? 500 : 600_000)}` });
   app.live("inbox", {}, lines => results.push(lines.length), assert.fail);
@@ -142,7 +142,7 @@ test("ends live queries whose token cannot be renewed", async t => {
   }
 });
 
-test("connects again without a sign when the node checks the user again, and ends after signing out", async t => {
+test("reconnects silently when the node reauthenticates the user, and ends after signing out", async t => {
   const operator = (method, path, body) => fetch(`http://${addresses[0]}/v1/${path}`,
     { method, body: JSON.stringify(body), headers: { authorization: "Bearer " + operatorToken } });
   await operator("PATCH", "config", { user_stream_ms: 100 });
@@ -157,7 +157,7 @@ test("connects again without a sign when the node checks the user again, and end
   await until(() => seen.includes("unauthorized"));
 });
 
-test("loses, doubles and reorders nothing when its node, the leader, is killed", async t => {
+test("loses, duplicates and reorders nothing when its node, the leader, is killed", async t => {
   const statuses = [], lengths = [], app = client(t, { token: "dan", onStatus: connected => statuses.push(connected) });
   app.live("inbox", {}, lines => lengths.push(lines.length), assert.fail);
   await until(() => lengths.length > 0);

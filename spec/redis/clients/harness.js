@@ -20,7 +20,7 @@ exports.run = async (prepare) => {
   process.stdout.write("passed\n", () => process.exit(0));
 };
 
-// Makes a broken connection an error, which the library would otherwise mend in silence.
+// Makes a broken connection an error, which the library would otherwise hide by reconnecting.
 exports.unbroken = (client) => {
   for (const event of ["error", "reconnecting", "end"]) {
     client.on(event, (detail) => {
@@ -34,5 +34,5 @@ exports.until = async (condition) => {
   while (!(await condition())) await sleep(10);
 };
 
-// `count` numbers in a row.
+// Returns `count` consecutive numbers.
 exports.numbers = (count, first = 1) => Array.from({ length: count }, (_, i) => first + i);

@@ -1,4 +1,4 @@
-// Plays a name server that has one name for all nodes. A client of that name tries their addresses in turn.
+// A fake name server that has one name for all nodes. A client of that name tries their addresses in order.
 const dns = require("node:dns");
 const net = require("node:net");
 

@@ -5,7 +5,7 @@ const { RateLimiterRedis, RateLimiterRes } = require("rate-limiter-flexible");
 const { createClient } = require("redis");
 const { address, numbers, run, unbroken, until } = require("./harness");
 
-// A refusal is a RateLimiterRes. Anything else is an error.
+// A rejection is a RateLimiterRes. Anything else is an error.
 const allowed = (consumed) =>
   consumed.then(() => true, (reason) => (reason instanceof RateLimiterRes ? false : Promise.reject(reason)));
 
