@@ -788,18 +788,19 @@ describe("leadership", function()
     assert.is_true(w.n3.host:is_leader(), (w.now - began) // 1000)
   end)
 
-  it("is not transferred repeatedly to a preferred node that does not take over", function()
+  it("is offered to a node that does not take over once per 16 election timeouts", function()
     local w <close> = lenient_cluster(
       function(view) return not view.server and { { "leader", "n2" } } or {} end
     )
-    local tries = 0
-    for _ = 1, 300 do
-      w:advance(50)
-      local refused = w:take(function(p) return p.to == "n2" and p.name == "timeout_now" end)
-      if #refused > 0 then tries = tries + 1 end
-      if not w.n1.host:is_leader() then break end
+    local deliver = w.deliver
+    function w:deliver(packet)
+      if packet.name ~= "timeout_now" then deliver(self, packet) end
     end
-    assert.is_true(w.n1.host:is_leader() or tries <= 2)
+    -- The first transfer begins four election timeouts after the election.
+    for _, step in ipairs { { 5000, 1 }, { 14500, 1 }, { 1500, 2 } } do
+      w:advance(step[1])
+      assert.same({ true, step[2] }, { w.n1.host:is_leader(), status(w.n1).done })
+    end
   end)
 end)
 
