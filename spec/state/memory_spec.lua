@@ -1,7 +1,9 @@
 -- Measures the real memory use of the state tree, in a separate process.
 local PROGRAM = [[
   local tree, count, stride = require "native.state".new(), 300000, %d
-  local function resident() return io.open "/proc/self/status":read "a":match "VmRSS:%%s+(%%d+)" * 1024 end
+  local function resident()
+    return io.open "/proc/self/status":read "a":match "VmRSS:%%s+(%%d+)" * 1024
+  end
   local root, before = tree:root(), resident()
   local function each(change, value)
     for i = 1, count do

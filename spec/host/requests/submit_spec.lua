@@ -192,27 +192,24 @@ describe("the limit", function()
 
   local function with(settings) return world.cluster { nodes = 3, settings = settings } end
 
-  it(
-    "on waiting requests or uncommitted bytes rejects commands, but no admin request",
-    function()
-      for _, settings in ipairs { { waiting_requests_max = 2 }, { uncommitted_bytes_max = 4096 } } do
-        local w <close> = with(settings)
-        w:isolate "n2"
-        w:isolate "n3"
-        for _ = 1, 2 do
-          w.n1:submit(half)
-          w.n1:iterate()
-        end
-        local crowd, order =
-          w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
-        w:advance(600)
-        assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
-        w:heal "n2"
-        w:advance(500)
-        assert.equal("ok", (w.n1:reply_to(order)))
+  it("on waiting requests or uncommitted bytes does not apply to admin requests", function()
+    for _, settings in ipairs { { waiting_requests_max = 2 }, { uncommitted_bytes_max = 4096 } } do
+      local w <close> = with(settings)
+      w:isolate "n2"
+      w:isolate "n3"
+      for _ = 1, 2 do
+        w.n1:submit(half)
+        w.n1:iterate()
       end
+      local crowd, order =
+        w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
+      w:advance(600)
+      assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
+      w:heal "n2"
+      w:advance(500)
+      assert.equal("ok", (w.n1:reply_to(order)))
     end
-  )
+  end)
 
   it("on uncommitted bytes admits commands that fill it exactly, and no more", function()
     local w <close> = with { uncommitted_bytes_max = 4096 }

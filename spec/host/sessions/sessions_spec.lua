@@ -919,7 +919,7 @@ describe("encoded sessions", function()
   it("are rejected if a field is missing, unknown or of the wrong type", function()
     local float = "\xCB" .. ("\0"):rep(8)
     refused {
-      ["one thing more"] = "\x86\xA8clock_ms\x09\xA8key_head"
+      ["an extra field"] = "\x86\xA8clock_ms\x09\xA8key_head"
         .. NO_KEYS
         .. "\xA4keys\x90\xA4open\x90"
         .. "\xA7version\x01\xA1z\x01",
@@ -932,10 +932,13 @@ describe("encoded sessions", function()
       ),
     }
     for what, one in pairs {
-      ["one thing more"] = "\x86\xA6active\x09\xA5floor\x00\xA5owner\x00\xA4rank\x00\xA7replies\x90\xA1z\x01",
-      ["an owner as text"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\xA1x\xA4rank\x00\xA7replies\x90",
-      ["a rank as text"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\x00\xA4rank\xA1x\xA7replies\x90",
-      ["one thing less"] = "\x82\xA6active\x09\xA5floor\x00",
+      ["an extra field"] = "\x86\xA6active\x09\xA5floor\x00"
+        .. "\xA5owner\x00\xA4rank\x00\xA7replies\x90\xA1z\x01",
+      ["an owner as text"] = "\x85\xA6active\x09\xA5floor\x00"
+        .. "\xA5owner\xA1x\xA4rank\x00\xA7replies\x90",
+      ["a rank as text"] = "\x85\xA6active\x09\xA5floor\x00"
+        .. "\xA5owner\x00\xA4rank\xA1x\xA7replies\x90",
+      ["a missing field"] = "\x82\xA6active\x09\xA5floor\x00",
       ["a time with a fraction"] = session(float, "\x00", "\x90"),
       ["a floor with a fraction"] = session("\x09", float, "\x90"),
       ["replies that are none"] = session("\x09", "\x00", "\x01"),
