@@ -378,7 +378,14 @@ describe("in api.lua", function()
         )
         assert.matches("another audience", with_claims('{ sub = "ada" }', 'audience = "app"'))
         assert.matches("another issuer", with_claims('{ sub = "ada" }', 'issuer = "me"'))
-        for _, text in ipairs { "x", "..", "a.b.c", "e30.e30.e30.e30", "W10.W10.", "e30.bnVsbA." } do
+        for _, text in ipairs {
+          "x",
+          "..",
+          "a.b.c",
+          "e30.e30.e30.e30",
+          "W10.W10.",
+          "e30.bnVsbA.",
+        } do
           assert.matches(
             "^unauthorized: the token is not a JSON Web Token",
             run('return who("%s", { secret = SECRET })', text)

@@ -210,7 +210,10 @@ describe("under disk and clock faults", function()
     )
   end)
 
-  for fault, what in pairs { no_space = "finds no space", short_write = "is only partly written" } do
+  for fault, what in pairs {
+    no_space = "finds no space",
+    short_write = "is only partly written",
+  } do
     cluster.it("a batch that " .. what .. " is stored in the database instead", function()
       local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
       warm(c)
