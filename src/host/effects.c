@@ -1,6 +1,7 @@
 /*
- * Carries out the effects of a step of the core, through one table. They live in the memory of the
- * core until the next step, so all of them are done before it.
+ * Carries out the effects of a step of the Raft core, with one function per type of effect. The
+ * effects are in the core's memory, which the next step reuses, so all of them are carried out
+ * before that step.
  */
 #include "host/internal.h"
 
@@ -12,7 +13,7 @@
 static void on_persist(struct host *host, const struct raft_effect *effect)
 {
     assert(effect->persist.sequence > host->persist_given);
-    /* A new leader continues from the last stamp in its log. */
+    /* A new leader continues from the last timestamp in its log. */
     if (host->role == RAFT_LEADER && effect->persist.entry_count > 0)
         clock_note(host, effect->persist.entries[effect->persist.entry_count - 1].time_ms);
     host->persist_given = effect->persist.sequence;

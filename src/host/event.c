@@ -1,4 +1,4 @@
-/* Functions for the table of events. */
+/* The names of the events in event.h, and the parsing of lists of them. */
 #include "host/event.h"
 
 static const char *const names[EVENT_TYPES] = {

@@ -45,8 +45,8 @@ enum event_type {
 };
 
 const char *event_name(enum event_type type);
-/* Parses names separated by commas into bits, 1 << type. Empty: all types. false: *wrong is the
- * first unknown name. */
+/* Parses a comma-separated list of event names into a bit mask (1 << type). An empty list selects
+ * all types. Returns false if a name is unknown, and sets *wrong to that name. */
 bool event_types_of(struct slice list, uint64_t *types, struct slice *wrong);
 
 #endif

@@ -1,4 +1,5 @@
-/* All calls from outside, and host_iterate, which does the work of an event loop iteration. */
+/* The host's entry points, including host_iterate, which does the work of an event loop
+ * iteration. */
 #include "host/internal.h"
 
 #include "base/hash.h"
@@ -7,8 +8,6 @@
 #include <assert.h>
 #include <stdio.h>
 #include <string.h>
-
-/* so does a slice of this length, because one entry may hold many calls */
 
 /* The parts that struct host points to. They share one allocation with it. */
 /* clang-format off */
@@ -84,9 +83,9 @@ static void report_disk(struct host *host, uint64_t sequence)
     host_log(host, LOG_LEVEL_INFO, "the disk has free space again");
 }
 
-/* The core must hear of the rejection before any other event, so that no new write follows one that
- * was rolled back. Earlier writes that are durable (persist_noted) are reported at the end of the
- * iteration as usual. */
+/* The core must learn of the failed write before any other event, so that no new write follows a
+ * write that was rolled back. Earlier writes that are durable (persist_noted) are reported at the
+ * end of the iteration as usual. */
 static void refuse_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return;
@@ -95,14 +94,14 @@ static void refuse_disk(struct host *host, uint64_t sequence)
                  "the disk is full: nothing can be stored until space is freed");
         event_send_empty(host, EVENT_DISK_FULL);
     }
-    /* suspended requests may have to be rejected (submit.c) */
+    /* Suspended requests may now have to be rejected (requests/submit.c). */
     host->disk_full = host->route_again = true;
     host->persist_done = host->persist_given;
     monitor_write_ended(host);
     if (!host_runs(host)) return;
     host_step(host,
               &(struct raft_event){.type = RAFT_EVENT_PERSIST_REFUSED, .persisted = sequence});
-    /* else a write would overtake those rolled back */
+    /* Otherwise a new write would overtake the writes that were rolled back. */
     assert(host->persist_done == host->persist_given);
 }
 
@@ -145,7 +144,7 @@ void host_log_read(struct host *host, uint64_t token, const struct raft_entry *e
     if (code != ERROR_OK) {
         host_fatal(host, error);
     } else if (token & APPLY_TOKEN) {
-        /* an old token is from before a snapshot's install */
+        /* Any other token belongs to a read from before a snapshot was installed. */
         bool wanted = token == host->apply->token;
         if (wanted) apply_log_read(host, entries, count);
     } else if (host_runs(host)) {
@@ -237,7 +236,7 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     if (known) member->joining = hello->joining;
     if (known && code == ERROR_OK) loss_on_hello(host, member, hello);
     if (code == ERROR_OK && known) address_on_hello(host, member, hello);
-    /* at least one of them is a member */
+    /* A contact is recorded only if at least one of the two nodes is initialized. */
     bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0;
     if (code == ERROR_OK && !known && speaks) contact_note(host, hello);
     if (code == ERROR_OK) members_store_info(host, hello);
@@ -250,7 +249,7 @@ void host_refused(struct host *host, const struct raft_id *by, enum error_code c
                   const char *text)
 {
     if (!enter(host)) return;
-    /* a member does not believe a peer that rejects it */
+    /* An initialized node ignores WIPED, and an uninitialized node ignores REMOVED. */
     bool uninitialized = host->identity.cluster == 0;
     if (code == ERROR_REMOVED && !uninitialized) host_removed(host, by->text);
     if (code == ERROR_CONFLICT) address_on_conflict(host, text);
@@ -264,7 +263,7 @@ void host_receive(struct host *host, const struct identity *from,
 {
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
-    /* A node with a wrong state, or without its rows, does not take over. */
+    /* A node with a wrong state, or without its SQL rows, does not take over leadership. */
     if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || host->lacks_rows))
         for_us = false;
     if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
@@ -455,7 +454,8 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->memory_bytes = options->memory_bytes;
     settings_begin(host, options->sources);
     random_init(&host->random, options->seed);
-    /* so that answers to a previous process find no waiter */
+    /* Request ids start at a random number, so that replies to a previous process match no
+     * waiter. */
     host->request_id = random_next(&host->random);
     host->boot_id = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
@@ -541,7 +541,8 @@ static bool run_queries(struct host *host, uint64_t until_us)
     return live_poll(host, until_us) || more;
 }
 
-/* Long calls come last, because they take the machine away. `more`: other work is left. */
+/* Long calls come last, because the machine is unavailable once one has started. `more` is true if
+ * earlier phases have work left. */
 static bool maintain(struct host *host, bool more)
 {
     members_poll(host);

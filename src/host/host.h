@@ -4,11 +4,10 @@
  * handles bootstrap, membership and stopping.
  *
  * All I/O goes through struct host_ports, which `node` implements on libuv and a log thread, and
- * `sim` on a virtual world. A port function only notes what is to be done and returns; it never
- * calls back into the host. Completions arrive later, as calls from outside. After any calls the
- * owner calls host_iterate once: it proposes all waiting commands in one step, asks for all reads
- * in
- * one round, and applies a slice of entries.
+ * `sim` on a virtual world. A port function only records the work and returns; it never calls back
+ * into the host. Completions arrive later, as calls from outside. After any calls the owner calls
+ * host_iterate once: it proposes all waiting commands in one step, confirms all reads in one round,
+ * and applies a slice of entries.
  *
  * The host runs on one thread; only a long call of the machine runs on another (ports.background).
  * Memory handed to `persist` stays valid until its completion is reported.
@@ -43,29 +42,30 @@ struct sessions;
 /* Returns the id of the cluster, never 0. */
 uint64_t host_cluster_of(struct slice first_configuration);
 
-/* A peer to connect to. Members come first, sorted by id. An address without an id is also tried:
- * the transport reports who answers there with host_receive_hello, and is told the id once it is
- * known. An uninitialized host knows no ids, only the addresses of --peers. */
+/* A peer to connect to. Members come first, sorted by id. The transport also connects to an address
+ * without an id: it reports the node that answers there with host_receive_hello, and is given the
+ * id once that is known. An uninitialized host knows no ids, only the addresses of --peers. */
 struct host_peer {
     struct raft_id id;
     char address[ADDRESS_MAX + 1];
 };
 
 /*
- * Work on snapshot files. It is done in the order given, in the background, while the disk goes on
- * with the log. FINISH, INSTALL and COMPACT have a second part that is done in the order of the
- * log's writes.
+ * Jobs on snapshot files. They run in the order given, in the background, while the log continues
+ * to be written. FINISH, INSTALL and COMPACT have a second part that is ordered with the log's
+ * writes.
  */
 enum host_snapshot_kind {
     HOST_SNAPSHOT_BEGIN, /* begin a snapshot of this node; its hashes and size are not known yet */
-    HOST_SNAPSHOT_WRITE, /* append bytes to it */
-    /* sync it, then make it the one to start from; meta lacks only the size */
+    HOST_SNAPSHOT_WRITE, /* append bytes to that snapshot */
+    /* sync that snapshot, then make it the one that the node starts from; meta lacks only the
+     * size */
     HOST_SNAPSHOT_FINISH,
-    HOST_SNAPSHOT_ABORT, /* delete the unfinished one, if any */
+    HOST_SNAPSHOT_ABORT, /* delete the unfinished snapshot, if any */
     HOST_SNAPSHOT_READ,  /* read bytes of the complete snapshot at meta.index */
-    /* append bytes received from the leader; without bytes: report how many there are */
+    /* append bytes received from the leader; without bytes, report how many are already stored */
     HOST_SNAPSHOT_RECEIVE,
-    /* sync the received one, then in one transaction begin the log after it */
+    /* sync the received snapshot, then in one transaction restart the log after its index */
     HOST_SNAPSHOT_INSTALL,
     HOST_SNAPSHOT_COMPACT, /* delete the log up to up_to, then all snapshots before meta.index */
 };
@@ -83,10 +83,10 @@ struct host_snapshot_job {
     raft_index up_to;          /* COMPACT */
 };
 
-/* The result of a job. DISK_FULL means that the job was not done: an unfinished snapshot of this
- * node is deleted and its later jobs are rejected, and a received one stays as it was. UNAVAILABLE
- * means that too many snapshots are being read, or that there is none at that index. Any other
- * error ends the node. */
+/* The result of a job. DISK_FULL means that the job had no effect, except that an unfinished
+ * snapshot of this node is deleted and its later jobs are rejected. A partly received snapshot
+ * stays as it was. UNAVAILABLE means that too many snapshots are being read, or that there is no
+ * snapshot at that index. Any other error stops the node. */
 struct host_snapshot_report {
     enum host_snapshot_kind kind;
     uint64_t token;
@@ -96,21 +96,22 @@ struct host_snapshot_report {
     struct raft_payload bytes; /* READ: 1 to max_bytes; owned by the caller */
 };
 
-/* What the owner deletes before it measures the disk. */
+/* The files and entries that the owner deletes before it measures the disk. */
 struct host_release {
-    bool spare;   /* the history and the entries that an archive lacks, because space is short */
+    /* space is short: delete the history and the entries that were kept for an archive */
+    bool spare;
     bool history; /* the snapshots and the log before the newest snapshot, kept only for replays */
     /* snapshots before this index that only backups read; those backups fail */
     raft_index backups_before;
 };
 
-/* What the comparison of states has shown (divergence/divergence.h). Only a consistent node answers
- * from its state. */
+/* The result of comparing this node's state with the other nodes' (divergence/divergence.h). Only a
+ * consistent node answers from its state. */
 enum host_consistency {
     HOST_CONSISTENT,
-    HOST_DISPUTED, /* a voter has another state, and no majority agrees */
+    HOST_DISPUTED, /* a voter has a different state, and no majority agrees */
     HOST_DIVERGED, /* the state is wrong */
-    HOST_REPAIRED, /* the state was replaced, and is not compared yet */
+    HOST_REPAIRED, /* the state was replaced, and has not been compared yet */
 };
 
 /* A wrong state that is about to be replaced. Borrowed for the call. */
@@ -128,7 +129,7 @@ struct host_select {
     uint64_t token;     /* never 0 */
     struct slice bytes; /* see host/sql/select.h */
     size_t bytes_max;   /* of its result */
-    uint64_t ms_max;    /* how long it may run */
+    uint64_t ms_max;    /* its time limit */
 };
 
 struct host_ports {
@@ -137,15 +138,16 @@ struct host_ports {
     uint64_t (*now_us)(void *context);  /* monotonic */
     uint64_t (*wall_ms)(void *context); /* wall clock since 1970, never 0 */
 
-    /* These work on the log, in the order called. They complete with host_persisted,
-     * host_bootstrapped and host_log_read. */
+    /* These three operate on the log, in the order in which they are called. They complete with
+     * host_persisted, host_bootstrapped and host_log_read respectively. */
     void (*persist)(void *context, const struct raft_persist *persist);
-    void (*bootstrap)(void *context, struct slice configuration, uint64_t cluster); /* copies */
+    /* copies its argument */
+    void (*bootstrap)(void *context, struct slice configuration, uint64_t cluster);
     void (*log_read)(void *context, uint64_t token, raft_index first, raft_index last,
                      size_t max_bytes);
     /* Starts a job on snapshot files, which completes with host_snapshot_done. */
     void (*snapshot)(void *context, const struct host_snapshot_job *job);
-    /* Starts a job on the file of the SQL tables, and copies it. It completes with
+    /* Starts a job on the file of the SQL tables. The port copies the job, which completes with
      * host_sql_done. Null means that this host keeps no rows. */
     void (*tables)(void *context, const struct sql_job *job);
     /* Measures the disk after all writes and jobs given so far, and completes with
@@ -155,14 +157,14 @@ struct host_ports {
 
     /* These send to a peer, best effort; arguments are borrowed for the call. A forwarded request
      * arrives at most once, and only at the process it was sent to, because a command must not be
-     * done twice. For a request that was certainly not sent, the port may later call
+     * executed twice. For a request that was certainly not sent, the port may later call
      * host_forward_reply with UNAVAILABLE. */
     void (*send)(void *context, const struct raft_message *message); /* to message->to */
     void (*forward)(void *context, const struct raft_id *to, uint64_t request_id,
                     const struct request *request);
     void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id,
                           const struct reply *reply);
-    /* Sends a msgpack map about states. It arrives at the peer's
+    /* Sends a msgpack map for comparing or repairing states. It arrives at the peer's
      * host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
     /* Asks the leader for a clock entry (requests/live.c). It arrives at
@@ -172,21 +174,22 @@ struct host_ports {
      * changed, so the transport sends it again on open connections. */
     void (*peers)(void *context, const struct host_peer *peers, size_t count);
 
-    /* Calls run(job) on another thread, so that Raft goes on during a long call of the machine. One
-     * job at a time. It completes with host_background_done. background_wait blocks until the job
-     * has returned, and then there is no completion. Both may be null: calls of the machine then
-     * run at once, however long they take. */
+    /* Calls run(job) on another thread, so that Raft keeps running during a long call of the
+     * machine. Only one job runs at a time, and it completes with host_background_done.
+     * background_wait blocks until the job has returned, and host_background_done is then not
+     * called. Both may be null: calls of the machine then run on the event loop, however long they
+     * take. */
     void (*background)(void *context, void (*run)(void *job), void *job);
     void (*background_wait)(void *context);
 
-    /* Runs a SELECT in the background, on the tables' file as it is then. Many may be pending. Each
-     * completes with host_selected, unless it is cancelled. Both may be null if the machine has no
-     * tables. */
+    /* Runs a SELECT in the background, on the tables' file as it is at that moment. Many may be
+     * pending. Each completes with host_selected, unless it is cancelled. Both may be null if the
+     * machine has no tables. */
     void (*select)(void *context, const struct host_select *select);
     void (*cancel_select)(void *context, uint64_t token);
-    /* Prepares the SELECTs of an app that is to be deployed. It is called in the background, like a
-     * call of the machine. SCRIPT: one is not valid. TIMEOUT: the call was interrupted. May be
-     * null. */
+    /* Checks the SELECTs of an app that is about to be deployed by preparing them. It is called in
+     * the background, like a call of the machine. Returns SCRIPT if a SELECT is invalid, and
+     * TIMEOUT if the call was interrupted. May be null. */
     enum error_code (*check_selects)(void *context, struct slice bundle, struct error *error);
 
     /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the
@@ -203,17 +206,17 @@ struct host_ports {
     void (*store_consistency)(void *context, enum host_consistency consistency);
     void (*dump_divergence)(void *context, const struct host_divergence_dump *evidence);
 
-    /* Asks for a call of host_timer at that time, instead of the time asked for before. 0 cancels
-     * the timer. */
+    /* Schedules a call of host_timer at `at_us`, which replaces any call scheduled earlier. 0
+     * cancels the timer. */
     void (*timer)(void *context, uint64_t at_us);
     /* Answers a request. It is called exactly once for each host_submit that is not cancelled. */
     void (*reply)(void *context, uint64_t request_id, const struct reply *reply);
-    /* Returns true if so much is queued for this node that the queries which it has forwarded must
-     * wait. May be null: they never wait. */
+    /* Returns true if the send queue to `peer` is so long that the queries which that peer has
+     * forwarded must wait. May be null: they never wait. */
     bool (*peer_is_behind)(void *context, const struct raft_id *peer);
-    /* Role, term or leader has changed. */
+    /* Reports that the role, the term or the leader has changed. */
     void (*role)(void *context, enum raft_role role, raft_term term, const struct raft_id *leader);
-    /* The app has loaded, for the first time or in another version. */
+    /* Reports that the app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
     /* Asks the membership policy (members/policy_view.c describes the view, which must be copied).
      * The
@@ -221,9 +224,9 @@ struct host_ports {
      * again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
-    /* Some settings have changed; borrowed for the call. May be null. */
+    /* Reports that settings have changed. They are borrowed for the call. May be null. */
     void (*settings)(void *context, const struct settings *settings);
-    /* The node must stop at once with an error. The host does nothing any more. */
+    /* Reports that the node must stop at once with an error. The host ignores all later calls. */
     void (*fatal)(void *context, const struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
     /* Reports an event for operators (host/event.h). `data` is a msgpack map, borrowed. May
@@ -240,7 +243,7 @@ struct host_crash_marker {
 
 struct host_options {
     struct identity identity; /* from the store: id, incarnation, cluster (0 while uninitialized) */
-    /* from the store: the one at index 0; empty while uninitialized. Copied */
+    /* from the store: the configuration at index 0; empty while uninitialized. Copied */
     struct slice first_configuration;
     const char *address;      /* advertised host:port */
     const char *const *peers; /* --peers: host:port or id=host:port; null: not given. Copied */
@@ -249,7 +252,8 @@ struct host_options {
     size_t join_count;
     /* with `peers`: an uninitialized node joins the cluster if that exists already */
     bool auto_join;
-    /* with `auto_join`: the node has set data aside, so a cluster exists, and it founds none */
+    /* with `auto_join`: the node has set its old data aside, so a cluster exists and the node must
+     * not found one */
     bool was_removed;
     struct slice labels; /* for --join: a msgpack map of texts, or empty. Copied */
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
@@ -277,14 +281,14 @@ void host_free(struct host *host);
  * (members/bootstrap.c). */
 void host_start(struct host *host, const struct raft_durable *durable);
 
-/* The owner calls this at the end of each iteration of its loop. If it returns true, call it again
- * without sleeping. */
+/* The owner calls this at the end of each event loop iteration. If it returns true, work remains,
+ * and the owner must call it again without sleeping. */
 bool host_iterate(struct host *host);
 void host_timer(struct host *host);
 
 /* ---- completions of the disk ---- */
 /* With OK, every write up to `sequence` is durable. With DISK_FULL, this write and all later ones
- * were rolled back. Any other code ends the node with `error`, here and in the next two
+ * were rolled back. Any other code stops the node with `error`, here and in the next two
  * functions. */
 void host_persisted(struct host *host, uint64_t sequence, enum error_code code,
                     const struct error *error);
@@ -300,12 +304,12 @@ void host_disk_measured(struct host *host, uint64_t free_bytes);
 /* Ports may call these functions, because they do not enter the host. */
 struct host_sql {
     bool declared; /* the app has or has had tables */
-    /* the file belongs to the state, and is not ahead of it. A read must begin and end while it
-     * is */
+    /* the file matches the state's history, and is not ahead of the state. This must be true both
+     * when a read begins and when it ends */
     bool readable;
     bool lacking; /* the node applies nothing until it has a copy of the file */
     bool full;    /* the last write has found the disk full */
-    bool delayed; /* a long write, such as a new index, keeps the file behind the state */
+    bool delayed; /* a long write, such as building an index, keeps the file behind the state */
     /* a read that begins now sees the rows of all entries up to here; 0: not readable */
     raft_index reached;
     uint64_t generation;               /* changes when the file is replaced */
@@ -316,15 +320,15 @@ struct host_sql {
     "cluster and restore a " \
     "backup"
 struct host_sql host_sql(const struct host *host);
-/* A backup begins (+1), goes on (0) or ends (-1) reading the copy that the answer to its request
- * has named. */
+/* Reports that a backup begins (`change` is +1), continues (0) or finishes (-1) reading a copy of
+ * the tables' file. `copy` is the number from the answer to the backup's request. */
 void host_sql_hold(struct host *host, uint64_t copy, int change);
 
 /* ---- the background ---- */
 void host_background_done(struct host *host);
 void host_selected(struct host *host, uint64_t token, const struct select_outcome *outcome);
-/* Returns true while the machine runs in the background. Nobody may look at the machine or its
- * state then. */
+/* Returns true while the machine runs in the background. The caller must not access the machine or
+ * its state during that time. */
 bool host_machine_busy(const struct host *host);
 
 /* ---- network ---- */
@@ -350,26 +354,28 @@ void host_forward_reply(struct host *host, const struct identity *from, uint64_t
                         const struct reply *reply);
 void host_receive_state_note(struct host *host, const struct identity *from, struct slice note);
 void host_receive_clock_request(struct host *host, const struct identity *from);
-/* The connection to that node broke. */
+/* Reports that the connection to that node has broken. */
 void host_peer_lost(struct host *host, const struct raft_id *id);
-/* No connection to or from that node is left, and its address refuses a new one: its process seems
- * to have ended. */
+/* Reports that no connection to or from that node is left, and that its address refuses new
+ * connections, so its process has probably exited. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
-/* A new connection to it is open. */
+/* Reports that a new connection to that node is open. */
 void host_peer_reached(struct host *host, const struct raft_id *id);
-/* Data from that peer has been arriving for half a heartbeat without an end: the link is slow, and
- * later messages wait. The transport repeats this call every half heartbeat while that lasts. */
+/* Reports that data from that peer has been arriving for half a heartbeat and is still incomplete.
+ * This means that the link is slow, and that later messages are delayed. The transport repeats this
+ * call every half heartbeat while that lasts. */
 void host_peer_arriving(struct host *host, const struct identity *from);
 
 /* ---- clients ---- */
 /* Copies the request, and answers it exactly once through ports.reply, never from within this call.
  * The caller chooses request_id, which must be unique among the waiting requests. */
 void host_submit(struct host *host, uint64_t request_id, const struct request *request);
-/* The request gets no reply; its command may still take effect. An unknown request id is
- * ignored. */
+/* Cancels a request, so that it gets no reply. Its command may still take effect. An unknown
+ * request id is ignored. */
 void host_cancel(struct host *host, uint64_t request_id);
-/* The request's client sends no more, and has probably left. A SELECT ends after a second, also on
- * the leader. Other requests are not affected, and an unknown request id is ignored. */
+/* Reports that the request's client has stopped sending, and has probably disconnected. If the
+ * request is a SELECT, it is ended after a second, also on the leader. Other requests are not
+ * affected, and an unknown request id is ignored. */
 void host_client_ended(struct host *host, uint64_t request_id);
 
 /* Returns the memory that the host holds for clients: their waiting requests, and the results of
@@ -419,13 +425,13 @@ const char *host_duplicate_address(const struct host *host, const char *id);
  * It
  * is borrowed. */
 const char *host_foreign_address(const struct host *host);
-/* Has the connection to this member broken since its last hello? */
+/* Returns true if the connection to this member has broken since its last hello. */
 bool host_member_lost(const struct host *host, const char *id);
-/* Returns what another member runs on, from its last hello, or null if that is not known. It is
+/* Returns the platform of another member, from its last hello, or null if that is not known. It is
  * borrowed. */
 const struct platform *host_platform(const struct host *host, const char *id);
-/* Returns the entry before which this node has halted because it crashed the node (replica/skip.c),
- * or 0. */
+/* Returns the index of the entry that this node does not apply because it has crashed the node
+ * before (replica/skip.c), or 0 if the node has not halted. */
 raft_index host_halted(const struct host *host);
 /* These append the status as a msgpack map, and the members as an array of maps. The guide lists
  * the keys. The caller of host_status may add its own keys to the map that is returned. */
@@ -433,7 +439,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out);
 void host_members(const struct host *host, struct buffer *out);
 /* Appends the newest commands of the log that are in memory, at most HOST_LAST_COMMANDS, oldest
  * first, as an array of [index, time_ms, seed, session, [name, arguments]]. `moonclave deploy`
- * tries a new version with them. `previous` has consecutive entries from the end of the log as it
+ * tests a new version with them. `previous` has consecutive entries from the end of the log as it
  * was when this node started. */
 #define HOST_LAST_COMMANDS 200
 void host_last_commands(const struct host *host, const struct raft_entry *previous,
@@ -455,7 +461,7 @@ raft_index host_committed(const struct host *host);
  * *by the server that has them. Returns 0 if no loss is known. */
 raft_index host_lost(const struct host *host, const char **by);
 
-/* What two replicas must agree on at an applied index. */
+/* The hashes that must be equal on all replicas at the same applied index. */
 struct host_applied {
     raft_index index;
     uint64_t chain;      /* hash(chain before, index, reply, state hash) */
@@ -469,18 +475,18 @@ struct host_difference {
     char key[HOST_SHOWN_MAX]; /* "prices.7"; "": not known */
     char ours[HOST_SHOWN_MAX], theirs[HOST_SHOWN_MAX];
 };
-/* Commands that this node answered from a state which was later found wrong. The repair undoes what
- * they did here. */
+/* Commands that this node answered from a state which was later found wrong. The repair discards
+ * their effects on this node. */
 #define HOST_COMMAND_MAX 32
 struct host_answer {
     raft_index index;
     enum error_code code;
-    char command[HOST_COMMAND_MAX]; /* its name, cut to fit */
+    char command[HOST_COMMAND_MAX]; /* its name, truncated to fit */
 };
 struct host_undone {
     uint64_t count;           /* 0: none */
     struct host_answer first; /* the oldest of these answers */
-    /* the states diverged at that entry, so it had another effect on the other nodes */
+    /* the states diverged at that entry, so it had a different effect on the other nodes */
     bool certain;
 };
 struct host_divergence {
@@ -489,12 +495,13 @@ struct host_divergence {
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
     struct host_difference difference;
-    struct host_undone undone;       /* by the last difference that had any */
+    /* the answers invalidated by the last difference that invalidated any */
+    struct host_undone undone;
     uint64_t audits, found, repairs; /* counts since the start */
 };
 const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
-/* "answered 'put' ..." */
+/* Describes the invalidated answers for operators: "answered 'put' ...". */
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]);
 const char *host_consistency_name(enum host_consistency consistency);
 bool host_member_diverged(const struct host *host, const char *id); /* as that member reports */
@@ -505,7 +512,7 @@ bool host_member_diverged(const struct host *host, const char *id); /* as that m
  * not known; only a leader knows it. */
 bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms);
 /* Returns the time by the wall clocks of a majority, in milliseconds since 1970. Until a leader has
- * told it, returns this node's wall clock. */
+ * sent that time, returns this node's wall clock. */
 uint64_t host_wall_ms(const struct host *host);
 void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead", "3.2 s behind" */
 #define HOST_CLOCK_OFF_MS 2000 /* operators are warned of clocks that are further off */
@@ -525,7 +532,8 @@ struct host_counters {
     uint64_t steps;                     /* events given to the core */
     uint64_t transfers;                 /* started because the disk was stalled or slow */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
-    /* two counts of views, two of actions */
+    /* views given to the policy and views on which it failed; actions carried out and actions
+     * rejected */
     uint64_t policy_asked, policy_failed, policy_done, policy_refused;
 };
 struct host_counters host_counters(const struct host *host);
@@ -548,7 +556,7 @@ struct host_load {
     bool restoring;                        /* the state is being loaded from a snapshot */
 };
 struct host_load host_load(const struct host *host);
-/* Fills in the rows of the host and its machine. */
+/* Fills in the current use of the limits that belong to the host and its machine. */
 void host_limits(const struct host *host, struct limits *limits);
 
 #endif

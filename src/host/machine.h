@@ -18,7 +18,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The stamps of the entry being applied. */
+/* The values that the leader recorded in the entry being applied. */
 struct machine_entry {
     uint64_t index;
     uint64_t term;
@@ -28,7 +28,7 @@ struct machine_entry {
     uint64_t seed;    /* for ctx.random() and math.random */
     uint64_t session; /* 0: none */
     uint64_t sequence;
-    /* disk space is short: what makes the state larger is rejected with STATE_FULL */
+    /* disk space is short: commands that make the state larger are rejected with STATE_FULL */
     bool no_growth;
     /* for upgrade: the operator allows the new version to drop rows or columns of SQL tables */
     bool may_drop;
@@ -39,8 +39,8 @@ struct machine_versions {
     int64_t from, to;
 };
 
-/* A request that runs many calls ends when its reply has reached this size. So a reply is at most
- * so much larger than block_bytes_max. Changing it changes the outcome of entries. */
+/* A request that runs many calls stops when its reply has reached this size, so a reply exceeds
+ * block_bytes_max by at most this much. Changing the value changes the outcome of entries. */
 #define MACHINE_REPLY_EXTRA_BYTES 1048576
 
 enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2 };
@@ -58,17 +58,17 @@ struct machine_pending {
     uint64_t timers, expiries;
 };
 
-/* The most that one successful command or query has used of each budget. */
+/* The highest use of each budget by one successful command or query. */
 struct machine_peaks {
     uint64_t steps;                     /* of a command */
     uint64_t query_steps, memory_bytes; /* of a query */
     uint64_t result_bytes;
 };
 
-/* How long a call may run. All zero: until its end. */
+/* Limits on how long a call may run. If all fields are zero, the call runs to completion. */
 struct machine_run_limits {
-    uint64_t steps_max;           /* in the foreground: about so many VM instructions */
-    uint64_t us_max;              /* and about so much time, unless this is 0 */
+    uint64_t steps_max;           /* in the foreground: the approximate number of VM instructions */
+    uint64_t us_max;              /* in the foreground: the approximate time; 0: no time limit */
     const atomic_bool *interrupt; /* in the background: until another thread sets this */
 };
 
@@ -77,50 +77,51 @@ struct state;
 struct machine {
     void *context;
 
-    /* Sets the settings from now on: called before load or restore_begin, and then between any two
-     * entries. The replicated settings are the cluster's, from the log: results may depend on these
-     * only. May be null. */
+    /* Sets the settings for all later calls. It is called before load or restore_begin, and may
+     * then be called between any two entries. The replicated settings come from the log, and
+     * results may depend on no others. May be null. */
     void (*configure)(void *context, const struct settings *settings);
 
-    /* Sets how long load, apply, upgrade, query and fire may run from now on. May be null: they are
-     * always short.
+    /* Sets how long later calls of load, apply, upgrade, query and fire may run. May be null if
+     * those calls are always short.
      *
      * A call that exceeds either limit returns TIMEOUT, which is never a result. A query may then
      * be repeated at any time. Any other call must be repeated next, in the background, with the
-     * same arguments and the reply as it was left. Its result is then exactly that of a single
-     * call.
+     * same arguments and with the reply buffer as the call left it. Its result is then exactly that
+     * of a single call.
      *
-     * A call in the background may run on another thread. What it changes for the machine's owner,
-     * such as the names of the app's commands, takes effect with the next call of this function. A
-     * call that is interrupted returns TIMEOUT, too. An interrupted apply or fire may be done in
-     * part, so that only restore_begin may follow. */
+     * A call in the background may run on another thread. Changes that the machine's owner can see,
+     * such as the names of the app's commands, take effect with the next call of this function.
+     *
+     * An interrupted call also returns TIMEOUT. An interrupted apply or fire may have been executed
+     * in part, so only restore_begin may follow it. */
     void (*set_run_limits)(void *context, struct machine_run_limits limits);
 
-    /* Loads the app's code from a bundle (script/bundle.h) and creates the first state with its
-     * init(config); config is one msgpack value. OK, or SCRIPT with the reason: nothing is loaded,
-     * and load may be called again. */
+    /* Loads the app's code from a bundle (script/bundle.h) and creates the first state with the
+     * app's init(config). `config` is one msgpack value. Returns OK, or SCRIPT with the reason.
+     * After SCRIPT nothing is loaded, and load may be called again. */
     enum error_code (*load)(void *context, const struct machine_entry *entry, struct slice bundle,
                             struct slice config, struct error *error);
 
-    /* Applies one command: body is as in `struct request`. OK: reply holds the result, one msgpack
-     * value. Otherwise the state is unchanged and reply holds an error body (protocol/request.h):
-     * REJECTED with the app's own error, COMMAND_FAILED, NO_SUCH_COMMAND, BAD_REQUEST; STATE_FULL
-     * if the state would exceed state_bytes_max.
+    /* Applies one command, whose body is as in `struct request`. On OK, `reply` holds the result as
+     * one msgpack value. Otherwise the state is unchanged and `reply` holds an error body
+     * (protocol/request.h). The code is then REJECTED with the app's own error, COMMAND_FAILED,
+     * NO_SUCH_COMMAND, BAD_REQUEST, or STATE_FULL if the state would exceed state_bytes_max.
      *
-     * INTERNAL, from this function as from load and query, is never a result: only this node has
-     * run out of memory. The machine cannot be used any more, and the node must stop. */
+     * INTERNAL, from this function or from load or query, is never a result. It means that this
+     * node has run out of memory, so the machine cannot be used any more and the node must stop. */
     enum error_code (*apply)(void *context, const struct machine_entry *entry, struct slice body,
                              struct buffer *reply);
 
-    /* Upgrades the loaded app to other code: loads `bundle` without its init, and lets its migrate
-     * convert the state. OK, with both versions: the new code and state are in force. SCRIPT, with
-     * the reason: it does not load, cannot follow, or its migrate has failed, and everything is as
-     * before. INTERNAL as above. */
+    /* Upgrades the loaded app: loads `bundle` without running its init, and lets its migrate
+     * function convert the state. On OK, the new code and state are in effect and `versions` is
+     * set. Returns SCRIPT with the reason if the code does not load, cannot follow the current
+     * version, or fails in migrate, and nothing has then changed. INTERNAL is as for apply. */
     enum error_code (*upgrade)(void *context, const struct machine_entry *entry,
                                struct slice bundle, struct machine_versions *versions,
                                struct error *error);
 
-    /* Answers one query on the present state; never changes it. Replies like apply. */
+    /* Runs one query on the current state, which it never changes. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
     /* The app's SELECTs, which the host runs (host/sql/selects.c). These two run no script, and may
      * be called while a call runs in the background. Both are null if the machine has no tables.
@@ -134,14 +135,14 @@ struct machine {
     /* Timers and expiries, which are part of the state. A machine without them leaves all these
      * functions null.
      *
-     * advance sets the time that queries see, and returns the time at which the first one is due,
-     * or MACHINE_NEVER. fire runs the first one, before `entry` is applied, and replies like apply.
-     * With `skip`, a timer's command fails without running. saw: did the last query read this field
-     * of ctx? */
+     * advance sets the time that queries see, and returns the time at which the first timer or
+     * expiry is due, or MACHINE_NEVER. fire runs that timer or expiry before `entry` is applied,
+     * and replies like apply. With `skip`, a timer's command fails without running. saw returns
+     * whether the last query read the given field of ctx. */
     uint64_t (*advance)(void *context, uint64_t time_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip,
                             struct machine_timer *timer, struct buffer *reply);
-    /* The time goes back by `back_ms`. The times of all timers and expiries go back by as much. */
+    /* Moves the time back by `back_ms`, and all timers and expiries by the same amount. */
     void (*rewind)(void *context, uint64_t back_ms);
     bool (*saw)(void *context, enum machine_seen field);
     struct machine_pending (*pending)(void *context);
@@ -153,29 +154,40 @@ struct machine {
      * has no tables. */
     struct slice (*changes)(void *context, uint64_t index);
 
-    /* A hash of the whole state, updated with every change: cheap. */
+    /* Returns a hash of the whole state. This is cheap, because the hash is updated with every
+     * change. */
     uint64_t (*hash)(void *context);
 
-    /* Appends the canonical encoding of the state without its timers: for tests. */
+    /* Appends the canonical encoding of the state without its timers. Tests use this. */
     void (*encode)(void *context, struct buffer *out);
 
-    /* A snapshot: the bytes of the whole state as it is, written in steps between other calls, even
-     * if these change the state. One at a time. begin returns the hash of what will be written.
-     * step appends about work_max bytes, and returns whether there is more. end is called once,
-     * complete or not. */
+    /* These three write a snapshot of the state as it was at snapshot_begin. The work is done in
+     * steps between other calls, which may change the state. Only one snapshot is in progress at a
+     * time.
+     *
+     * snapshot_begin returns the hash of the state that will be written. snapshot_step appends
+     * about work_max bytes, and returns whether more remain. snapshot_end is called exactly once,
+     * whether or not the snapshot is complete. */
     uint64_t (*snapshot_begin)(void *context);
     bool (*snapshot_step)(void *context, size_t work_max, struct buffer *out);
     void (*snapshot_end)(void *context);
-    /* After the last step: the hash computed from what was written. It differs from begin's if
-     * memory was damaged. May be null. */
+    /* After the last step, returns the hash computed from the written bytes. It differs from the
+     * result of snapshot_begin if memory was damaged. May be null. */
     uint64_t (*snapshot_sum)(void *context);
 
-    /* Restores a snapshot, whether an app is loaded or not. begin drops app and state and loads the
-     * app's code without its init; `entry` is as in load. SCRIPT, with the reason: it does not
-     * load. Present limits do not apply, because the code did load once, with the settings of that
-     * time. feed takes the state's bytes in pieces of any size, and sets *used to how many of them
-     * belong to it. finish makes it the state; `entry` was the last one applied to it. CORRUPT: not
-     * what snapshot_step wrote, or of another hash; INTERNAL as above. */
+    /* These three restore a snapshot, whether or not an app is loaded.
+     *
+     * restore_begin discards the app and the state, and loads the app's code without running its
+     * init. `entry` is as in load. It returns SCRIPT with the reason if the code does not load. The
+     * current limits do not apply, because the code has already loaded once under the settings of
+     * that time.
+     *
+     * restore_feed takes the snapshot's bytes in pieces of any size, and sets *used to the number
+     * of them that belong to the state. restore_finish installs the state, and its `entry` is the
+     * last entry that was applied to that state.
+     *
+     * CORRUPT means that snapshot_step did not write these bytes, or that the hash differs.
+     * INTERNAL is as for apply. */
     enum error_code (*restore_begin)(void *context, const struct machine_entry *entry,
                                      struct slice bundle, struct error *error);
     enum error_code (*restore_feed)(void *context, struct slice bytes, size_t *used,
@@ -183,15 +195,21 @@ struct machine {
     enum error_code (*restore_finish)(void *context, const struct machine_entry *entry,
                                       uint64_t hash, struct error *error);
 
-    /* Stages an app and a state from a snapshot beside the current ones, to replace them at one
-     * index or never. One at a time; everything else continues meanwhile. begin checks that the
-     * code loads under `settings` (SCRIPT, with the reason: nothing was begun); `entry` and
-     * `bundle` are as in restore_begin. feed is like restore_feed. take makes them the current app
-     * and state; it is given the same arguments again, and `last`, the entry applied last. From
-     * feed and take: STATE_FULL: the state is larger than `settings` allow; CORRUPT: not what
-     * snapshot_step wrote, or of another hash. Then everything is as before. INTERNAL as above.
-     * Always call end, after an error or when done: it drops what was not taken, and is harmless if
-     * there is nothing. */
+    /* These four stage an app and a state from a snapshot beside the current ones, so that both are
+     * replaced atomically at one index, or not at all. Only one snapshot is staged at a time, and
+     * all other calls continue meanwhile.
+     *
+     * stage_begin checks that the code loads under `settings`. If not, it returns SCRIPT with the
+     * reason and stages nothing. `entry` and `bundle` are as in restore_begin. stage_feed is like
+     * restore_feed. stage_take makes the staged app and state current. It takes the same arguments
+     * again, and `last`, the last applied entry.
+     *
+     * stage_feed and stage_take return STATE_FULL if the state is larger than `settings` allow, and
+     * CORRUPT if snapshot_step did not write these bytes or the hash differs. The current app and
+     * state are then unchanged. INTERNAL is as for apply.
+     *
+     * Always call stage_end, after success or an error. It discards anything that is still
+     * staged. */
     enum error_code (*stage_begin)(void *context, const struct settings *settings,
                                    const struct machine_entry *entry, struct slice bundle,
                                    struct error *error);
@@ -202,24 +220,24 @@ struct machine {
                                   const struct machine_entry *last, uint64_t hash,
                                   struct error *error);
     void (*stage_end)(void *context);
-    /* The replaced app and state may be large: each call frees a part. true: there is more. May be
-     * null. */
+    /* Frees a part of the replaced app and state, which may be large. Returns true if more remains.
+     * May be null. */
     bool (*stage_sweep)(void *context);
 
-    /* The state's memory, as state_bytes_max counts it; it depends on the content alone. May be
-     * null: unknown. */
+    /* Returns the state's memory as state_bytes_max counts it, which depends only on the content.
+     * May be null if that is not known. */
     uint64_t (*bytes)(void *context);
 
     /* Returns the peaks since the last call, for monitoring only: they may differ between nodes.
      * May be null. */
     struct machine_peaks (*take_peaks)(void *context);
-    /* Returns the name of the command that has taken the most steps for the latest entry, which is
-     * at `index`: its own, one of its batch, or a timer's. Empty: none has run. Borrowed until the
-     * next call. May be null. */
+    /* Returns the name of the command that took the most steps in the latest entry, which is at
+     * `index`. That may be the entry's own command, a command of its batch, or a timer's. The name
+     * is empty if no command ran, and is borrowed until the next call. May be null. */
     struct slice (*heaviest)(void *context, uint64_t index);
 
-    /* The present tree, if queries record what they read in it (state/readers.h). May be null: live
-     * queries then run again after every entry. */
+    /* Returns the current state tree, if queries record what they read in it (state/readers.h). May
+     * be null: live queries then run again after every entry. */
     const struct state *(*state)(void *context);
 };
 

@@ -22,7 +22,7 @@ static struct setting_row rows[SETTINGS_COUNT] = {
 static_assert(sizeof(struct settings) == SETTINGS_COUNT * sizeof(uint64_t),
               "a number for each setting, in order");
 
-/* The suffixes allowed after a number, by the setting's own unit, ascending. */
+/* The suffixes allowed after a number, grouped by the setting's unit, in ascending order. */
 static const struct scale {
     const char *unit, *suffix;
     uint64_t factor;
@@ -42,8 +42,8 @@ static const struct scale {
 
 /* ---- values as text ---- */
 
-/* Returns the number of digits read; 0: none, or an overflow. strtoull would accept spaces, signs
- * and 0x. */
+/* Returns the number of digits read, or 0 if there are none or the value overflows. strtoull is not
+ * used because it accepts spaces, signs and 0x. */
 static size_t parse_number(const char *text, uint64_t *value)
 {
     size_t count = 0;

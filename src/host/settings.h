@@ -109,25 +109,27 @@ struct setting_row {
 
 void settings_init(struct settings *settings);            /* sets all defaults */
 const struct setting_row *settings_rows(unsigned *count); /* the table, in order */
-const struct setting_row *settings_next_by_name(
-    const char *name); /* the next by name, from "" on; null after the last */
-/* `-` and `_` are alike; null: no such setting */
+/* the next row in alphabetical order, starting from ""; null after the last */
+const struct setting_row *settings_next_by_name(const char *name);
+/* Returns the row of a setting, or null if there is none. A `-` in the name matches `_`. */
 const struct setting_row *settings_find(const char *name);
 unsigned settings_index(const struct setting_row *row); /* its position in the table, from 0 */
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
-/* Sets one value. USAGE: no such setting (with a suggestion), or not within its limits. */
+/* Sets one value. Returns USAGE if there is no such setting (the message may suggest one), or if
+ * the value is out of range. */
 enum error_code settings_set(struct settings *settings, const char *name, uint64_t value,
                              struct error *error);
-/* Lowers the defaults of the settings that take memory to what a node with `memory_bytes` can
+/* Lowers the defaults of the settings that use memory to what a node with `memory_bytes` can
  * afford, for this whole process. Also lowers them in `settings`, unless `sources` says that they
- * were given. 0 bytes: changes nothing. */
+ * were given explicitly. Does nothing if `memory_bytes` is 0. */
 struct setting_sources;
 void settings_fit_memory(struct settings *settings, const struct setting_sources *sources,
                          uint64_t memory_bytes);
 
-/* Parses a value from the command line, the config file or a request: an integer in the setting's
- * own unit; or with a suffix: B KiB MiB GiB TiB for bytes, ms s min h d for times; `default`; for 0
- * or 1 also true, false, on, off. Ambiguous suffixes (KB, k, m) are rejected. */
+/* Parses and sets a value from the command line, the config file or a request. The text is
+ * `default`, an integer in the setting's own unit, or an integer with a suffix: B, KiB, MiB, GiB or
+ * TiB for bytes, and ms, s, min, h or d for times. A setting that is 0 or 1 also accepts true,
+ * false, on and off. Ambiguous suffixes (KB, k, m) are rejected with USAGE. */
 enum error_code settings_set_text(struct settings *settings, const char *name, const char *text,
                                   struct error *error);
 /* Formats a value in the largest exact unit: "64MiB", "1500ms", "128". Returns out. */
@@ -137,16 +139,16 @@ const char *settings_format(const struct setting_row *row, uint64_t value,
 
 /* ---- rules ---- */
 
-/* Rejects unsafe combinations, with the reason: a heartbeat too slow for the election timeout, for
- * example. */
+/* Returns USAGE with the reason if the combination of settings is unsafe, for example a heartbeat
+ * that is too slow for the election timeout. */
 enum error_code settings_check(const struct settings *settings, struct error *error);
-/* May `before` change to `after` while the cluster is running? USAGE with the reason. Checks only
- * the rules of settings_check that involve a changed setting; with `replicated` only those between
- * replicated settings, so that every node decides the same. Does not check whether a setting is
- * live. */
+/* Checks that `before` may change to `after` while the cluster is running, and returns USAGE with
+ * the reason if not. Only the rules of settings_check that involve a changed setting are checked.
+ * With `replicated`, only rules between replicated settings are checked, so that every node makes
+ * the same decision. Does not check whether a setting is live. */
 enum error_code settings_check_change(const struct settings *before, const struct settings *after,
                                       bool replicated, struct error *error);
-/* Why the setting cannot change while running, for people; null: it can. */
+/* Returns a message that says why the setting cannot change while running, or null if it can. */
 const char *settings_why_fixed(const struct setting_row *row);
 
 /* ---- several settings ---- */
@@ -155,7 +157,7 @@ const char *settings_why_fixed(const struct setting_row *row);
 void settings_copy_scope(struct settings *to, const struct settings *from,
                          enum setting_scope scope);
 
-/* Some settings and their values. Zero-initialise. */
+/* New values for some of the settings. Initialize it with zeros. */
 struct settings_change {
     struct settings values; /* valid where `named` is true */
     bool named[SETTINGS_COUNT];
@@ -163,8 +165,8 @@ struct settings_change {
     /* the name of the revoked tokens; empty: none. Borrowed from the payload */
     struct slice revoked;
 };
-/* Adds a setting, given as `text` or, if that is null, as `number`. USAGE: as above, or a
- * duplicate. */
+/* Adds a setting, given as `text` or, if that is null, as `number`. Returns USAGE as
+ * settings_set_text does, or if the setting is already in `change`. */
 enum error_code settings_change_add(struct settings_change *change, const char *name,
                                     const char *text, uint64_t number, struct error *error);
 /* Copies the named values into `settings`. */

@@ -8,10 +8,10 @@
 #include <stddef.h>
 #include <string.h>
 
-/* What a frame holds besides the entry or request that it carries: its head, ids, terms and
+/* The bytes of a frame besides the entry or request that it carries: its header, ids, terms and
  * indexes. */
 #define FRAME_OVERHEAD 4096
-/* What a frame holds besides a chunk of a snapshot: the meta, with the configuration of a large
+/* The bytes of a frame besides a snapshot chunk: the metadata, with the configuration of a large
  * cluster. */
 #define CHUNK_OVERHEAD 32768
 
@@ -66,7 +66,7 @@ static enum error_code check_rule(const struct rule *rule, const struct settings
 {
     uint64_t large = value_of(settings, rule->large);
     uint64_t min =
-        /* within the limits this cannot overflow */
+        /* This cannot overflow for values that are within their limits. */
         value_of(settings, rule->small) * rule->factor + rule->overhead;
     if (large >= min) return ERROR_OK;
     if (rule->why == NULL) {
@@ -83,7 +83,7 @@ static enum error_code check_rule(const struct rule *rule, const struct settings
 
 enum error_code settings_check(const struct settings *settings, struct error *error)
 {
-    /* no rule's value can be 0 */
+    /* No setting in a rule can be 0, so all of them count as changed. */
     return settings_check_change(&(struct settings){0}, settings, false, error);
 }
 

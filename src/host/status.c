@@ -175,7 +175,8 @@ static void write_peers(const struct host *host, const struct raft_status *statu
     }
 }
 
-/* Writes what is kept for retries, which is equal on all nodes at the same index. */
+/* Writes the figures of the sessions and idempotency keys, which are equal on all nodes at the same
+ * index. */
 static void write_sessions(const struct sessions *sessions, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);

@@ -1,18 +1,17 @@
 /*
- * Stopping has stages. New requests are rejected at once. Pending requests may still be answered
- * for
- * half of stop_timeout_ms, while this node takes part as usual. Then the core gets no more events,
- * the remaining requests are answered as far as their outcome is known, and the disk finishes its
- * writes.
+ * A graceful stop has several stages. New requests are rejected at once. Pending requests may still
+ * be answered for half of stop_timeout_ms, while this node takes part in Raft as usual. Then the
+ * core gets no more events, the remaining requests are answered as far as their outcome is known,
+ * and the disk finishes its writes.
  *
- * A leader first transfers leadership. Commands wait meanwhile, and go to the next leader.
- *
- * Within the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its
- * next start.
+ * A leader first transfers leadership. Commands wait meanwhile, and go to the next leader. Within
+ * the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its next
+ * start.
  */
 #include "host/internal.h"
 
-/* When a whole cluster is stopped, the followers end first. */
+/* Returns true if the connections to all other members are lost. This happens to the leader when a
+ * whole cluster is stopped, because the followers exit first. */
 static bool left_alone(const struct host *host)
 {
     for (size_t i = 0; i < host->member_count; i++) {
@@ -22,8 +21,9 @@ static bool left_alone(const struct host *host)
     return true;
 }
 
-/* Tries to transfer leadership for an election timeout, because a new leader, or one whose
- * followers lag, cannot do it at once. If it fails, the others elect a leader without this node. */
+/* Tries to transfer leadership for up to an election timeout, because a new leader, or a leader
+ * whose followers lag, cannot do it at once. If it fails, the other nodes elect a leader without
+ * this node. */
 static void transfer_leadership(struct host *host)
 {
     struct stop *stop = &host->stop;
@@ -37,7 +37,8 @@ static void transfer_leadership(struct host *host)
     stop->again_us = retry_at(host);
 }
 
-/* The outcome of requests that may be in a log is unknown. All others were certainly not done. */
+/* Answers all remaining requests. The outcome of those that may be in a log is unknown, and all
+ * others were certainly not executed. */
 static void answer_the_rest(struct host *host)
 {
     for (int state = WAITER_ARRIVED; state < WAITER_ANSWERED; state++) {
@@ -66,7 +67,8 @@ void stop_poll(struct host *host)
         stop->transferring = false;
         stop->stage = STOP_DRAINING;
         if (applying_long(host)) {
-            /* The next process repeats the entry. No snapshot may have a part of it. */
+            /* The next process applies the entry again. No snapshot may contain its partial
+             * effects. */
             stop->save_until_us = 0;
             background_abandon(host);
         }

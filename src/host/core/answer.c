@@ -1,5 +1,5 @@
-/* How a request ends or goes on waiting: answered now or at the end of the iteration, suspended, or
- * routed again. */
+/* The ways in which a request ends or continues to wait. It is answered now or at the end of the
+ * iteration, suspended, or routed again. */
 #include "host/core/core.h"
 
 #include <assert.h>
@@ -33,7 +33,7 @@ void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term)
 {
     assert(index > host->applied);
-    /* propose_give_up relies on this order */
+    /* propose_give_up relies on this list being ordered by term. */
     assert(host->waiters.lists[WAITER_PROPOSED].last == NULL ||
            host->waiters.lists[WAITER_PROPOSED].last->term <= term);
     waiter_move(&host->waiters, waiter, WAITER_PROPOSED);
@@ -72,16 +72,18 @@ void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
     waiter->limit = limit;
 }
 
-/* A rejection is about one attempt only, whether it comes from a host or from the app. */
+/* Returns true if the reply rejects only this attempt, and says nothing about earlier attempts. It
+ * may come from a host or from the app. */
 static bool is_refusal(const struct reply *reply)
 {
     return error_is_definite(reply->code) && !reply_is_final(reply);
 }
 
-/* If an earlier attempt may have been done, a rejection of the last one is not the outcome. */
+/* If an earlier attempt may have been executed, a rejection of the last attempt is reported as an
+ * unknown outcome. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
 {
-    assert(!host->stepping); /* an effect uses answer_later */
+    assert(!host->stepping); /* effects must use answer_later */
     struct reply reply = {code, body};
     if (waiter->uncertain && is_refusal(&reply)) {
         char text[128];

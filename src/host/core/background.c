@@ -1,8 +1,8 @@
 /*
  * Long calls of the machine. The event loop must send heartbeats, votes and acknowledgements
- * whatever a script does. So a call may take only FOREGROUND_STEPS there. If it needs more, the
- * machine rolls it back, and the host repeats it on another thread (ports.background). Short calls
- * pay nothing for this, and a long one repeats a few milliseconds.
+ * whatever a script does. So a call may take only FOREGROUND_STEPS steps on the loop. If it needs
+ * more, the machine rolls it back, and the host repeats it on another thread (ports.background).
+ * Short calls pay nothing for this, and a long call repeats a few milliseconds of work.
  *
  * Meanwhile the machine is busy: nothing is applied, no query runs, and snapshots and audits pause.
  * The status shows the machine as it was before the call.
@@ -10,15 +10,14 @@
  * The other thread then owns the machine, its state, the reply buffer and the read sets of live
  * queries. Code that uses any of them must test machine_busy first; the simulator checks that.
  * Raft, proposals and membership go on. The call is interrupted when its query has ended, when its
- * DEPLOY
- * is skipped, when the node stops, and when a snapshot replaces the state.
+ * DEPLOY is skipped, when the node stops, and when a snapshot replaces the state.
  */
 #include "host/core/core.h"
 
 #include <assert.h>
 
 #define FOREGROUND_STEPS 250000 /* from 1 ms of plain Lua to 10 ms of writes to the state */
-/* for steps that take much longer, as with keys that collide in a table */
+/* a time limit for calls whose steps are unusually slow, as with keys that collide in a table */
 #define FOREGROUND_US 20000
 
 static void set_run_limits(struct host *host, struct machine_run_limits limits)

@@ -3,14 +3,12 @@
  * (answer.c), long calls (background.c), and what a node observes about itself (monitor.c).
  *
  * One event goes into the Raft core (host_step), and all its effects are carried out before the
- * next
- * event. Work that the effects cause (answers, retries, applying) is only recorded, and
- * host_iterate
- * does it.
+ * next event. Work that the effects cause (answers, retries, applying) is only recorded, and
+ * host_iterate performs it.
  *
  * Throughout the host, a time named _us is on the monotonic clock, and 0 means "never". A function
- * named _poll is a step of host_iterate. If it returns a bool, true means that it has more work at
- * once.
+ * named _poll is a step of host_iterate. If it returns a bool, true means that it has more work
+ * that can run immediately.
  */
 #ifndef MOONCLAVE_HOST_CORE_CORE_H
 #define MOONCLAVE_HOST_CORE_CORE_H
@@ -30,7 +28,7 @@ struct slow_phase {
     bool on;
     uint64_t count, longest_us;
     raft_index index; /* SLOW_APPLY: the slowest entry */
-    char command[64]; /* and its heaviest command, cut to fit; empty: it ran none */
+    char command[64]; /* that entry's heaviest command, truncated to fit; empty: it ran none */
     uint64_t last_us; /* the last slow operation */
 };
 
@@ -41,16 +39,17 @@ struct commit_sample {
 };
 
 struct monitor {
-    /* since when the disk has had work and completed nothing; 0: it has no work */
+    /* when the disk last completed a write or became busy; 0: it has no pending work */
     uint64_t disk_since_us;
     bool disk_counted;    /* the pending write is already counted as slow */
     uint64_t transfer_us; /* when a leader with a slow disk may try to transfer leadership again */
-    bool written; /* a write has ended and is not yet compared with those of the other servers */
+    /* a write has ended, and its duration has not yet been compared with the other servers' */
+    bool written;
     uint64_t write_us;      /* how long that write took */
     unsigned slower_writes; /* writes in a row that took much longer here than on faster_voter */
     struct raft_id faster_voter;
     struct slow_phase disk, apply;
-    uint64_t leaderless_us; /* since when no leader is known; 0: there is one */
+    uint64_t leaderless_us; /* when this node last lost its leader; 0: a leader is known */
     bool ready;             /* as last reported in an event */
     struct commit_sample samples[COMMIT_SAMPLES]; /* a ring */
     size_t sample_first, sample_count;
@@ -70,7 +69,8 @@ struct stop {
     uint64_t transfer_until_us, again_us;
 };
 
-/* What the host shows of the machine without asking it. */
+/* The machine's figures for the status, which are saved while a long call makes the machine
+ * unavailable. */
 struct machine_figures {
     uint64_t hash, bytes;
     struct machine_pending pending;
@@ -86,17 +86,18 @@ struct machine_call {
     void (*ended)(struct host *host, enum error_code code);
 };
 
-#define YIELD_DIVISOR 4 /* after a long call, other work gets this part of its duration */
+#define YIELD_DIVISOR 4 /* after a long call, other work gets the call's duration divided by this \
+                         */
 
 struct background {
-    const struct machine_call *call; /* the one that runs; null: none */
+    const struct machine_call *call; /* the running call; null: none */
     atomic_bool interrupt;
     enum error_code code;           /* its result, written by the other thread */
     uint64_t began_us;              /* of this call, or the last one */
     struct machine_figures figures; /* from before the call */
-    /* After a long entry, other work may delay the next entry until then; 0: it does not. */
+    /* After a long entry, other work may delay the next entry until this time; 0: no delay. */
     uint64_t yield_until_us;
-    bool ends_snapshot; /* machine.snapshot_end waits for the call */
+    bool ends_snapshot; /* machine.snapshot_end must be called when the call has returned */
 };
 
 struct host {
@@ -121,11 +122,11 @@ struct host {
     /* The Raft core. */
     struct raft *raft;         /* null while the node is uninitialized */
     struct raft_status status; /* the buffer for raft_status, because it is large */
-    /* effects.c */
+    /* effects_carry_out in effects.c, which this folder may not include */
     void (*carry_out)(struct host *host, const struct raft_effects *effects);
     bool inside;   /* a call is in progress: ports must not call back */
     bool stepping; /* effects are being carried out */
-    bool dead;     /* ports.fatal was called: the host does nothing any more */
+    bool dead;     /* ports.fatal was called: the host ignores all further calls */
     bool wiped; /* this node is uninitialized, but its id belongs to a member: it takes no part */
     uint64_t now_us; /* as last read by host_now */
     uint64_t raft_deadline_us;
@@ -134,7 +135,7 @@ struct host {
     uint64_t persist_noted; /* a durable sequence that is not yet reported to the core; 0: none */
     bool disk_full;
 
-    /* What the core last reported. */
+    /* The values that the core last reported. */
     enum raft_role role;
     raft_term term;
     struct raft_id leader;
@@ -154,7 +155,7 @@ struct host {
     struct space space;
     struct host_counters counters;
 
-    /* The facts that a topic publishes to the others. Only that topic changes them. */
+    /* The facts that each topic publishes to the others. Only that topic changes them. */
 
     /* replica/ */
     raft_index committed;     /* the last entry that is committed and durable here */
@@ -163,13 +164,13 @@ struct host {
     raft_index last_at_start; /* the last entry of the log when this process started */
     uint64_t epoch;         /* changes when the app, its settings or the whole state is replaced */
     bool app_loaded;        /* the machine runs the app */
-    struct error app_error; /* why it does not; code OK before INIT */
+    struct error app_error; /* why the app is not loaded; its code is OK before INIT */
     bool restoring;         /* a snapshot is being restored: nothing is applied and no query runs */
     bool halted;            /* the next entry has crashed this node, so it is not applied */
     bool timers_firing;     /* timers have fired before the next entry, which is not applied yet */
-    uint64_t timers_due_ms; /* the stamp of the first timer or expiry; MACHINE_NEVER: none */
+    uint64_t timers_due_ms; /* when the first timer or expiry is due; MACHINE_NEVER: none */
     bool time_known;        /* this leader knows the replicated time, and may stamp commands */
-    struct system *system;  /* what is replicated beside the app's state (replica/system.h) */
+    struct system *system;  /* the replicated data besides the app's state (replica/system.h) */
 
     /* members/ */
     struct member *members; /* the servers of the effective configuration (members/members.h) */
@@ -198,13 +199,13 @@ struct host {
     struct staged *staged; /* backup/ */
 };
 
-/* Returns whether the core takes events. */
+/* Returns true if the Raft core accepts events. */
 static inline bool host_runs(const struct host *host)
 {
     return host->raft != NULL && host->stop.stage < STOP_DRAINING && !host->dead;
 }
 
-/* Returns the earlier of two times. */
+/* Returns the earlier of two times, where 0 means "never". */
 static inline uint64_t sooner(uint64_t one_us, uint64_t other_us)
 {
     return one_us != 0 && (other_us == 0 || one_us < other_us) ? one_us : other_us;
@@ -222,24 +223,25 @@ uint64_t host_now(struct host *host);
 uint64_t retry_at(const struct host *host); /* Returns the time one heartbeat from now. */
 bool is_self(const struct host *host, const char *id);
 bool address_valid(const char *address); /* Accepts host:port with a port other than 0. */
-/* The caller owns one reference to the blob. */
+/* Copies the bytes into a new blob. The caller owns one reference to it. */
 struct raft_payload payload_copy(struct slice bytes);
 void host_log(struct host *host, enum log_level level, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
-/* These two end the node with an error. host_fail formats the text, and returns `code`. */
+/* These two stop the node with a fatal error. host_fail formats the text, and returns `code`. */
 void host_fatal(struct host *host, const struct error *error);
 enum error_code host_fail(struct host *host, enum error_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 /* These two empty host->scratch, and return it or a new map in it. */
 struct buffer *scratch_clear(struct host *host);
 struct mp_map scratch_map(struct host *host);
-/* The event's data is the map in host->scratch. */
+/* Reports an event whose data is the map in host->scratch. */
 void event_send(struct host *host, enum event_type type);
 void event_send_empty(struct host *host, enum event_type type);
 /* Sets the event's time, gives it to the core, and carries out the effects. Requires host_runs.
- * Returns the code of raft_step; after CORRUPT or VERSION the node has ended. */
+ * Returns the code of raft_step; after CORRUPT or VERSION the node has stopped with a fatal
+ * error. */
 enum error_code host_step(struct host *host, struct raft_event *event);
-/* An empty id means the best voter. */
+/* Starts a transfer of leadership to `target`, or to the best voter if that id is empty. */
 enum error_code core_transfer(struct host *host, struct raft_id target);
 struct raft_settings core_settings(const struct host *host);
 void core_persisted(struct host *host); /* Reports persist_noted to the core. */
@@ -265,13 +267,15 @@ static inline bool half_applied(const struct host *host)
 }
 
 void background_init(struct host *host);
-/* Repeats a call that has returned TIMEOUT. `figures` are shown until it has ended. */
+/* Repeats a call that has returned TIMEOUT, in the background. The status shows `figures` until the
+ * call has ended. */
 void background_start(struct host *host, const struct machine_call *call,
                       struct machine_figures figures);
 void background_done(struct host *host);
 void background_interrupt(struct host *host); /* The call ends soon, with or without a result. */
-/* Interrupts the call, if there is one, and waits for it. Its `ended` gets TIMEOUT, even if it was
- * complete. So unless it is a query, the state must be replaced or never used again. */
+/* Interrupts the running call, if any, and waits for it. Its `ended` function gets TIMEOUT, even if
+ * the call was complete. Unless the call is a query, the state must therefore be replaced or never
+ * used again. */
 void background_abandon(struct host *host);
 /* Calls machine.snapshot_end, now or after the call. */
 void machine_end_snapshot(struct host *host);
@@ -283,15 +287,15 @@ bool admin_request_read(const struct waiter *waiter, struct slice *action, struc
 /* Returns whether this is a local client's ADMIN request for that action. `arguments` may be
  * null. */
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);
-/* The request is routed again by wake_us. */
+/* Suspends a request. It is routed again at wake_us at the latest. */
 void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us);
-/* until it is applied */
+/* Makes the request wait until its entry, at (index, term), is applied. */
 void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term);
-/* Forgets the last attempt and routes it again. */
+/* Forgets the request's last attempt, and routes the request again. */
 void arrive_again(struct host *host, struct waiter *waiter);
 /* Returns whether the request may be sent again although an earlier attempt may have been proposed.
- * A query always may, and a command in a session or under a key may as long as its reply is
- * kept. */
+ * A query always may, and a command in a session or with an idempotency key may as long as its
+ * reply is kept. */
 bool may_ask_again(const struct host *host, const struct waiter *waiter);
 /* These four answer at once and free the waiter. The last two answer {key: value}. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body);
@@ -299,25 +303,28 @@ void answer_error(struct host *host, struct waiter *waiter, enum error_code code
                   const char *message);
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number);
 void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text);
-/* Answers TIMEOUT, or retries a deduplicated command. */
+/* Handles a request whose outcome is unknown: retries it if it is deduplicated, and otherwise
+ * answers TIMEOUT. */
 void answer_unknown(struct host *host, struct waiter *waiter);
-/* Its entry can never be committed. */
+/* Handles a request whose entry can never be committed: routes it again if it is deduplicated or
+ * fenced, and otherwise answers UNAVAILABLE. */
 void answer_superseded(struct host *host, struct waiter *waiter);
-/* Rejects at the end of the iteration, and so may be used within effects and host_submit. `message`
- * is a literal or null. */
+/* Rejects the request at the end of the iteration, so it may be called within effects and
+ * host_submit. `message` is a string literal or null. */
 void answer_later(struct host *host, struct waiter *waiter, enum error_code code,
                   const char *message);
-/* Rejects likewise, with a message that names the limit's setting and its way out. */
+/* Like answer_later, with a message that names the limit's setting and says what to do. */
 void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit);
 
 /* ---- monitor.c ---- */
 void monitor_poll(struct host *host);
 /* Returns when the monitor needs its next iteration. */
 uint64_t monitor_wakes_us(const struct host *host);
-/* The disk is full, stalls or lacks rows: nothing is applied for now. */
+/* Returns true if nothing can be applied for now, because the disk is full or stalled, or the SQL
+ * rows are missing. */
 bool disk_blocked(const struct host *host);
 void monitor_write_commit_latency(const struct host *host, struct buffer *out);
-/* The other folders report what has happened through these. */
+/* The other folders call these functions to report what has happened. */
 void monitor_write_started(struct host *host);
 void monitor_write_ended(struct host *host);
 void monitor_proposed(struct host *host, raft_index last);
@@ -326,7 +333,7 @@ void monitor_applied(struct host *host, raft_index index, uint64_t took_us);
 void monitor_role(struct host *host, enum raft_role before, raft_term term_before,
                   const struct raft_id *leader_before);
 void monitor_configuration(struct host *host, const struct raft_configuration *configuration);
-/* size 0: omitted */
+/* Reports a snapshot event. A size of 0 is omitted. */
 void monitor_snapshot(struct host *host, enum event_type type, raft_index index, uint64_t size);
 
 #endif

@@ -1,13 +1,12 @@
 /*
- * A node observes its disk and the time that applying takes, and reports them as events
+ * A node measures its disk writes and the time that applying takes, and reports slowness as events
  * (host/event.h). A leader whose disk is stalled, or much slower than that of another voter,
  * transfers leadership.
  *
- * The disk is measured from here, not from its thread: the time since it last completed something
- * while it has work. So a write that never ends is noticed while it is pending, and a long queue
- * that moves is not a stall.
- *
- * Slow writes and slow applying are reported as phases: a thousand slow writes are two events.
+ * The disk is measured here, not on its thread, as the time for which it has had work without
+ * completing any. A write that never ends is therefore noticed while it is pending, and a long
+ * queue that makes progress does not count as a stall. Slow writes and slow applying are reported
+ * as phases, so a thousand slow writes cause two events.
  */
 #include "host/core/core.h"
 
@@ -89,7 +88,7 @@ void monitor_write_started(struct host *host)
     if (host->monitor.disk_since_us == 0) host->monitor.disk_since_us = host->now_us;
 }
 
-/* Writes have ended, successfully or not: the disk responds. */
+/* Called when writes have ended. Even a failed write shows that the disk responds. */
 void monitor_write_ended(struct host *host)
 {
     struct monitor *monitor = &host->monitor;
@@ -128,9 +127,9 @@ static void check_pending_write(struct host *host)
     monitor->disk_counted = monitor->disk_since_us != 0;
 }
 
-/* A leader answers only what is durable on its own disk, so a slow disk delays all clients. How
- * fast the disks of the others are follows from how long they took to acknowledge the same
- * entries. */
+/* A leader answers a command only when it is durable on the leader's own disk, so a slow disk
+ * delays all clients. The speed of the followers' disks is inferred from how long they took to
+ * acknowledge the same entries. */
 static void compare_disks(struct host *host)
 {
     struct monitor *monitor = &host->monitor;
@@ -202,7 +201,7 @@ static void report_role(struct host *host, enum event_type type)
     event_send(host, type);
 }
 
-/* Called within effects, when the host has the new values already. */
+/* Called within effects, when the host already has the new values. */
 void monitor_role(struct host *host, enum raft_role before, raft_term term_before,
                   const struct raft_id *leader_before)
 {

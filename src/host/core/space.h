@@ -32,7 +32,7 @@ struct space {
     /* As last measured, or UINT64_MAX if that is not known. It includes the space of the snapshot
      * that this node is writing, so that taking a snapshot does not cross the threshold. */
     uint64_t free_bytes;
-    bool near, below; /* the threshold, at the last measurement */
+    bool near, below; /* whether the last measurement was near or below the threshold */
 
     uint64_t measure_us; /* when the next measurement is due */
     bool measuring;
@@ -61,7 +61,7 @@ bool space_fits(const struct host *host, uint64_t bytes);
 bool space_allows_snapshot(const struct host *host);
 /* Returns true if the threshold is near, and a snapshot would free enough to be worth its cost. */
 bool space_wants_snapshot(const struct host *host);
-/* Call this when a snapshot of the present state begins, or has been restored. */
+/* Call this when a snapshot of the current state begins, or has been restored. */
 void space_snapshot_began(struct host *host);
 /* Call this when that snapshot has ended. `bytes` is its size, or for an unfinished snapshot the
  * size that it had reached. */

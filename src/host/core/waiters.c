@@ -1,5 +1,6 @@
-/* The lists, the tables and the heap of deadlines: see waiters.h. No order depends on addresses.
- * Lists are in the order of moving, and equal deadlines are in the order of arrival. */
+/* The lists, the hash tables and the heap of deadlines (see waiters.h). No order depends on memory
+ * addresses. Lists are in the order of insertion, and equal deadlines are in the order of
+ * arrival. */
 #include "host/core/waiters.h"
 
 #include "base/memory.h"
@@ -114,7 +115,7 @@ static void heap_remove(struct waiters *waiters, struct waiter *waiter)
     heap_down(waiters, last->heap_index);
 }
 
-/* ---- tables: chained, keys may repeat ---- */
+/* ---- hash tables, with chaining; keys may repeat ---- */
 
 /* Fibonacci hashing, because request ids and log indexes mostly ascend by one. */
 static size_t slot_of(const struct waiter_index *index, uint64_t key)
@@ -231,7 +232,8 @@ void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_sta
     waiter_move_to(waiters, waiter, state, &waiters->lists[state]);
 }
 
-/* The number means something only in PROPOSED, FORWARDED or SELECTING, so a move removes it. */
+/* The number is a key only in the states PROPOSED, FORWARDED and SELECTING, so a move removes the
+ * waiter from that hash table. */
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state,
                     struct waiter_list *list)
 {

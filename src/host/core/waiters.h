@@ -1,7 +1,9 @@
-/* Waiting requests, from clients of this node and from nodes that forwarded them. A waiter is in
- * exactly one list, which its state names, and in the heap of deadlines. One table finds it by its
- * client's request id. Another finds it by its number while it has one: the id under which it was
- * forwarded, or the log index of its entry. */
+/* Waiting requests, from clients of this node and from nodes that forwarded them.
+ *
+ * A waiter is in exactly one list, which depends on its state, and in the heap of deadlines. One
+ * hash table finds it by its client's request id. Another finds it by its number while it has one,
+ * which is the id under which it was forwarded, the log index of its entry, or the token of its
+ * SELECT. */
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
 
@@ -51,9 +53,10 @@ struct waiter {
     struct raft_id peer; /* the node that sent it, or the leader that it was sent to (never both) */
     uint64_t request_id;
     uint64_t number;
-    /* PROPOSED: of its entry; SUSPENDED: in which the leader rejected it, 0: none */
+    /* PROPOSED: the term of its entry. SUSPENDED: the term in which the leader rejected it, or
+     * 0. */
     raft_term term;
-    uint64_t arrival; /* counts the arrivals, to break ties */
+    uint64_t arrival; /* a serial number, which orders equal deadlines */
     uint64_t arrived_us;
     uint64_t deadline_us;
     uint64_t wake_us; /* key of the heap: the deadline, or earlier to retry */
@@ -64,21 +67,25 @@ struct waiter {
     struct provenance provenance;
     raft_term fence;         /* request.term */
     raft_index min_index;    /* a backup must hold the log up to here; 0: not decided yet */
-    uint64_t again_until_us; /* a command may be sent again until then; 0: never */
+    uint64_t again_until_us; /* a command may be sent again until this time; 0: never */
     uint8_t attempts;        /* number of forwards */
     bool uncertain;          /* an earlier attempt without an answer may have been proposed */
-    /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
+    /* FORWARDED: the request or its reply may have been lost, so the waiter gives up on this
+     * attempt before its deadline */
     bool doubted;
-    bool live;   /* a live query, which waits until live_until_us for another hash than live_hash */
+    /* a live query, which waits until live_until_us for a result whose hash differs from
+     * live_hash */
+    bool live;
     bool prompt; /* request.prompt */
-    bool in_select;    /* WATCHING: the SELECT that its live result runs is recent enough for it */
+    /* LIVE: the SELECT that is running for its live result is recent enough to answer it */
+    bool in_select;
     bool client_left;  /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;      /* a deploy that has passed ports.check_selects */
     bool transferring; /* a transfer of leadership that has begun */
     uint64_t live_hash, live_until_us;
     /* the replicated time that a live or long query needs, if the time matters */
     uint64_t live_min_ms;
-    /* a reference; dropped once it is in the log, unless it may be sent again */
+    /* a reference, which is released once the request is in the log, unless it may be sent again */
     struct raft_payload body;
     size_t size; /* counted against client_memory_max */
     /* ANSWERED: the error. SUSPENDED: the error at the deadline. */
@@ -94,7 +101,7 @@ struct waiter_index {
 };
 
 struct waiters {
-    /* by state; those in READING are in the lists of their rounds */
+    /* indexed by state; waiters in READING and LIVE may be in other lists */
     struct waiter_list lists[WAITER_STATES];
     struct waiter_index tables[WAITER_SQL];
     struct waiter **heap;
@@ -111,16 +118,16 @@ void waiters_deinit(struct waiters *waiters); /* Frees the waiters without answe
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us);
 void waiter_free(struct waiters *waiters, struct waiter *waiter);
 
-/* These move the waiter to the end of the state's list, or of `list` for READING and WATCHING. */
+/* These move the waiter to the end of the state's list, or of `list` for READING and LIVE. */
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state,
                     struct waiter_list *list);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
-/* May shorten its deadline. */
+/* Moves the waiter's deadline to at_us, if that is earlier. */
 void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us);
 void waiter_drop_body(struct waiter *waiter);
-/* Returns whether the request is in a session or under a key, and so is done once even if it is
- * proposed again. */
+/* Returns true if the request is in a session or has an idempotency key, so that it is executed
+ * only once even if it is proposed again. */
 bool waiter_is_deduplicated(const struct waiter *waiter);
 
 void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key,
