@@ -1,15 +1,15 @@
 -- The simulator: a whole cluster on a virtual clock, network and disk.
 --
--- In a spec, by hand:
+-- To drive a cluster step by step in a spec:
 --   local sim = require "moonclave.sim"
 --   local cluster <close> = sim.cluster { app = "examples/kv", nodes = 3, seed = 7 }
 --   cluster:propose("put", { key = "a", value = "1" })
 --   cluster:isolate(cluster:leader())
 --   assert.linearizable(cluster:history())
--- or with faults drawn from seeds:
+-- To run an app under random faults, which are derived from seeds:
 --   sim.check("examples/kv", { seeds = 100 })
 --
--- A single seed; the same options always give the same run, to the byte:
+-- To run a single seed (the same options always give exactly the same run):
 --   local result = sim.run { app = "examples/kv", seed = 7 }
 --   assert(result.ok, sim.report(result))
 --
@@ -24,12 +24,12 @@ local M = {}
 ---@field nodes? integer the size of the cluster, 1 to 7; default: random, 3 or 5
 ---@field duration? number    virtual seconds with faults; default: random
 ---@field steps? integer      ends the run after so many core steps, without checking progress
----@field app? string a folder or file; its sim.lua defines what clients ask. Only Moonclave's
----  own specs run without an app (spec/native/sim). The options and results marked * are for them
+---@field app? string a folder or file; its sim.lua defines the clients' requests. Only Moonclave's
+---  own specs run without an app (spec/native/sim); the fields marked * are for those specs
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
 ---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/sim/workload.c
----@field outcome_only? boolean  * check only what clients and disks could notice
+---@field outcome_only? boolean  * check only the effects that are visible to clients and on disk
 ---@field poison? boolean * a command crashes every node that applies it, until it is skipped (only
 ---  without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
@@ -38,7 +38,7 @@ local M = {}
 ---@field divergence? boolean * nodes compare their states, and some diverge; default: in a fifth of
 ---  the seeds
 ---@field late? boolean      * half of the messages between nodes are late
----@field frequent? string * kinds of faults that strike more often than all others, as in
+---@field frequent? string * kinds of faults that occur more often than all others, as in
 ---  "transfer,crash"
 ---@field slow_links? boolean  * some links have little bandwidth; default: in one of eight seeds
 ---@field long_calls? boolean * some commands and queries take many election timeouts; default:
@@ -50,9 +50,10 @@ local M = {}
 ---  lossy VFS
 ---@field policy? "none"|"script"|"dice" * the membership policy: none, the script's (the app's own
 ---  or the default one), or one with random answers; default: random
----@field trace? boolean|string true: result.trace has a line for each event; a path: write them to
----  that file; a path that ends in .html: write a page that shows the run (moonclave.sim.page)
----@field record? boolean     result.record gets the run for moonclave.sim.page
+---@field trace? boolean|string true: result.trace has a line for each event; a path: write the
+---  lines to that file; a path that ends in .html: write an HTML view of the run
+---  (moonclave.sim.page)
+---@field record? boolean     store the run in result.record, for moonclave.sim.page
 ---@field record_rows? integer  how many of the last events to keep in the record (200,000)
 
 ---@class moonclave.sim.result
@@ -88,7 +89,7 @@ do
   known[name] = true
 end
 
--- The path of the page, if options.trace ends in .html.
+-- Returns options.trace if it is the path of an HTML file, and otherwise nil.
 local function page_of(options)
   return type(options.trace) == "string" and options.trace:find "%.html$" and options.trace
     or nil
@@ -99,7 +100,7 @@ local function bundle_of(path)
   return bundle or error(problem, 0)
 end
 
--- Returns the faults that a list names, as the simulator's set of bits.
+-- Converts a comma-separated list of fault names to the simulator's bit mask.
 local function faults_mask(list)
   local bits, mask = {}, 0
   for i, name in ipairs(core.faults()) do
@@ -187,7 +188,7 @@ function M.run(options)
   return result
 end
 
--- The shell command that repeats the seed and writes its trace.
+-- Returns the shell command that repeats the seed and writes its trace.
 ---@param options moonclave.sim.options
 function M.replay_command(options)
   local fields = {}
@@ -231,7 +232,7 @@ function M.report(result)
     )
 end
 
--- A cluster to drive by hand: lua/moonclave/sim/cluster.lua.
+-- Starts a cluster that the caller drives step by step. See lua/moonclave/sim/cluster.lua.
 ---@param options moonclave.sim.cluster_options
 ---@return moonclave.sim.cluster
 function M.cluster(options) return require("moonclave.sim.cluster").new(options) end
@@ -241,12 +242,11 @@ function M.cluster(options) return require("moonclave.sim.cluster").new(options)
 ---@field first? integer  the first seed; default 1
 ---@field nodes? integer
 ---@field faults? string  "crash,partition", "-pause": see the flag of `moonclave sim`
----@field deploy? string the app's next version, a folder or file: each seed deploys it at some
----  moment
+---@field deploy? string the folder or file of the app's next version, which each seed deploys
 ---@field jobs? integer   number of processes; default: one for each core
----@field shrink_seconds? number  how long to shrink a failure; default 10; 0: do not
+---@field shrink_seconds? number  how long to shrink a failure; default 10; 0 disables shrinking
 
--- Runs seeds of an app in child processes. Raises the shrunk report of the first failure.
+-- Runs seeds of an app in child processes. Shrinks the first failure, and raises its report.
 ---@param app string
 ---@param options? moonclave.sim.check_options
 ---@return { seeds: integer, steps: integer, requests: integer, virtual_us: integer }

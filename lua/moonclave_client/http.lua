@@ -1,11 +1,11 @@
--- One HTTP/1.1 request and its response, on a connection of a host (README.md). A connection is
--- used again only after a complete response. After a timeout, the next request would otherwise get
--- the late answer to this one.
+-- Sends one HTTP/1.1 request and reads its response, on a connection that a host provides
+-- (README.md). A connection is reused only after a complete response. After a timeout, the next
+-- request would otherwise receive the late response to the previous request.
 local M = {}
 
 local LINE_BYTES_MAX = 65536
 
--- Reads from a connection until a deadline. Its methods raise { why } if the bytes do not come.
+-- Reads from a connection until a deadline. The methods raise { why } if the data does not arrive.
 local reader = {}
 reader.__index = reader
 
@@ -77,15 +77,14 @@ function reader:response()
 end
 
 ---Sends a POST request to a node, and reads the response.
----@param connect fun(node: table, deadline: number): table?, string? returns an idle connection, or
----  a new one
----@param node table        as README.md describes
----@param request { path: string, headers: string, body: string } `headers`: lines that end with CR
----  LF
----@param deadline number   by the host's `now`
----@return integer? status
----@return string body      without a status: the reason
----@return boolean? sent    without a status: whether the node may have the request
+---@param connect fun(node: table, deadline: number): table?, string? returns an idle or new
+---  connection
+---@param node table as README.md describes
+---@param request { path: string, headers: string, body: string } each header line ends with CR LF
+---@param deadline number on the clock of the host's `now`
+---@return integer? status nil if no response arrived
+---@return string body if the status is nil: the reason
+---@return boolean? sent if the status is nil: whether the node may have received the request
 function M.post(connect, node, request, deadline)
   local connection, why = connect(node, deadline)
   if not connection then return nil, why, false end
@@ -99,8 +98,8 @@ function M.post(connect, node, request, deadline)
     ) .. request.body,
     deadline
   )
-  -- A node may refuse a large request before its end, so an answer is possible even if sending has
-  -- failed.
+  -- A node may reject a large request before it has read all of it, so there may be a response even
+  -- if sending has failed.
   local fine, status, body, reusable = pcall(
     reader.response,
     setmetatable({ connection = connection, deadline = deadline, rest = "" }, reader)

@@ -17,7 +17,8 @@ local host = require(
 local M = { null = json.null }
 
 local TIMEOUT_S = 5
--- by default a cluster keeps a key at least twice as long; a later retry could be done again
+-- The time limit of a command, in seconds. A retry after the cluster has forgotten the idempotency
+-- key would apply the command again. By default a key is kept at least twice this long.
 local COMMAND_S_MAX = 150
 local POLL_S = 5 -- the length of one long poll; a silent node is noticed after this time
 local POLLS_FAILED_MAX = 3
@@ -26,11 +27,11 @@ local POLLS_FAILED_MAX = 3
 local client = {}
 client.__index = client
 
--- ---- what callers pass in ----
+-- ---- argument checks ----
 
 local function is_text(value) return type(value) == "string" and value:find "^[!-~]+$" end
 
--- For each option: what it must be, and the test of that.
+-- For each option: a description of its valid values, and a function that checks a value.
 local OPTIONS = {
   addresses = {
     "a list of URLs",
@@ -52,7 +53,7 @@ local OPTIONS = {
   token = { "a token, without spaces or line ends", is_text },
 }
 
--- Returns what is wrong with the options, or nil. `known` names the allowed ones.
+-- Returns an error message if the options are invalid, or nil. `known` names the allowed options.
 local function wrong_option(options, known)
   if type(options) ~= "table" then return "the options must be a table" end
   for name, value in pairs(options) do
@@ -122,7 +123,7 @@ local function node_at(address, ca_file)
     or nil
 end
 
--- math.random would not do: LuaJIT and Lua before 5.4 begin with the same numbers at every start.
+-- math.random is unsuitable: LuaJIT and Lua before 5.4 produce the same numbers after every start.
 -- The file is opened each time, so that forked processes share no buffer.
 local function random_bytes(count)
   local file = io.open("/dev/urandom", "rb")
@@ -152,8 +153,8 @@ end
 
 -- ---- the interface ----
 
----Makes a client. It connects at its first call, so it can be made anywhere, also in nginx's
----init_by_lua. Any number of coroutines or requests can share it.
+---Creates a client. The client connects at its first call, so it can be created anywhere, even in
+---nginx's init_by_lua. Any number of coroutines or requests can share it.
 ---@param options { addresses: string[], token?: string, timeout?: number, ca_file?: string }
 ---  addresses: the URLs of the nodes' HTTP ports, in the order in which they are tried
 ---  token: by default the variable MOONCLAVE_TOKEN
@@ -190,15 +191,15 @@ function M.new(options)
   }, client)
 end
 
----Sends a command. It is done at most once, however often it has to be sent, and exactly once if
----there is a result.
+---Sends a command. The command is applied at most once, however often it has to be sent, and
+---exactly once if a result is returned.
 ---@param name string
 ---@param arguments? any   plain data
 ---@param options? { timeout?: number, key?: string } key: the idempotency key; by default a new
 ---  random one
 ---@return any result      may be nil without an error
----@return table? err `code`, `message`, and the app's own fields. After the code "timeout" the
----  command may have been done: send it again with `err.key` to learn its outcome
+---@return table? err has `code`, `message`, and the app's own fields. After the code "timeout" the
+---  command may have been applied: send it again with `err.key` to learn its outcome
 function client:propose(name, arguments, options)
   options = options or {}
   local call = new_call(self, "command", name, arguments, options, "timeout, key")
@@ -209,7 +210,7 @@ function client:propose(name, arguments, options)
   )
 end
 
----Asks a query.
+---Runs a query of the app and returns its result.
 ---@param name string
 ---@param arguments? any
 ---@param options? { timeout?: number, consistency?: "linearizable"|"lease"|"stale" }
@@ -221,10 +222,13 @@ function client:query(name, arguments, options)
   return without_null(retry.ask(self, call, options.timeout or self.timeout))
 end
 
----Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The
----first result comes at once, then each that differs. If a node fails, another one goes on, never
----with an older result.
----A nil result is `null`; a refusal by the query is `null, err`. Any other error is raised.
+---Iterates over the results of a live query:
+---
+---    for top in client:live("top", { n = 10 }) do ... end
+---
+---The first result arrives at once, and another whenever the result changes. If a node fails, the
+---iteration continues on another node, and never returns an older result. A nil result is returned
+---as `null`, and a rejection by the query as `null, err`. Any other error is raised.
 ---@param name string
 ---@param arguments? any
 ---@param options? { timeout?: number, consistency?: string } timeout: the loop ends after so long
@@ -263,8 +267,8 @@ function client:live(name, arguments, options)
   end
 end
 
----Closes the connections that wait for another call. The client stays usable. In nginx and
----Tarantool, they belong to the host's pool, and stay open.
+---Closes the idle connections. The client stays usable. In nginx and Tarantool, idle connections
+---belong to the host's pool, and stay open.
 function client:close()
   for _, node in ipairs(self.nodes) do
     while #node.idle > 0 do

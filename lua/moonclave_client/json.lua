@@ -9,8 +9,8 @@ M.null = rawget(host, "null")
   or rawget(host, "NIL")
   or setmetatable({}, { __tostring = function() return "null" end })
 
-local DEPTH_MAX = 24 -- of tables within tables, as in the node
-local EXACT = 2 ^ 53 -- from here on, a float does not tell neighbouring integers apart
+local DEPTH_MAX = 24 -- the maximum nesting of tables, as in the node
+local EXACT = 2 ^ 53 -- from this value on, a float cannot distinguish adjacent integers
 local number_type = math.type -- nil before Lua 5.3, where every number is a float
 local ffi = package.loaded.jit and require "ffi"
 local int64 = ffi and ffi.typeof "int64_t"
@@ -52,7 +52,7 @@ local function from_base64(text)
   )
 end
 
--- The characters of more than one byte (RFC 3629, section 4).
+-- Patterns for the multibyte characters of UTF-8 (RFC 3629, section 4).
 local UTF8 = {
   "[\194-\223][\128-\191]",
   "\224[\160-\191][\128-\191]",
@@ -102,7 +102,7 @@ local function number_text(number, path)
   then
     return ("%.0f"):format(number)
   end
-  -- a locale may have another decimal point
+  -- The locale may use another decimal separator.
   local text = ("%.17g"):format(number):gsub("[^%de+-]+", ".")
   return text:find "[.e]" and text or text .. ".0"
 end
@@ -149,8 +149,8 @@ local function encode(value, path, depth)
   return "{" .. table.concat(parts, ",") .. "}"
 end
 
----Returns the JSON of a value. Raises an error that names the part, beginning with `name`, that
----cannot be sent exactly.
+---Encodes a value as JSON. If a part of the value cannot be sent exactly, raises an error with the
+---path of that part, which begins with `name`.
 ---@param value any
 ---@param name string
 ---@return string
@@ -191,7 +191,8 @@ local function number_of(word)
   return sign == "" and exact or -exact
 end
 
--- A node writes a key that is not UTF-8 as "$bytes:BASE64". Any other key that begins so is text.
+-- A node writes a key that is not UTF-8 as "$bytes:BASE64". Any other key with that prefix is
+-- ordinary text.
 local function key_of(text)
   local digits = text:match "^%$bytes:([A-Za-z0-9+/]+=?=?)$"
   local bytes = digits and #digits % 4 == 0 and from_base64(digits)
@@ -202,7 +203,7 @@ local read
 
 local function read_table(text, at, close)
   local result, count = {}, 0
-  -- a node escapes the $ of a table that only looks like a tag
+  -- A node escapes the $ in the key of an ordinary table that would look like a tag.
   local may_be_tag = text:find('^%s*"%$', at)
   local mark, after = text:match("^%s*(.)()", at)
   while mark ~= close do
@@ -233,8 +234,8 @@ function read(text, at)
   return number_of(word), rest
 end
 
----Returns the value in a node's JSON; or nil if the text is something else. For an integer that
----this Lua cannot hold, returns nil and its digits.
+---Decodes a node's JSON. Returns nil if the text is not valid. If the text contains an integer that
+---this Lua cannot represent, returns nil and the integer's digits.
 ---@param text string
 ---@return any value
 ---@return string? integer

@@ -1,6 +1,6 @@
--- The host for an ordinary Lua program: LuaSocket, and LuaSec for https. Calls block. The sockets
--- themselves do not, because a blocking one would wait until it has as many bytes as were asked
--- for.
+-- The host for an ordinary Lua program: LuaSocket, and LuaSec for https. Calls block, but the
+-- sockets are non-blocking, because a blocking read would wait for the full number of bytes
+-- requested.
 local http = require "moonclave_client.http"
 local pool = require "moonclave_client.pool"
 local socket = require "socket"
@@ -15,8 +15,9 @@ local ALTERNATIVE_NAMES = "2.5.29.17"
 local connection = { keep = pool.keep }
 connection.__index = connection
 
--- Waits until the socket is ready for what an operation has lacked: `why` is its error, and `usual`
--- what "timeout" means for it. Fails if the error is final, or the deadline has passed.
+-- Waits until an operation that would have blocked can be retried. `why` is the operation's error,
+-- and `usual` ("wantread" or "wantwrite") is the meaning of "timeout" for that operation. Fails if
+-- the error is final, or the deadline has passed.
 function connection:wait(why, usual, deadline)
   if why == "timeout" then why = usual end
   if why ~= "wantread" and why ~= "wantwrite" then return nil, why end
@@ -74,8 +75,8 @@ end
 
 local function is_numeric(name) return name:find "^[%d.]+$" or name:find ":" end
 
--- LuaSec verifies who has signed a certificate, but not whose it is. A wildcard stands for one
--- label (RFC 9525, 6.3).
+-- Returns true if the certificate is valid for the host name. LuaSec verifies the signature of a
+-- certificate, but not its names. A wildcard matches one label (RFC 9525, 6.3).
 local function is_for(certificate, name)
   local names = certificate:extensions()[ALTERNATIVE_NAMES] or {}
   local wildcard = not is_numeric(name) and name:gsub("^[^.]+", "*")
@@ -107,7 +108,7 @@ function connection:open(address, deadline)
   local fine, why = self.socket:connect(address, self.node.port)
   if why == "timeout" then
     fine, why = self:wait(why, "wantwrite", deadline)
-    -- this tells how the first has ended
+    -- A second connect reports the result of the first.
     if fine then
       fine, why = self.socket:connect(address, self.node.port)
     end

@@ -14,8 +14,8 @@ function M.now() return uv.hrtime() / 1e9 end
 
 function M.random_bytes(count) return assert(uv.random(count)) end
 
--- Calls `begin` with a callback, and returns the first two arguments of that; or "timeout" after
--- `seconds`.
+-- Calls `begin` with a callback and waits for the callback. Returns the callback's first two
+-- arguments, or "timeout" after `seconds`.
 local function await(seconds, begin)
   local thread, is_main = coroutine.running()
   if is_main then thread = nil end
@@ -47,7 +47,8 @@ local function await(seconds, begin)
   return results[1], results[2]
 end
 
--- The same for a function of libuv, whose last argument is the callback. It may also fail at once.
+-- Like await, for a libuv function whose last argument is the callback. Such a function may also
+-- fail immediately.
 local function call(deadline, start, ...)
   local arguments, count = { ... }, select("#", ...) + 1
   return await(deadline - M.now(), function(finish)
@@ -63,8 +64,8 @@ end
 
 -- ---- http ----
 
--- A connection always reads: `pieces` has the bytes that have come, and `ended` the reason why no
--- more will.
+-- A connection reads continuously: `pieces` holds the bytes received, and `ended` the reason why
+-- the stream has ended.
 local connection = { keep = pool.keep }
 connection.__index = connection
 
@@ -130,7 +131,7 @@ local function run_curl(arguments, input, deadline)
     { uv.new_pipe(), uv.new_pipe(), uv.new_pipe() }, { {}, {}, {} }, 3
   local process, problem
   local why = await(deadline - M.now(), function(finish)
-    local function one_ended() -- the process, or one of its two outputs
+    local function one_ended() -- called for the process and for each of its two outputs
       running = running - 1
       if running == 0 then finish() end
     end
@@ -166,28 +167,23 @@ local function post_with_curl(node, request, deadline)
   uv.fs_close(descriptor)
   local fine, output, errors = true, nil, why or "the request could not be written to " .. path
   if written == #request.body then
-    fine, output, errors = pcall(
-      run_curl,
-      {
-        "--disable",
-        "--silent",
-        "--show-error",
-        "--globoff",
-        "--noproxy",
-        "*",
-        "--header",
-        "@-",
-        "--data-binary",
-        "@" .. path,
-        "--write-out",
-        " %{http_code} %{size_request}",
-        node.url .. request.path,
-        node.ca_file and "--cacert",
-        node.ca_file,
-      },
-      request.headers,
-      deadline
-    )
+    fine, output, errors = pcall(run_curl, {
+      "--disable",
+      "--silent",
+      "--show-error",
+      "--globoff",
+      "--noproxy",
+      "*",
+      "--header",
+      "@-",
+      "--data-binary",
+      "@" .. path,
+      "--write-out",
+      " %{http_code} %{size_request}",
+      node.url .. request.path,
+      node.ca_file and "--cacert",
+      node.ca_file,
+    }, request.headers, deadline)
   end
   uv.fs_unlink(path)
   if not fine then error(output, 0) end

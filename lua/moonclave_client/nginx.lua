@@ -1,10 +1,10 @@
--- The host for nginx's Lua module: cosockets, which suspend only their own request, in the worker's
--- pool.
+-- The host for nginx's Lua module. It uses cosockets, which suspend only their own request, and
+-- keeps idle connections in the pool of the nginx worker.
 local http = require "moonclave_client.http"
 
 local M = {}
 
-local IDLE_MS, IDLE_MAX = 30000, 64 -- of connections in the pool, for each node
+local IDLE_MS, IDLE_MAX = 30000, 64 -- limits of the idle connections to each node
 local PIECE_BYTES = 65536
 
 function M.now()
@@ -49,7 +49,7 @@ local function connect(node, deadline)
     self:before(deadline):connect(name, node.port, { pool = "moonclave " .. node.url })
   if fine and node.tls and self.socket:getreusedtimes() == 0 then
     fine, why = self:before(deadline):sslhandshake(false, node.name, true)
-    -- lua-nginx-module 0.10.23 may close the socket for a refused certificate without returning an
+    -- lua-nginx-module 0.10.23 may close the socket for a rejected certificate without returning an
     -- error.
     if fine and not self.socket:getreusedtimes() then
       fine, why = nil, "its certificate was refused"

@@ -10,11 +10,12 @@ local M = {}
 -- node.
 local ATTEMPT_S_MIN, ATTEMPT_S_MAX = 1, 3
 local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5 -- between rounds over all nodes; it doubles, with jitter
--- a node gives up before the client does, so that its reason still arrives
+-- A node gets this share of an attempt's time, so that its timeout error still reaches the client.
 local NODE_SHARE = 0.9
 
--- A node's errors by status and code. After "again" the request was not done, and after "unknown"
--- it may have been; both are retried. "refused" is final, but says nothing about earlier attempts.
+-- Classifies a node's errors by status and code. "again" means that the request was not executed,
+-- and "unknown" that it may have been; both are retried. "refused" is final, but says nothing about
+-- earlier attempts.
 local MEANINGS = {
   ["503 unavailable"] = "again",
   ["503 not_leader"] = "again",
@@ -31,8 +32,8 @@ local MEANINGS = {
   ["500 script_error"] = "refused",
 }
 
--- Any other error is the call's outcome, unless its status is one that the cluster does not keep
--- under a key.
+-- Any other error is the call's outcome, unless it has a status for which the cluster does not
+-- store the reply under the idempotency key.
 local function meaning_of(err)
   return MEANINGS[err.status .. " " .. err.code]
     or (err.status == 408 or err.status == 429 or err.status > 500) and "refused"
@@ -46,11 +47,12 @@ local error_type = {
   end,
 }
 
----Makes an error of a table with `code` and `message`, so that tostring gives a text for people.
+---Turns a table with `code` and `message` into an error, for which tostring gives a readable
+---message.
 function M.error(fields) return setmetatable(fields, error_type) end
 
--- Asks one node. Returns a meaning as above, and the result or error; or "again" or "unknown", and
--- a text.
+-- Sends the call to one node. Returns "result" and the result, or a meaning (see MEANINGS) and the
+-- error. Without a valid response, returns "again" or "unknown" and a message.
 local function attempt(client, call, node, seconds)
   local host = client.host
   -- The timeout has no decimal point, which would depend on the locale.
@@ -103,10 +105,9 @@ end
 
 ---Returns the result of a call, or nil and an error. The client's coroutines share only
 ---`client.current`: the number of the node to ask first.
----@param call { name: string, path: string, parameters: string, headers: string, body: string, key:
----  string?,
----  wait_s: number }        `wait_s`: how long the node may hold its answer back
----@param timeout_s number  for all attempts together, besides `wait_s`
+---@param call table has the strings `name`, `path`, `parameters`, `headers`, `body` and optionally
+---  `key`; and `wait_s`, the seconds for which the node may delay its answer
+---@param timeout_s number for all attempts together, in addition to `wait_s`
 function M.ask(client, call, timeout_s)
   local host, nodes = client.host, client.nodes
   local deadline, last_s = host.now() + timeout_s, math.min(0.05, timeout_s / 10)
@@ -121,7 +122,7 @@ function M.ask(client, call, timeout_s)
     if meaning == "outcome" or meaning == "refused" and not (maybe_done and call.key) then
       return nil, value
     end
-    -- The last attempt may be cut short, which says less than the reason of an earlier one.
+    -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
     local address = nodes[number].url
     reasons[address] = meaning == "again" and value == "timeout" and reasons[address] or value
     maybe_done = maybe_done or meaning == "unknown"

@@ -1,19 +1,16 @@
 -- Processor time of loops over the state, and of the same Lua text on plain tables in lua5.4.
 --
 --   local loops = require "scripts.bench.loops"
---   local times = loops(program, records) -- in a coroutine of cluster.run; about 15 s for 500,000
---   records
+--   -- In a coroutine of cluster.run. This takes about 15 s for 500,000 records.
+--   local times = loops(program, records)
 --
--- Starts one node of `program`, which may be any build, and runs each loop once. Returns { [name] =
--- { state_s, plain_s } }. state_s is the time of the whole node for the request, with the commit.
--- plain_s is the time of the loop alone. The names are:
---   sum, add, read, append                          the loops over `records` records, which have
---                                                   strings as keys
---   sum_list                                        the sum over a list of records, where plain Lua
---                                                   misses no cache
---   remove_long, insert_long, clear_long            one operation at the front of a list of
---                                                   `records` numbers
---   remove_short, insert_short, clear_short         the same for a hundredth of that length
+-- Starts one node of `program`, which may be any build, and runs each loop once. Returns a table
+-- that maps each name to { state_s, plain_s }. state_s is the time of the whole node for the
+-- request, including the commit. plain_s is the time of the loop alone. The names are:
+--   sum, add, read, append                   loops over `records` records with string keys
+--   sum_list                                 the sum over a list, where plain Lua misses no cache
+--   remove_long, insert_long, clear_long     one operation at the front of `records` numbers
+--   remove_short, insert_short, clear_short  the same for a list of a hundredth of that length
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local systems = require "scripts.bench.systems"

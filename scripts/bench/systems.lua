@@ -2,8 +2,7 @@
 -- spec/support/cluster.lua, not yet started, with these additions:
 --   protocol, token          for moonclave.load
 --   requests(key, value)     a put and a get, as bytes
---   listen(node, key)        a port, the bytes that ask for the changes of a key, and bytes of the
---                            confirmation
+--   listen(node, key)        a port, the bytes that subscribe to a key, and those that confirm it
 --   acknowledgement          a pattern that occurs once in the answer to a put
 --   write                    method, path and body of one put over HTTP
 local channel = require "moonclave.channel"

@@ -2,7 +2,7 @@
 -- known leader, and which node to ask next.
 local channel = require "moonclave.channel"
 
--- for this long, a node that has failed is asked after all others
+-- For this long after a failure, a node is asked only after all other nodes.
 local BACKOFF_S, BACKOFF_S_MAX = 0.25, 8.0
 
 local address_book = {}
@@ -108,8 +108,7 @@ local function preference(self, node, now)
   return (node.id and 2 or 3) + node.rank
 end
 
--- Returns the address to ask next, of those that are not in the set `tried`; or nil if all have
--- been tried.
+-- Returns the best address that is not in the set `tried`, or nil if all have been tried.
 function address_book:choose(tried)
   local now, best, best_preference = channel.clock(), nil, nil
   for _, node in ipairs(self.nodes) do

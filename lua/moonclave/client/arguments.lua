@@ -1,5 +1,5 @@
--- Checks what scripts pass in, before anything is sent. Misuse raises an error at the script's
--- line. The error for an unknown option lists the valid ones.
+-- Validates the arguments of the client's methods before anything is sent. Misuse raises an error
+-- at the script's line. The error for an unknown option lists the valid options.
 local channel = require "moonclave.channel"
 
 local M = {}
@@ -34,15 +34,15 @@ local function is_cluster_id(value)
 end
 
 ---@class moonclave.client.connect_options
----@field addresses string[] HOST:PORT of nodes, or paths of unix sockets; one that answers is
----  enough
----@field timeout? number      seconds for each call without a timeout; default 5
----@field session? boolean     send commands in a session, so that each is done once; default true
----@field secret_file? string  the cluster's secret; default MOONCLAVE_SECRET_FILE
----@field token? string        or a token, from `moonclave token`; default MOONCLAVE_TOKEN
----@field cluster? string the cluster's id, as in `status`; default: that of the first member that
----  answers
----@field loop? "luv"          calls within coroutines yield to luv's loop instead of blocking
+---@field addresses string[] HOST:PORT or Unix socket path of each node; one live node is enough
+---@field timeout? number default timeout of a call, in seconds; default 5
+---@field session? boolean send commands in a session, so that each is applied once; default true
+---@field secret_file? string the file with the cluster's secret; default MOONCLAVE_SECRET_FILE
+---@field token? string a token from `moonclave token`, instead of the secret; default
+---  MOONCLAVE_TOKEN
+---@field cluster? string the cluster's id, as in `status`; by default the client learns it from the
+---  first member that answers
+---@field loop? "luv" calls within coroutines yield to luv's loop instead of blocking
 M.CONNECT = {
   addresses = { is_addresses, 'a list of texts, as in { "127.0.0.1:5001" }' },
   timeout = SECONDS,
@@ -54,11 +54,11 @@ M.CONNECT = {
 }
 
 ---@class moonclave.client.propose_options
----@field timeout? number      seconds, for the whole call
----@field key? string idempotency key: all commands with this key are done once; the call ends
----  within 150 s
----@field session? boolean false: no session; the command is retried only if it was certainly not
----  done
+---@field timeout? number seconds, for the whole call
+---@field key? string idempotency key: commands with the same key are applied only once; the call
+---  ends within 150 s
+---@field session? boolean false: use no session, and retry the command only if it was certainly not
+---  applied
 M.PROPOSE = { timeout = SECONDS, key = KEY, session = FLAG }
 
 ---@class moonclave.client.query_options
@@ -72,7 +72,7 @@ M.QUERY = { timeout = SECONDS, consistency = CONSISTENCY, node = TEXT, address =
 ---@field timeout? number
 ---@field node? string         the id of the only node to ask
 ---@field address? string
----@field again? boolean       true: doing the call twice is harmless
+---@field again? boolean       true if executing the call twice is harmless
 M.CALL = { timeout = SECONDS, node = TEXT, address = TEXT, again = FLAG }
 
 local TYPES = {
@@ -107,8 +107,8 @@ local function names_of(rows)
   return table.concat(list, ", ")
 end
 
--- Checks options against `rows` and returns them; an empty table for nil. `what` is the function's
--- name.
+-- Checks `options` against `rows` and returns them, or an empty table if they are nil. `what` is
+-- the name of the calling function, for error messages.
 function M.options(what, options, rows, level)
   level = level or LEVEL
   if options == nil then return {} end
@@ -154,7 +154,7 @@ function M.open(client)
   if client.closed then error("the client is closed", LEVEL) end
 end
 
--- Returns the module luv, which is loaded only when it is asked for.
+-- Loads and returns the optional module luv. Raises an error if it is not installed.
 function M.luv(what, level)
   local ok, found = pcall(require, "luv")
   if ok then return found end

@@ -12,9 +12,9 @@ local credentials = require "moonclave.client.credentials"
 local sessions = require "moonclave.client.session"
 local waiters = require "moonclave.client.waiters"
 
--- how often the client asks for the members, along with other requests
+-- How often the client refreshes the member list, along with other requests.
 local REFRESH_S = 5.0
-local REFRESH_LEADERLESS_S = 0.25 -- how often it asks while it knows no leader
+local REFRESH_LEADERLESS_S = 0.25 -- the refresh interval while no leader is known
 local LEADER_S = 1.0 -- how old a cached answer of leader() may be
 local CLOSE_S = 0.5 -- how long close() waits for the session to be closed
 
@@ -36,9 +36,9 @@ local function open_connection(self, address)
   return connection and connection:alive() and connection
 end
 
--- Makes the node refuse all later requests on this connection, unless the node belongs to the
--- client's cluster. A member's name may lead to another cluster here than on the node that reported
--- it.
+-- Makes the node reject all later requests on this connection, unless the node belongs to the
+-- client's cluster. A member's host name may resolve to another cluster here than it does on the
+-- node that reported it.
 local function expect_cluster(self, connection)
   if not self.cluster then return end
   connection:submit { method = "cluster/expect", params = "\x91" .. channel.pack(self.cluster) }
@@ -69,9 +69,10 @@ function client:connection(address, deadline)
   return connection, why
 end
 
--- Handles a refusal on this connection. If the secret has changed since the connection was opened,
--- the next request gets a new connection. The old one stays, with itself as its key, for the
--- requests that still wait for answers on it. Returns false if the secret has not changed.
+-- Handles an "unauthorized" error on this connection. If the secret has changed since the
+-- connection was opened, the next request gets a new connection. The old connection stays in
+-- `connections`, keyed by itself, for the requests that still wait on it. Returns false if the
+-- secret has not changed.
 ---@private
 function client:renew(connection)
   if credentials.get(self.credentials) == connection.token then return false end
@@ -93,7 +94,7 @@ function client:learn(members)
       expect_cluster(self, connection)
     end
   end
-  -- the node was asked before the client knew its cluster
+  -- Ignore a list from a node that was asked before the client knew its cluster.
   if cluster and cluster ~= self.cluster then return end
   for _, address in ipairs(self.address_book:learn(members)) do
     local connection = self.connections[address]
@@ -112,8 +113,8 @@ local function send_in_background(connection, method, arguments, answered)
   connection:submit(request)
 end
 
--- Sends up to two more requests along with the next one, when they are due: one asks for the
--- members, the other renews the session.
+-- Sends up to two background requests along with the next request, if they are due: a refresh of
+-- the member list, and a renewal of the session.
 ---@private
 function client:refresh(connection)
   local now = channel.clock()
@@ -165,26 +166,22 @@ end
 
 -- ---- commands and queries ----
 
--- A retry after its key is forgotten would be done again. By default the cluster keeps a key for at
--- least twice this.
+-- The time limit of a call with an idempotency key. A retry after the cluster has forgotten the key
+-- would apply the command again. By default the cluster keeps a key at least twice this long.
 local KEYED_S = 150
 
 local function send_command(self, name, arguments, deadline, once)
-  return retry.ask(
-    self,
-    {
-      name = name,
-      method = "command/" .. name,
-      arguments = arguments,
-      options = once or {},
-      safe = once ~= nil,
-    },
-    deadline
-  )
+  return retry.ask(self, {
+    name = name,
+    method = "command/" .. name,
+    arguments = arguments,
+    options = once or {},
+    safe = once ~= nil,
+  }, deadline)
 end
 
--- Sends a command in the session, with the same sequence in all attempts. If the session has
--- expired, a new one is opened only if no earlier attempt can have done the command.
+-- Sends a command in the session, with the same sequence number in all attempts. If the session has
+-- expired, a new session is opened only if no earlier attempt can have been applied.
 local function in_session(self, name, arguments, deadline)
   for round = 1, 2 do
     local entry, err = self.session:enter(deadline)
@@ -199,13 +196,13 @@ local function in_session(self, name, arguments, deadline)
   end
 end
 
----Sends a command. With a `key` or in the client's session, the command is done exactly once,
----however often it is sent. Without either, it is retried only if it was certainly not done.
+---Sends a command. With a `key` or in the client's session, the command is applied exactly once,
+---however often it is sent. Without either, it is retried only if it was certainly not applied.
 ---@param name string       a command of the app
 ---@param arguments? any    plain data; nil is an empty table
 ---@param options? moonclave.client.propose_options
 ---@return any result
----@return moonclave.client.error? err  "timeout": the command may or may not have been done
+---@return moonclave.client.error? err  "timeout": the command may or may not have been applied
 function client:propose(name, arguments, options)
   check.open(self)
   check.name("propose", name)
@@ -227,7 +224,7 @@ function client:propose(name, arguments, options)
   return send_command(self, name, packed, deadline)
 end
 
----Asks a query.
+---Runs a query of the app and returns its result.
 ---@param name string
 ---@param arguments? any
 ---@param options? moonclave.client.query_options
@@ -240,25 +237,24 @@ function client:query(name, arguments, options)
   local packed = check.pack("query", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
-  return retry.ask(
-    self,
-    {
-      name = name,
-      method = "query/" .. name,
-      arguments = packed,
-      options = { consistency = options.consistency },
-      safe = true,
-      effect = false,
-      target = target,
-    },
-    deadline_of(self, options)
-  )
+  return retry.ask(self, {
+    name = name,
+    method = "query/" .. name,
+    arguments = packed,
+    options = { consistency = options.consistency },
+    safe = true,
+    effect = false,
+    target = target,
+  }, deadline_of(self, options))
 end
 
----Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The
----first result comes at once, then each that differs. If a node fails, another one goes on, never
----with an older result.
----A nil result is `null`; a refusal by the query is `null, err`. Any other error is raised.
+---Iterates over the results of a live query:
+---
+---    for top in client:live("top", { n = 10 }) do ... end
+---
+---The first result arrives at once, and another whenever the result changes. If a node fails, the
+---iteration continues on another node, and never returns an older result. A nil result is returned
+---as `null`, and a rejection by the query as `null, err`. Any other error is raised.
 ---@param name string
 ---@param arguments? any
 ---@param options? moonclave.client.query_options timeout: the loop ends after so long without a new
@@ -273,24 +269,20 @@ function client:live(name, arguments, options)
     local target, err = target_of(self, options)
     if err then return nil, err end
     local wait = tag and seconds or 0
-    return retry.ask(
-      self,
-      {
-        name = name,
-        method = "live/" .. name,
-        arguments = packed,
-        safe = true,
-        effect = false,
-        options = { consistency = options.consistency, after = tag, wait = wait },
-        target = target,
-        wait = wait,
-      },
-      channel.clock() + self.timeout
-    )
+    return retry.ask(self, {
+      name = name,
+      method = "live/" .. name,
+      arguments = packed,
+      safe = true,
+      effect = false,
+      options = { consistency = options.consistency, after = tag, wait = wait },
+      target = target,
+      wait = wait,
+    }, channel.clock() + self.timeout)
   end, channel.null, errors.of, options.timeout)
 end
 
--- ---- everything else ----
+-- ---- other methods ----
 
 local READ_ONLY = {
   status = true,
@@ -300,8 +292,8 @@ local READ_ONLY = {
   ["session/renew"] = true,
 }
 
----Calls an RPC method directly. The call is retried only if it was certainly not done, or has no
----effect.
+---Calls an RPC method directly. The call is retried only if it was certainly not executed, or has
+---no side effects.
 ---@param method string     "status", "admin/transfer", "session/open" ...
 ---@param params? table     a list: the RPC's params; anything else: its only param
 ---@param options? moonclave.client.call_options
@@ -317,19 +309,15 @@ function client:call(method, params, options)
   local target, err = target_of(self, options)
   if err then return nil, err end
   local read_only = READ_ONLY[method] or method:sub(1, 6) == "query/"
-  return retry.ask(
-    self,
-    {
-      name = method,
-      method = method,
-      params = is_list and packed or "\x91" .. packed,
-      safe = read_only or options.again,
-      effect = not read_only,
-      target = target,
-      long_poll = method == "events",
-    },
-    deadline_of(self, options)
-  )
+  return retry.ask(self, {
+    name = method,
+    method = method,
+    params = is_list and packed or "\x91" .. packed,
+    safe = read_only or options.again,
+    effect = not read_only,
+    target = target,
+    long_poll = method == "events",
+  }, deadline_of(self, options))
 end
 
 ---Returns the status of any node, or of options.node.
@@ -350,12 +338,12 @@ function client:members(options)
   return members, err
 end
 
----Calls an RPC method that has no params and no effect on several nodes at once, without retries.
+---Calls a read-only RPC method without params on several nodes at once, without retries.
 ---@param addresses string[]
 ---@param method string     "status", "health" ...
 ---@param timeout number    seconds
----@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers in the
----  addresses' order
+---@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers one per
+---  address
 function client:ask_each(addresses, method, timeout)
   check.open(self)
   return retry.ask_each(self, addresses, method, channel.clock() + timeout)
@@ -374,23 +362,22 @@ function client:admin(action, arguments, options)
   local packed = arguments == nil and NO_ARGUMENTS or check.pack("admin", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
-  return retry.ask(
-    self,
-    {
-      name = action,
-      method = "admin/" .. action,
-      arguments = packed,
-      options = {},
-      safe = options.again,
-      target = target,
-    },
-    deadline_of(self, options)
-  )
+  return retry.ask(self, {
+    name = action,
+    method = "admin/" .. action,
+    arguments = packed,
+    options = {},
+    safe = options.again,
+    target = target,
+  }, deadline_of(self, options))
 end
 
----Iterates over events from now on: for event in client:events() do ... end. The events come from
----one node; if that node fails, from another. The iterator returns nil, err when there is no next
----event.
+---Iterates over the events that occur from now on:
+---
+---    for event in client:events() do ... end
+---
+---The events come from one node, and from another if that node fails. The iterator returns nil, err
+---when there is no next event.
 ---@param options? moonclave.client.events_options
 ---@return fun(): moonclave.client.event?, moonclave.client.error?
 function client:events(options)
@@ -432,41 +419,34 @@ function client:use_luv()
 end
 
 ---Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if
----the secret or token is missing, unreadable or refused, and "unavailable" if no node answers at
+---the secret or token is missing, unreadable or rejected, and "unavailable" if no node answers at
 ---any of the addresses.
 ---@param options moonclave.client.connect_options
 ---@return moonclave.client? client
 ---@return moonclave.client.error? err
 function client.connect(options)
   options = check.connect(options)
-  local self = setmetatable(
-    {
-      connections = {},
-      address_book = address_book.new(options.addresses),
-      timeout = options.timeout,
-      use_session = options.session,
-      credentials = options,
-      refreshed_at = -math.huge,
-      closed = false,
-      cluster = options.cluster,
-    },
-    client
-  )
+  local self = setmetatable({
+    connections = {},
+    address_book = address_book.new(options.addresses),
+    timeout = options.timeout,
+    use_session = options.session,
+    credentials = options,
+    refreshed_at = -math.huge,
+    closed = false,
+    cluster = options.cluster,
+  }, client)
   self.waiter = options.uv and waiters.luv(self.connections, options.uv)
     or waiters.blocking(self.connections)
   self.session = sessions.new(
     function(method, arguments, deadline)
-      return retry.ask(
-        self,
-        {
-          name = method,
-          method = method,
-          safe = true,
-          effect = false,
-          params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS,
-        },
-        deadline
-      )
+      return retry.ask(self, {
+        name = method,
+        method = method,
+        safe = true,
+        effect = false,
+        params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS,
+      }, deadline)
     end,
     function(request, deadline) return self.waiter:wait(request, deadline) end
   )

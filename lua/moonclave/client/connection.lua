@@ -1,15 +1,17 @@
 -- The connection to one address, and the requests that wait for answers on it. A new connection
 -- starts to connect at once. Requests that are made before it is open are queued, and can still be
--- cancelled. If the node refuses the client's secret or token, the connection closes with
+-- cancelled. If the node rejects the client's secret or token, the connection closes with
 -- `unauthorized` set.
 --
--- A request is a table { method, params }. When it is `done`, `outcome` says how it ended:
---   "answered"   err and result hold the answer
---   "unsent"     certainly not sent completely, or only to a node of another cluster; `why` says
---                why
---   "lost"       it may have arrived, but no answer will come; `why` says why
--- If `began` (a time) is set, `took` gets the seconds since then. Then `wake` is called, if set; it
--- may do anything, also with this connection.
+-- A request is a table { method, params }. When it ends, `done` is set, and `outcome` is one of:
+--   "answered"   `err` and `result` hold the answer
+--   "unsent"     the request was certainly not sent completely, or only to a node of another
+--                cluster; `why` gives the reason
+--   "lost"       the request may have arrived, but no answer will come; `why` gives the reason
+--
+-- If the request has a start time in `began`, `took` is set to the elapsed seconds. Then the
+-- request's `wake` function is called, if it has one. That function may use or close this
+-- connection.
 local channel = require "moonclave.channel"
 
 local connection = {}
@@ -60,20 +62,17 @@ end
 -- channels that the client waits for, and `token` (optional) authenticates the client. Returns nil
 -- and the reason if no address accepts connections.
 function connection.new(address, resolved, set, token)
-  local self = setmetatable(
-    {
-      address = address,
-      token = token,
-      state = "connecting",
-      candidates = {},
-      set = set,
-      pending = {},
-      count = 0,
-      unsent = {},
-      last_id = 0,
-    },
-    connection
-  )
+  local self = setmetatable({
+    address = address,
+    token = token,
+    state = "connecting",
+    candidates = {},
+    set = set,
+    pending = {},
+    count = 0,
+    unsent = {},
+    last_id = 0,
+  }, connection)
   self.dispatch_end = setmetatable({}, { __close = function() self.dispatching = false end })
   if not open_all(self, resolved, token) then return nil, self.why end
   self:dispatch()
@@ -140,8 +139,7 @@ function connection:forget(request)
   self.count = self.count - 1
 end
 
--- The answers of the methods that begin with these words have the app's data, so they keep their
--- nulls.
+-- The answers of methods with these prefixes contain the app's data, so their nulls are kept.
 local KEEPS_NULLS = { command = true, query = true, state = true, console = true, log = true }
 
 -- Removes nulls: in a node's own answers they stand for unknown values.
@@ -211,7 +209,7 @@ local function opened(self, candidate)
   end
 end
 
--- Checks the channel once: hands out answers, and notices when it has connected or closed.
+-- Polls the channel once: delivers answers, and detects that the channel has connected or closed.
 local function poll(self)
   if self.state == "connecting" then
     local candidate, left = first_open(self)
@@ -238,7 +236,7 @@ function connection:dispatch()
   end
 end
 
--- Sends what can be sent without waiting, then closes.
+-- Flushes as much output as is possible without blocking, and closes the connection.
 function connection:close(why)
   if self.state == "closed" then return end
   self.channel:flush()

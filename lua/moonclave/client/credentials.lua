@@ -22,10 +22,10 @@ function M.get(options)
   return token, why
 end
 
--- Does this process have a token or a secret file?
+-- Returns true if this process has a token or a secret file.
 function M.given() return (M.token or M.secret_file) ~= nil end
 
--- Does the text hold the cluster's secret, or a private key for TLS?
+-- Returns true if the text contains a cluster secret or a TLS private key.
 function M.holds_secret(text)
   return text:find "mcs1%.%x" ~= nil or text:find("PRIVATE KEY-----", 1, true) ~= nil
 end

@@ -1,12 +1,11 @@
--- The client's errors are tables with `code` and `message`, and tostring gives a text for people.
--- This file also says what each code means for the request: whether it was done, or may still take
--- effect.
+-- The client's errors are tables with `code` and `message`; tostring gives a readable message. This
+-- file also classifies each code by whether the request was executed, or may still take effect.
 local M = {}
 
 ---@class moonclave.client.error : moonclave.error
----@field code string      the cluster's (README.md), or the app's own
+---@field code string      one of the cluster's codes (README.md), or a code of the app
 ---@field message string   what happened, and what to do
----@field rejected? any    not nil: the app refused the command, and the code is the app's
+---@field rejected? any    not nil: the app rejected the command, and the code is the app's
 
 M.type = {
   __name = "moonclave.error",
@@ -16,8 +15,8 @@ M.type = {
   end,
 }
 
--- A node or the cluster has refused the request, so it was certainly not done. Another node, or the
--- same node later, may accept it.
+-- A node or the cluster has rejected the request, so it was certainly not executed. Another node,
+-- or the same node later, may accept it.
 local AGAIN = {
   not_leader = true,
   unavailable = true,
@@ -26,11 +25,11 @@ local AGAIN = {
   disk_full = true,
 }
 
--- The request may or may not have been done.
+-- The request may or may not have been executed.
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
--- These codes are the state machine's answer to the command itself: every attempt would get the
--- same.
+-- These codes are the state machine's answer to the command itself, so every attempt would get the
+-- same answer.
 local OUTCOME = {
   command_failed = true,
   no_such_command = true,
@@ -38,7 +37,7 @@ local OUTCOME = {
   idempotency_conflict = true,
 }
 
--- These refusals are final, but say nothing about earlier attempts.
+-- These rejections are final, but say nothing about earlier attempts.
 local FINAL = {
   too_large = true,
   unauthorized = true,
@@ -57,7 +56,7 @@ local FINAL = {
 ---@return moonclave.client.error
 function M.new(code, message) return setmetatable({ code = code, message = message }, M.type) end
 
--- Makes an error of the value that a node has sent.
+-- Converts the error value that a node has sent to an error object.
 function M.of(value)
   if type(value) ~= "table" or type(value.code) ~= "string" then
     value = { code = "internal", message = "the node has sent an error without a code" }
@@ -65,18 +64,20 @@ function M.of(value)
   return setmetatable(value, M.type)
 end
 
--- Does this refusal by the app mean "try again"? The cluster does not keep such a reply
--- (src/protocol/request.h), so an earlier attempt may still be done. Without a status of its own,
--- the code "overloaded" has 429.
+-- Returns true if this rejection by the app means "try again". The cluster does not store such a
+-- reply (src/protocol/request.h), so an earlier attempt may still be applied. The code "overloaded"
+-- has the status 429 unless the error specifies another.
 local function means_retry(err)
   local status = math.type(err.status) == "integer" and err.status or 0
   if status < 400 or status > 599 then return err.code == "overloaded" end
   return status == 408 or status == 429 or status > 500
 end
 
--- Classifies an error answer: "outcome" (the request's final result), "again" (not done: retry
--- elsewhere or later), "unknown" (may have been done), or "refused" (this attempt was not done, and
--- the client does not retry).
+-- Classifies an error answer as one of:
+--   "outcome"  the request's final result
+--   "again"    not executed; retry on another node, or later
+--   "unknown"  may have been executed
+--   "refused"  this attempt was not executed, and the client does not retry
 function M.meaning(err)
   local code = err.code
   if err.rejected ~= nil then return means_retry(err) and "refused" or "outcome" end

@@ -16,12 +16,12 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 ---@field node? string    the node that reports the event
 ---@field time_ms? integer
 ---@field type string     "role", "leader", "configuration" ...; "lost": some events were missed
----@field data table of "lost": { lost = how many the node does not keep any more, restarted = the
----  node has restarted, moved = the address of another node, asked because the last one has failed
----  }
+---@field data table for the type "lost": `lost` is the number of events that the node no longer
+---  keeps, `restarted` is true if the node has restarted, and `moved` is the address of the node
+---  that took over after the previous node failed
 
 ---@class moonclave.client.events_options
----@field types? string[]   only these
+---@field types? string[]   report only events of these types
 ---@field node? string      ask only this node; default: any node, and another when that one fails
 ---@field address? string
 ---@field after? integer    with node and boot_id: events after this one; default: from now on
@@ -31,27 +31,24 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 local stream = {}
 stream.__index = stream
 
--- `options` are checked already. `target(options)` returns the address that they name, or nil and
--- an error.
+-- `options` have already been checked. `target(options)` returns the address of the node that they
+-- select, or nil and an error.
 function M.new(client, options, target)
-  return setmetatable(
-    {
-      client = client,
-      options = options,
-      target = target,
-      queue = {},
-      first = 1,
-      cursors = {},
-      pause = PAUSE_S,
-    },
-    stream
-  )
+  return setmetatable({
+    client = client,
+    options = options,
+    target = target,
+    queue = {},
+    first = 1,
+    cursors = {},
+    pause = PAUSE_S,
+  }, stream)
 end
 
 local function add(self, event) self.queue[#self.queue + 1] = event end
 
--- Returns the address to ask, or false if there is none for now. Returns nil and an error if asking
--- again is useless.
+-- Returns the address to ask, or false if there is none for now. Returns nil and an error if a
+-- retry cannot succeed.
 local function address_of(self)
   if self.address then return self.address end
   if self.options.node or self.options.address then
@@ -88,7 +85,7 @@ local function take(self, address, answer)
   cursor.after, cursor.boot_id = answer.next, answer.boot_id
 end
 
--- Makes one long poll. Returns true to go on, or nil and an error if asking again is useless.
+-- Makes one long poll. Returns true to continue, or nil and an error if a retry cannot succeed.
 local function poll(self, address, deadline)
   local client, options = self.client, self.options
   local wait = math.min(POLL_S, deadline - channel.clock())
@@ -102,18 +99,14 @@ local function poll(self, address, deadline)
     types = options.types,
     wait_ms = math.floor(wait * 1000),
   }
-  local answer, err = retry.ask(
-    client,
-    {
-      name = "events",
-      method = "events",
-      safe = true,
-      effect = false,
-      target = address,
-      params = "\x91" .. channel.pack(channel.object(ask)),
-    },
-    channel.clock() + wait + client.timeout
-  )
+  local answer, err = retry.ask(client, {
+    name = "events",
+    method = "events",
+    safe = true,
+    effect = false,
+    target = address,
+    params = "\x91" .. channel.pack(channel.object(ask)),
+  }, channel.clock() + wait + client.timeout)
   if type(answer) == "table" and type(answer.events) == "table" then
     self.address, self.tried, self.pause = address, nil, PAUSE_S
     take(self, address, answer)
@@ -125,8 +118,8 @@ local function poll(self, address, deadline)
   return true
 end
 
--- Returns the next event. Returns nil and an error if none comes in time, the client was closed, or
--- the node refuses.
+-- Returns the next event. Returns nil and an error if no event arrives in time, the client was
+-- closed, or the node rejects the request.
 function stream:next()
   local deadline = self.options.timeout and channel.clock() + self.options.timeout or math.huge
   while not self.queue[self.first] do

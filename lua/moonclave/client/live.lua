@@ -3,8 +3,8 @@ local WAIT_S = 5 -- the length of one long poll; a silent node is noticed after 
 local ATTEMPTS = 3 -- the loop fails after this many polls in a row without an answer
 
 -- `poll(tag, seconds)` sends one request, and returns its answer, or nil and an error. `typed`
--- makes an error value of the query's refusal. The loop ends after `timeout` seconds without a new
--- result, or never if that is nil.
+-- converts a rejection by the query to an error object. The loop ends after `timeout` seconds
+-- without a new result, or never if `timeout` is nil.
 return function(poll, null, typed, timeout)
   local tag
   return function()

@@ -1,9 +1,9 @@
 -- Sends one request until it has an outcome: decides which node to ask, how long to wait, and
 -- whether to retry.
 --
--- The rule: a request that was certainly not done may always be retried. A request that may have
--- been done is retried only if it is `safe` to do twice: a query, or a command with a session or a
--- key. The deadline is for the whole call.
+-- A request that was certainly not executed may always be retried. A request that may have been
+-- executed is retried only if it is `safe` to repeat: a query, or a command with a session or an
+-- idempotency key. The deadline applies to the whole call.
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
@@ -16,8 +16,8 @@ local ATTEMPT_SHARE, ATTEMPT_S_MIN, ATTEMPT_S_MAX = 4, 1.0, 3.0
 local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5
 local MARGIN_S = 0.1 -- nodes give up this long before the client does
 
--- No attempt begins in the last 0.05 s, or in the last tenth of a shorter time: its outcome could
--- only be unknown.
+-- No attempt begins in the last 0.05 s of a call, or in the last tenth of a short timeout, because
+-- the attempt could only end with an unknown outcome.
 local TIME_LEFT_MIN_S, TIME_LEFT_SHARE = 0.05, 10
 
 -- Returns the timeout to send to a node. It is shorter than the client's, so that the node's own
@@ -46,8 +46,8 @@ local function await(client, connection, request, first, last)
   return "late", "it does not answer in time"
 end
 
--- Drops a request that nobody waits for: its time is up, the coroutine was closed, or a hook has
--- raised.
+-- Drops a request that nobody waits for, because it has timed out, its coroutine was closed, or a
+-- hook has raised an error.
 local abandoned = {
   __close = function(request)
     if not request.done and not request.connection:cancel(request) then
@@ -100,8 +100,8 @@ local function unknown(call, why)
   )
 end
 
--- Returns the result of a call whose time has run out. `call.maybe_done` says why the request may
--- have been done.
+-- Returns nil and the error for a call that is abandoned. `call.maybe_done`, if set, says why the
+-- request may have been executed.
 local function give_up(call)
   if call.maybe_done then return nil, unknown(call, call.maybe_done) end
   return nil, call.last or unavailable(call)
@@ -178,13 +178,14 @@ end
 -- Sends a call until it has an outcome. Returns the result, or nil and an error. A call has these
 -- fields:
 --   name, method         the name for error messages, and the RPC method
---   params               the packed params; or `arguments` (packed) and `options`, which get the
---                        remaining time added
---   safe                 true if doing the call twice is harmless
+--   params               the packed params
+--   arguments, options   instead of `params`: the packed arguments, and a table of options to which
+--                        each attempt adds its timeout
+--   safe                 true if executing the call twice is harmless
 --   effect               false if the call changes nothing
 --   target               the address of the only node to ask, or nil
 --   long_poll            true if one attempt may take all of the time
---   wait                 how many seconds the node may hold its answer back, or nil
+--   wait                 the seconds for which the node may delay its answer, or nil
 function M.ask(client, call, deadline)
   local tried, round, latest = {}, 0, deadline
   call.began, call.reasons = channel.clock(), {}
@@ -205,8 +206,8 @@ function M.ask(client, call, deadline)
   return give_up(call)
 end
 
--- Sends a request without effect to all these addresses at once, without retries. Returns the
--- answers in the order of the addresses: { result, err, seconds }. `params` are packed, or nil.
+-- Sends a read-only request to all these addresses at once, without retries. Returns a list of {
+-- result, err, seconds } in the order of the addresses. `params` are packed, or nil.
 function M.ask_each(client, addresses, method, deadline, params)
   local requests, answers = {}, {}
   for i, address in ipairs(addresses) do

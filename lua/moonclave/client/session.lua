@@ -1,4 +1,4 @@
--- A client's session. Within it the cluster does each command once, however often the command is
+-- A client's session. Within a session the cluster applies each command once, however often it is
 -- sent. The session is opened for the first command. Each command takes the next sequence number
 -- and keeps it in all attempts.
 local channel = require "moonclave.channel"
@@ -13,7 +13,7 @@ session.__index = session
 -- and an error. `wait(waiter, deadline)` waits until `waiter.done` is set, and returns false after
 -- the deadline.
 function session.new(ask, wait)
-  -- the keys are weak, because a script may drop a coroutine
+  -- The keys are weak, because a script may drop a coroutine.
   local in_flight = setmetatable({}, { __mode = "k" })
   local self =
     setmetatable({ ask = ask, wait = wait, in_flight = in_flight, blocked = {} }, session)
@@ -28,8 +28,8 @@ local function wake_all(waiters)
   end
 end
 
--- One caller opens the session, the others wait. They are woken in any case, also when the caller's
--- coroutine is closed or the script's hook raises.
+-- Opens the session. Other callers wait in the meantime, and are always woken, even if this
+-- caller's coroutine is closed or the script's hook raises an error.
 local function open(self, deadline)
   local waiters = {}
   local _ <close> = setmetatable({}, {
@@ -46,8 +46,8 @@ local function open(self, deadline)
   return true
 end
 
--- Returns the oldest sequence that may still be sent again. The cluster must keep its reply and all
--- later ones.
+-- Returns the oldest sequence number that may still be resent. The cluster must keep the replies
+-- from that number onwards.
 local function oldest(self)
   local sequence = self.next
   for entry in pairs(self.in_flight) do
@@ -56,16 +56,16 @@ local function oldest(self)
   return sequence
 end
 
--- Does the session's window allow another command? `window_start` is updated only when the window
--- seems full.
+-- Returns true if the session's window allows another command. `window_start` is updated only when
+-- the window seems full.
 local function window_allows(self)
   if self.next - self.window_start < self.window then return true end
   self.window_start = oldest(self)
   return self.next - self.window_start < self.window
 end
 
--- Ends a command that is finished or given up. Wakes the callers that wait for the window, in their
--- order.
+-- Releases the sequence number of a command that has finished or was abandoned. Wakes the callers
+-- that wait for space in the window, in order of arrival.
 function session:leave(entry)
   self.in_flight[entry] = nil
   while self.blocked[1] and self.id and window_allows(self) do

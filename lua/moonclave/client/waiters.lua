@@ -1,9 +1,11 @@
 -- Two ways to wait for a request: block until a socket is readable; or, within a coroutine on luv's
 -- loop, yield.
 --
--- A waiter has these members: `wait(request, deadline)` returns whether the request was done in
--- time; `resolve(address, deadline)` returns a list of numeric addresses, or nil and the reason;
--- `set` holds the channels of the connections; `close()` ends the waiter.
+-- A waiter has these members:
+--   wait(request, deadline)     returns true if the request finished before the deadline
+--   resolve(address, deadline)  returns a list of numeric addresses, or nil and the reason
+--   set                         holds the channels of the connections
+--   close()                     ends the waiter
 local channel = require "moonclave.channel"
 
 local M = {}
@@ -26,8 +28,8 @@ function blocking:close() self.set:close() end
 -- The system's resolver has no deadline.
 function blocking.resolve(_, address) return channel.resolve(address) end
 
--- Waits for the sockets, for at most so many seconds. Callers that get answers may open and close
--- connections meanwhile, so this goes through a copy of the list.
+-- Waits up to `seconds` for the sockets. Callers that get answers may open and close connections,
+-- so the loop iterates over a copy of the list.
 function blocking:poll(seconds)
   self.set:wait(seconds)
   local ready, count = self.ready, 0
@@ -64,7 +66,7 @@ function M.luv(connections, uv, set)
   local self =
     setmetatable({ uv = uv, blocking = M.blocking(connections, set), timers = {} }, loop)
   self.slot = {
-    __close = function(slot) -- the waiting is over
+    __close = function(slot) -- runs when the wait ends
       slot.timer:stop()
       slot.request.wake, slot.request, slot.box.thread = nil, nil, nil
       table.insert(self.timers, slot)
@@ -80,9 +82,10 @@ function M.luv(connections, uv, set)
   return self
 end
 
--- The garbage collector closes the handle and then the set's descriptor. luv (1.44) crashes if a
--- Lua state is closed before the loop has finished closing a handle. And if libuv closes a handle
--- after its descriptor, it drops whatever uses the same descriptor number by then.
+-- Only stops the handle. The garbage collector closes the handle and then the set's descriptor, for
+-- two reasons. luv (1.44) crashes if a Lua state is closed before the loop has finished closing a
+-- handle. And if libuv closes a handle after its descriptor, it stops polling any other file that
+-- has reused the descriptor number.
 function loop:close() self.handle:stop() end
 
 local function resume(thread)
@@ -91,8 +94,8 @@ local function resume(thread)
   if not ok then error(debug.traceback(thread, problem), 0) end
 end
 
--- Returns an idle timer, or a new one. luv keeps the timer's callback. That refers only to `box`,
--- so that an idle timer does not keep a coroutine alive.
+-- Returns an idle timer, or a new one. luv keeps a reference to the timer's callback, so the
+-- callback refers only to `box`, and an idle timer does not keep a coroutine alive.
 local function take_timer(self)
   local idle = self.timers[#self.timers]
   if idle then

@@ -1,5 +1,6 @@
--- An app for the simulator: its bundle, the names it serves, and its sim.lua, which defines what
--- clients ask, a model that judges the answers, and invariants of the state.
+-- Loads an app for the simulator: its bundle, the names of its commands and queries, and its
+-- sim.lua. sim.lua defines the clients' requests, a model that checks the answers, and invariants
+-- of the state.
 --
 -- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with
 -- all libraries, and `require` finds files in its folder, and the rocks in lua_modules.
@@ -11,7 +12,7 @@ local names = require "moonclave.sim.names"
 
 local M = {}
 
--- sim.lua also has the range, count, at, rank, key and unkey of fsm.lua.
+-- sim.lua can also use the globals range, count, at, rank, key and unkey, as fsm.lua can.
 local GLOBALS = setmetatable({}, {
   __newindex = _G,
   __index = function(_, name)
@@ -20,20 +21,20 @@ local GLOBALS = setmetatable({}, {
   end,
 })
 
----What sim.lua returns. All fields are optional.
+---The table that sim.lua returns. All fields are optional.
 ---@class moonclave.sim.scenario
----@field commands? table<string, fun(random: moonclave.sim.random): any> name -> returns random
----  arguments
+---@field commands? table<string, fun(random: moonclave.sim.random): any> for each command, a
+---  function that returns random arguments
 ---@field queries? table<string, fun(random: moonclave.sim.random): any>
 ---@field user? fun(random: moonclave.sim.random): table? returns the ctx.user of a request, or nil;
----  default: made up
----@field weights? table<string, number>  how often each is asked; default 1
----@field answered? fun(operation: moonclave.model.operation) sees each outcome, so that later
----  requests can use it
+---  by default users are generated
+---@field weights? table<string, number> the relative frequency of each request; default 1
+---@field answered? fun(operation: moonclave.model.operation) is called with each outcome, so that
+---  later requests can use the outcome
 ---@field model? moonclave.model
 ---@field invariants? table<string, fun(state: table): boolean, string?>  must hold on every node
----@field modules? table<string, true|table> the modules whose own requests clients also send, with
----  their settings
+---@field modules? table<string, true|table> the modules whose own requests the clients also send,
+---  each with its settings
 ---@field settings? moonclave.sim.scenario_settings
 
 ---@class moonclave.sim.scenario_settings
@@ -42,15 +43,15 @@ local GLOBALS = setmetatable({}, {
 ---@field duration? number      virtual seconds with faults; default: random
 ---@field state_every? integer  commands between two checks of the state; default 20
 ---@field stale? number         share of the queries that are stale; default 0.05
----@field model_steps? integer  effort of the model's search; default 200,000
+---@field model_steps? integer  the step limit of the model's search; default 200,000
 ---@field state_bytes_max? integer  the cluster's setting of that name; default: no limit
 
 ---@class moonclave.sim.app
 ---@field path string
 ---@field bundle string
 ---@field names { commands: string[], queries: string[], types: table<string, table<string, string>> }
----@field users? fun(random: moonclave.sim.random): table makes up users; nil: the app does not read
----  ctx.user
+---@field users? fun(random: moonclave.sim.random): table generates users; nil if the app does not
+---  read ctx.user
 ---@field scenario_path? string  the path of sim.lua; nil: there is none
 ---@field next_path? string     the path of the next version, to deploy during the run
 ---@field next_bundle? string
@@ -88,7 +89,8 @@ local function exists(path)
   return readable
 end
 
--- For a folder: APP/sim.lua. For a single file x.lua: x.sim.lua.
+-- Returns the path of the app's scenario (APP/sim.lua for a folder, x.sim.lua for the file x.lua),
+-- or nil if there is none.
 local function scenario_path(path)
   path = path:gsub("/+$", "")
   local inside = path .. "/sim.lua"
@@ -97,7 +99,7 @@ local function scenario_path(path)
   return exists(beside) and beside or nil
 end
 
--- The names that the app serves; or nil, and what is wrong with it. Loads the app as a node does.
+-- Loads the app as a node does. Returns the names that it serves, or nil and an error message.
 local function served_by(bundle, config)
   local machine = fsm.new()
   local code, why = machine:load(
@@ -111,7 +113,7 @@ local function served_by(bundle, config)
   return served
 end
 
----Loads an app's folder or file. nil, text: what is wrong with it.
+---Loads an app from a folder or file. Returns nil and an error message if the app is invalid.
 ---@param path string
 ---@param config? table  for fsm.init; default: an empty one
 ---@return moonclave.sim.app? app
@@ -171,7 +173,7 @@ local function check_functions(where, t)
   end
 end
 
--- Checks the functions that make arguments: the app must serve their names.
+-- Checks a table of argument generators. Each must be named after a request that the app serves.
 local function check_served(where, t, served)
   check_functions(where, t)
   local known = {}
@@ -246,7 +248,7 @@ local function check(where, scenario, served)
   if objection then error(where .. ": " .. objection, 0) end
 end
 
--- Runs the function `body`, which is from the file `where`. Meanwhile `require` looks in the app's
+-- Calls `body`, a function from the file `where`. During the call, `require` searches the app's
 -- folder first.
 local function run_beside(self, where, body, ...)
   local folder = (self.scenario_path or self.path .. "/"):match "^(.*)/[^/]*$" or "."
@@ -270,8 +272,8 @@ local function run_chunk(self)
   return scenario
 end
 
--- The requests that clients can send, in a fixed order: { kind, name, draw, weight }.
--- With `guesses`, arguments are made up for the names for which that function returns true.
+-- Returns the requests that clients can send, in a fixed order: { kind, name, draw, weight }. If a
+-- name has no generator and `guesses(name)` returns true, its arguments are guessed (fields.lua).
 local function list_of(self, scenario, guesses)
   local list, guessed = {}, nil
   for kind, key in pairs { command = "commands", query = "queries" } do
@@ -294,8 +296,9 @@ local function list_of(self, scenario, guesses)
   return list
 end
 
----Sets the app's next version, which each run deploys at some moment. It must serve the same
----requests. nil, text: what is wrong with it; only the runs can tell whether its migrate works.
+---Sets the app's next version, which each run deploys at some moment. That version must serve the
+---same requests. Returns nil and an error message if it is invalid. Its `migrate` is not called
+---here, so only the runs test it.
 ---@param path string
 ---@return moonclave.sim.app? self
 ---@return string? problem
@@ -328,16 +331,12 @@ function app:scenario()
     not given,
     used[1] and fsm.files(self.bundle)
   )
-  check(
-    self.scenario_path or self.path,
-    {
-      commands = scenario.commands,
-      queries = scenario.queries,
-      weights = scenario.weights,
-      invariants = scenario.invariants,
-    },
-    self.names
-  )
+  check(self.scenario_path or self.path, {
+    commands = scenario.commands,
+    queries = scenario.queries,
+    weights = scenario.weights,
+    invariants = scenario.invariants,
+  }, self.names)
   scenario.list = list_of(
     self,
     scenario,

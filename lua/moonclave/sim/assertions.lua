@@ -3,7 +3,7 @@ local model_checker = require "moonclave.linearizable.model"
 
 local M = {}
 
--- The history's own model, unless another is given.
+-- Checks the history against the given model, or by default against `history.model`.
 local function linearizable(state, arguments)
   local history, model = arguments[1], arguments[2]
   if type(history) ~= "table" then

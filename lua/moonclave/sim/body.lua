@@ -1,11 +1,12 @@
--- Describes the msgpack body of a request or reply in one short line of valid UTF-8: put key=a
--- value=1.
+-- Describes the msgpack body of a request or reply in one short line of valid UTF-8, such as
+-- `put key=a value=1`.
 local M = {}
 
 local LINE_MAX, STRING_MAX, DEPTH_MAX = 240, 80, 4 -- the first two are bytes
 local MORE = "\u{2026}"
 
--- By first byte: the format of a number, or of the length of a string, an array or a map.
+-- Indexed by the first byte of a value: the string.unpack format of a number, or of the length of a
+-- string, an array or a map.
 local NUMBERS = {
   [0xca] = ">f",
   [0xcb] = ">d",
@@ -84,7 +85,8 @@ local function append(line, value, depth)
   return line .. brackets:sub(2)
 end
 
----[name, arguments] is shown as a call. Long text is cut; malformed bytes give "?".
+---Returns the description. An array [name, arguments] is shown as a call. Long text is truncated,
+---and malformed bytes give "?".
 ---@param bytes string  msgpack, or empty
 ---@return string
 function M.text(bytes)

@@ -1,6 +1,6 @@
--- The test kit: a cluster that a spec drives by hand, on virtual time. Faults happen only when the
--- spec asks for them. The simulator's invariants are checked all the time: if one fails, the
--- current call raises an error.
+-- The test kit: a cluster that a spec drives step by step, in virtual time. Faults happen only when
+-- the spec asks for them. The simulator's invariants are checked continuously, and a violation
+-- makes the current call raise an error.
 --
 -- Time passes only in calls that wait: propose, query, request, wait, run, settle. The same calls
 -- with the same seed give the same run. Each node runs api.lua, with its handlers and tasks
@@ -16,7 +16,7 @@ local names = require "moonclave.sim.names"
 local M = {}
 
 local STEP_US = 500 -- how often to check for an answer, in virtual time
-local PATIENCE_US = 600 * 1000000 -- after this virtual time without an answer something hangs
+local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
 ---@class moonclave.sim.cluster
 local cluster = {}
@@ -31,12 +31,12 @@ cluster.__index = cluster
 ---@field model? moonclave.model  default: the one of the app's sim.lua
 ---@field settle? boolean   false: do not wait for a leader
 ---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? answers the app's calls of
----  moonclave.http
+---   moonclave.http
 ---@field secret? boolean true: the cluster has a secret, so requests need tokens, as in production
 ---@field secrets? table<string, string>  the values of api.secrets; default: a stand-in for each
 ---@field api? boolean      false: api.lua is not loaded, so no task runs, and `request` raises
 
----A request and its outcome; `done` once that is known.
+---A request and its outcome. `done` is set when the outcome is known.
 ---@class moonclave.sim.operation: moonclave.model.operation
 ---@field number integer
 ---@field node string
@@ -83,7 +83,7 @@ end
 local function ended(self, reported)
   local op = self.operations[reported.number]
   if not op then
-    -- a command of a handler, a task or an HTTP client, at the moment when it takes effect
+    -- Record a command from a handler, a task or an HTTP client, at the moment when it is applied.
     op = {
       kind = "command",
       name = reported.name,
@@ -101,8 +101,8 @@ local function ended(self, reported)
   if reported.error ~= nil then op.error = new_error(reported.error) end
 end
 
----Starts a cluster with all nodes, and waits for a leader unless options.settle is false. Raises if
----the app is wrong.
+---Starts a cluster with all its nodes, and waits for a leader unless options.settle is false.
+---Raises an error if the app is invalid.
 ---@param options moonclave.sim.cluster_options
 ---@return moonclave.sim.cluster
 function M.new(options)
@@ -186,7 +186,7 @@ local function until_true(self, so, what, max_us)
   end
 end
 
----The virtual time in seconds.
+---Returns the virtual time in seconds.
 ---@return number
 function cluster:now() return open_box(self):now() / 1e6 end
 
@@ -227,7 +227,7 @@ local function node_number(self, name)
   return number
 end
 
--- The leader, or any running node; nil: no node is running.
+-- Returns the number of the leader, or else of any running node, or nil if no node is running.
 local function any_node(self)
   local leader = self.box:leader()
   if leader then return leader end
@@ -289,8 +289,8 @@ function cluster:start_query(name, arguments, options)
   return start(self, "query", name, arguments, options)
 end
 
----Waits until the operation is done. Returns the same as the real client: the result; or nil, err.
----After start_request it returns the same as `request`.
+---Waits until the operation has finished. Like the real client, returns the result, or nil and an
+---error. For the result of start_request, returns the same values as `request`.
 ---@param op moonclave.sim.operation|moonclave.sim.exchange
 ---@return any result
 ---@return moonclave.error? err
@@ -345,9 +345,9 @@ function cluster:sql(statement, arguments, options)
   )
 end
 
----Follows a query, as the client's `live` does. Each call of the iterator lets time pass until the
----result differs from the last one. It returns nil after options.timeout (5) virtual seconds
----without a change.
+---Iterates over a live query, as the client's `live` does. Each call of the iterator advances time
+---until the result changes. The iterator returns nil after options.timeout virtual seconds (default
+---5) without a change.
 ---@param name string
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, user?: table }
@@ -386,18 +386,18 @@ end
 
 ---@class moonclave.sim.response
 ---@field status integer
----@field headers table<string, string> by names in lower case; the values of one name are joined
----  with ", "
+---@field headers table<string, string> names are in lower case; repeated headers are joined by ", "
 ---@field cookies table<string, string>  the names and values that Set-Cookie sets
----@field body string       of a stream: what has arrived until now
+---@field body string       for a stream, the data received so far
 ---@field json fun(self: moonclave.sim.response): any  the body as a value; raises if it is not JSON
----@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event? of a
----  stream: waits up to 5 virtual seconds; nil, and "timeout" or "ended", if there is none
+---@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event?
+---  waits for the next event of a stream, by default for 5 virtual seconds; if there is none,
+---  returns nil and "timeout" or "ended"
 
 ---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table): any }
 ---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
 
----What api.lua has given to http.request. Header names are in lower case.
+---The request that api.lua has passed to http.request. Header names are in lower case.
 ---@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json: fun(self: table): any }
 
 ---@class moonclave.sim.answer
@@ -405,8 +405,7 @@ end
 ---@field headers? table<string, string>
 ---@field body? string
 ---@field json? any         the body, as a value
----@field seconds? number how long the answer takes, in virtual time; the call may time out
----  meanwhile
+---@field seconds? number the delay of the answer in virtual time, which may make the call time out
 ---@field error? string     the call fails with http_failed and this message
 
 local function front_of(self)
@@ -448,16 +447,17 @@ end
 ---@return string
 function cluster:token(role, name) return front_of(self):token(role, name or role) end
 
----The lines that api.lua has logged on all nodes, such as "n1 error: GET /a failed: api.lua:3:
----...". They include `print`, and the errors of handlers and tasks.
+---Returns the lines that api.lua has logged on all nodes, including the output of `print` and the
+---errors of handlers and tasks. For example: "n1 error: GET /a failed: api.lua:3: ...".
 ---@return string[]
 function cluster:log()
   local lines = front_of(self).lines
   return table.move(lines, 1, #lines, 1, {})
 end
 
----All requests, with the model: for assert.linearizable. Commands that came over HTTP or from
----api.lua follow the others, each at the moment when it took effect. Such queries are left out.
+---Returns all requests and the model, for assert.linearizable. Commands that came over HTTP or from
+---api.lua are listed last, each with the time at which it was applied. Queries from those sources
+---are omitted.
 ---@return moonclave.model.operation[]
 function cluster:history()
   local history = { model = self.model }
@@ -516,8 +516,8 @@ function cluster:cut(from, to)
   self.box:inject("cut", node_number(self, from), node_number(self, to))
 end
 
----Closes the connection between two nodes and refuses new ones, until `heal`. To each, the other
----seems to have ended.
+---Closes the connection between two nodes and refuses new connections until `heal`. To each node,
+---the other's process appears to have exited.
 ---@param a string
 ---@param b string
 function cluster:refuse(a, b)
@@ -601,10 +601,10 @@ end
 
 ---Deploys another version of the app, and waits until it runs. It may drop data of SQL tables.
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
----@return { index: integer, hash: string, from: integer?, to: integer? }? deployed from, to: the
----  versions; absent if this version ran already
----@return moonclave.error? err script_error: it does not load, or its migrate fails; nothing has
----  changed
+---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
+---  `from` and `to` are the old and new versions; they are absent if this version already ran
+---@return moonclave.error? err "script_error" if the app does not load or its `migrate` fails, in
+---  which case nothing has changed
 function cluster:deploy(app)
   open_box(self)
   if type(app) ~= "table" and type(app) ~= "string" then
@@ -637,19 +637,19 @@ function cluster:disk_slow(node, seconds)
   self.box:inject("disk_slow", node_number(self, node), length_us(seconds, "disk_slow", 1))
 end
 
----The disk completes nothing for so long. A leader with such a disk transfers leadership.
+---Stalls the node's disk, so that no operation completes. A leader then transfers its leadership.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_stall(node, seconds)
   self.box:inject("disk_stall", node_number(self, node), length_us(seconds, "disk_stall", 1))
 end
 
----The node's next write or read fails: it stops, and is started again.
+---Makes the node's next disk write or read fail. The node stops, and is restarted.
 ---@param node string
 function cluster:disk_fail(node) self.box:inject("disk_fail", node_number(self, node)) end
 
----The node's wall clock jumps. `ctx.time` follows the clocks of a majority only, after 60 election
----timeouts.
+---Makes the node's wall clock jump. `ctx.time` follows only if the clocks of a majority jump, and
+---then only after 60 election timeouts.
 ---@param node string
 ---@param seconds number  may be negative
 function cluster:clock_jump(node, seconds)
@@ -669,7 +669,7 @@ end
 ---@return boolean
 function cluster:up(node) return self.box:up(node_number(self, node)) end
 
----What GET /v1/status shows; nil: the node is down.
+---Returns the node's status, as GET /v1/status does, or nil if the node is down.
 ---@param node string
 ---@return table<string, any>?
 function cluster:status(node)
@@ -679,12 +679,13 @@ function cluster:status(node)
   return status
 end
 
----The app's whole state on a node, as plain tables; nil: the node is down, or has no state yet.
+---Returns the app's whole state on a node as plain tables, or nil if the node is down or has no
+---state yet.
 ---@param node string
 ---@return table?
 function cluster:state(node) return self.box:state(node_number(self, node)) end
 
----Ends the cluster and frees its memory. `local c <close>` and the garbage collector do it, too.
+---Shuts the cluster down and frees its memory. `<close>` and the garbage collector also do this.
 function cluster:close()
   if not self.box then return end
   local box = self.box

@@ -26,7 +26,7 @@ local function fail(status, text)
   return status
 end
 
--- Returns an exit code if the file of this flag cannot be written.
+-- Writes the output file that `flag` names. Returns an exit code if that fails.
 local function write_file(flag, path, text)
   local file <close>, problem = io.open(path, "wb")
   if file then problem = select(2, file:write(text)) or select(2, file:flush()) end
@@ -41,7 +41,7 @@ local function duration(s)
   return ("%.1f h"):format(s / 3600)
 end
 
--- A progress line; only on a terminal.
+-- Returns functions that draw and clear a progress line. The line is drawn only on a terminal.
 local function progress_bar()
   if not tty.isatty(2) then
     return nil, function() end
@@ -131,10 +131,10 @@ local function print_never_done(options, app, state)
   end
 end
 
--- ---- the page ----
+-- ---- the HTML trace ----
 
--- Writes the page of one run, and prints its path. The run has its own process, since an assert may
--- end it.
+-- Writes the HTML trace of one run, and prints its path. The run has its own process, because a
+-- failed assertion may abort it.
 local function write_page(options, app, seed, trim)
   local child = process.start(function(send)
     local result = seeds.run(app, { seed = seed, trim = trim, record = true })
@@ -218,7 +218,7 @@ local function story_of(options, app, run, jobs, failing)
   return story
 end
 
--- The first and the last seed to run.
+-- Returns the first and the last seed to run.
 local function range(options)
   if options.replay then return options.seed, options.seed end
   local count = options.seeds or (options.minutes and 1000000000) or (options.seed and 1) or 100
@@ -300,7 +300,7 @@ function M.main(options)
     app, problem = app:followed_by(options.deploy)
   end
   if not app then return fail(SCRIPT, problem) end
-  -- before the long run
+  -- Check that the file is writable before the long run begins.
   local unwritable = options.coverage and write_file("--coverage", options.coverage, "")
   if unwritable then return unwritable end
   local first, last = range(options)

@@ -1,6 +1,6 @@
--- Makes up arguments for an app without a sim.lua. The fields that a command or query reads are
--- found in its source as `command.NAME`, whatever the parameter is called. Wrong guesses are
--- harmless: the app refuses them.
+-- Generates arguments for an app without a sim.lua. The fields that a command or query reads are
+-- found by searching its source for `PARAMETER.NAME`. Wrong guesses are harmless, because the app
+-- rejects them.
 local names = require "moonclave.sim.names"
 
 local M = {}
@@ -49,8 +49,8 @@ local function literal_heads(text, kind, list)
   end
 end
 
--- The beginnings of all command and query functions: { at, kind, name, parameter }, in the order of
--- the text.
+-- Returns where each command and query function begins, as { at, kind, name, parameter }, in source
+-- order.
 local function heads(text)
   local list = {}
   for _, pattern in ipairs(HEADS) do
@@ -76,8 +76,8 @@ local function add(set, list, name)
 end
 
 ---@param files table<string, string>  the app's files
----@return { commands: table<string, string[]>, queries: table<string, string[]> } name -> fields;
----  absent: takes none
+---@return { commands: table<string, string[]>, queries: table<string, string[]> } fields
+---  the fields that each command and query reads; a name that is absent takes no arguments
 function M.of(files)
   local found = { commands = {}, queries = {} }
   local all, every = {}, {}
@@ -114,8 +114,8 @@ function M.of(files)
   return found
 end
 
----Returns a function that makes up users if the app's source reads `ctx.user`. Made-up arguments
----also have their ids.
+---Returns a function that generates users if the app's source reads `ctx.user`, and otherwise nil.
+---The users' ids also occur in generated arguments.
 ---@param files table<string, string>  the app's files
 ---@return (fun(random: moonclave.sim.random): table)?
 function M.users(files)
@@ -126,7 +126,7 @@ function M.users(files)
   end
 end
 
--- A plausible value; sometimes nil.
+-- Returns a plausible random value, which is sometimes nil.
 local function value(random)
   local kind = random(20)
   if kind <= 9 then return random:key() end
@@ -145,7 +145,7 @@ end
 
 local OF_TYPE = { any = value, boolean = function(random) return random:boolean() end }
 
--- Makes up a value that a declaration in its long form (../arguments.lua) accepts.
+-- Generates a value that satisfies a declaration in its long form (../arguments.lua).
 local function of_declared(random, declared)
   if declared.one_of then return declared.one_of[random(#declared.one_of)] end
   return OF_TYPE[declared.type](random, declared)
@@ -187,8 +187,8 @@ function OF_TYPE.table(random, declared)
   return fields
 end
 
----A function that makes up arguments with these fields, or as the app declares them in
----fsm.arguments.
+---Returns a function that generates arguments: of the `types` that the app declares in
+---fsm.arguments, or else with the given `fields`.
 ---@param fields? string[]
 ---@param types? table<string, table>
 ---@return fun(random: moonclave.sim.random): table

@@ -1,7 +1,7 @@
 -- HTTP in the test kit. Each simulated node has the server of a real node, and runs api.lua
--- (src/bindings/sim/front.c). This file is the client of those servers, and answers what api.lua
--- asks of its node: the time, secrets, and calls of moonclave.http. cluster.lua documents what a
--- spec sees.
+-- (src/bindings/sim/front.c). This file is the client of those servers. It also provides the time,
+-- the secrets and the responses to moonclave.http that api.lua requests from its node. cluster.lua
+-- documents the interface for specs.
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
 local json = require "moonclave.json"
@@ -67,8 +67,8 @@ local Call, Event =
   { __index = { json = json_of "body" } }, { __index = { json = json_of "data" } }
 local Response = { __index = { json = json_of "body" } }
 
--- Returns the lines of the headers, and the body, of a request or an answer. `headers` are those
--- that it may replace.
+-- Returns the header lines and the body of a request or an answer. `headers` holds defaults, which
+-- the message may override.
 local function encode(message, headers)
   local body = message.json ~= nil and json.encode(message.json) or message.body or ""
   if message.json ~= nil then headers["content-type"] = "application/json" end
@@ -96,8 +96,8 @@ local function escaped(text)
   return (tostring(text):gsub("[^%w._~-]", function(c) return ("%%%02X"):format(c:byte()) end))
 end
 
----Returns the bytes of a request, and a name for it. Raises at the line of the spec if the request
----is wrong.
+---Returns the bytes of a request, and a name for error messages. If the request is invalid, raises
+---an error at the line of the spec.
 ---@param request moonclave.sim.request
 function M.request_text(request)
   check_fields("a request", request, REQUEST, 4)
@@ -140,7 +140,7 @@ end
 
 -- ---- streams ----
 
--- by response: its exchange and cluster, and how much was read
+-- For each streaming response: its exchange, its cluster, and the read position.
 local streams = setmetatable({}, { __mode = "k" })
 
 -- Returns the next whole event that has data, or nil. The format is that of the HTML standard,
@@ -193,7 +193,7 @@ function M.new(cluster, options)
     end
   end
   if options.secret then
-    self.secret_file = os.tmpname() -- only its owner can read it, as a node demands
+    self.secret_file = os.tmpname() -- readable only by its owner, as a node requires
     assert(io.open(self.secret_file, "w")):write(secret.make(), "\n"):close()
   end
   return self
@@ -213,14 +213,14 @@ function front:token(role, name)
   return token or error(problem, 2)
 end
 
----Raises, once, the first problem that was noted while the simulator ran.
+---Raises the first error that was recorded while the simulator ran, and clears it.
 function front:raise()
   local problem = self.problem
   self.problem = nil
   if problem then error(problem, 0) end
 end
 
----Returns `tasks` of a node's status. Only a leader runs them.
+---Returns the `tasks` field of a node's status. Only the leader runs tasks.
 function front:tasks(node, status) return status.role == "leader" and self.task_rows[node] or {} end
 
 local function fail(exchange, outcome, code, message)
@@ -228,7 +228,7 @@ local function fail(exchange, outcome, code, message)
   exchange.error = setmetatable({ code = code, message = message }, errors.type)
 end
 
----Sends the bytes of a request to a node, which is nil if none is up. Returns the exchange.
+---Sends the bytes of a request to `node`, which is nil if no node is up. Returns the exchange.
 function front:send(node, text, name)
   local exchange, box = { name = name, done = false, parts = {} }, self.cluster.box
   self.sent = self.sent + 1
@@ -247,11 +247,12 @@ function front:send(node, text, name)
   return exchange
 end
 
--- ---- what a node tells or asks: each function gets the node, a number and bytes ----
+-- ---- callbacks from the nodes: each receives the node, a number and bytes ----
 
 local told = {}
 
--- The server closes the connection after a response. A stream is complete with its head.
+-- The server closes the connection after a response. A streaming response is returned as soon as
+-- its headers have arrived.
 function told:received(_, number, bytes)
   local exchange = self.exchanges[number]
   if exchange.response then
@@ -321,7 +322,7 @@ function told.admin(_, _, _, call)
   )
 end
 
--- Without an answer for a secret, api.lua gets a stand-in.
+-- If this returns nothing for a secret, api.lua gets a placeholder value.
 function told:report(node, now_ms, what)
   if what == "status" then
     return core.pack(self.cluster:status(self.cluster.names[node + 1]))
@@ -333,7 +334,7 @@ function told:report(node, now_ms, what)
   return value and core.pack(value)
 end
 
--- Returns what src/worker/http_client.h describes, and the milliseconds until then.
+-- Returns the result of an HTTP call (see src/worker/http_client.h), and its delay in milliseconds.
 local function fetched(answer, options)
   local ms = math.ceil((answer.seconds or 0.001) * 1000)
   if ms > options.timeout_ms then
@@ -349,8 +350,8 @@ local function fetched(answer, options)
   return { status = answer.status or 200, head = head, body = body }, ms
 end
 
----Lets `http` answer the options that api/http.lua gives to its `fetch`. Returns the same as
----`fetched`.
+---Answers an outgoing HTTP call with the spec's function `http`. `options` are those that
+---api/http.lua passes to its `fetch`. Returns the same values as `fetched`.
 function M.fetch(http, options)
   local headers = {}
   for _, line in ipairs(options.headers) do -- "name:" is no header, and "name;" an empty one
@@ -382,8 +383,8 @@ function told:fetch(_, _, bytes)
   return core.pack(value), math.max(ms, 1)
 end
 
----The option `front` of moonclave.simcore. An error must not end the simulation, so it is kept for
----`raise`.
+---The callback for the option `front` of moonclave.simcore. An error must not end the simulation,
+---so it is stored for `raise`.
 function front:take(node, what, number, bytes)
   local fine, first, second = pcall(told[what], self, node, number, bytes)
   if fine then return first, second end

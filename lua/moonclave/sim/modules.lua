@@ -1,4 +1,4 @@
--- Adds the invariants and the requests of an app's modules to what its sim.lua has returned.
+-- Adds the invariants and requests of an app's modules to the scenario that its sim.lua returned.
 -- `modules` is always a list of { name, options, access, sim } from ../app.lua.
 local names = require "moonclave.sim.names"
 
@@ -6,7 +6,7 @@ local M = {}
 
 local FIELDS = { "answered", "commands", "invariants", "queries", "weights" }
 
--- What sim.lua says about a name comes first.
+-- Adds a module's values under its prefix. A value of the same name in sim.lua takes precedence.
 local function add_named(scenario, field, prefix, values)
   for name, value in pairs(values or {}) do
     scenario[field] = scenario[field] or {}
@@ -49,7 +49,7 @@ local function add_module(scenario, module, settings, sends, files)
   if sends then add_requests(scenario, module.name .. ".", part) end
 end
 
----Changes the scenario. Raises if it, or a module's part, is not valid.
+---Extends the scenario in place. Raises an error if the scenario or a module's part is invalid.
 ---@param scenario moonclave.sim.scenario
 ---@param modules table[]
 ---@param sends_all boolean clients also send the requests of the modules that sim.lua does not list
@@ -72,8 +72,8 @@ function M.add(scenario, modules, sends_all, files)
   names.check("`modules` of sim.lua", listed, known, 0)
 end
 
----Is the name one for which no arguments must be made up? Its module has its own requests, or has
----closed it to clients.
+---Returns true if no arguments may be generated for this name, because its module either defines
+---its own requests or has closed the name to clients.
 ---@param modules table[]
 ---@param name string  of a command or query
 ---@return boolean

@@ -3,7 +3,7 @@ local program = require "moonclave.program"
 
 local M = {}
 
----": did you mean put?", or the list of names.
+---Returns the end of an error message: a suggestion (": did you mean put?"), or the list of names.
 ---@param wrong any
 ---@param names string[]
 function M.hint(wrong, names)
@@ -12,7 +12,7 @@ function M.hint(wrong, names)
   return #names > 0 and ": there are " .. table.concat(names, ", ") or ": there are none"
 end
 
----A table's string keys, sorted.
+---Returns the string keys of a table, sorted.
 ---@param t table
 function M.of(t)
   local names = {}
@@ -23,8 +23,8 @@ function M.of(t)
   return names
 end
 
----Raises if `options` has a name that is not in the list. `level` is as for the caller's own
----`error`.
+---Raises an error if `options` has a name that is not in `known`. `level` is the level that the
+---caller would pass to `error`.
 ---@param what string  the function that takes the options
 ---@param options? table
 ---@param known string[]

@@ -1,8 +1,8 @@
 -- Turns a simulated run into one HTML page, which needs no network and no other file.
 --
 --   local page = require "moonclave.sim.page"
---   local text = page.html(sim.run { seed = 7, record = true }, { title = "kv", replay = "moonclave
---   sim ..." })
+--   local result = sim.run { seed = 7, record = true }
+--   local text = page.html(result, { title = "kv", replay = "moonclave sim ..." })
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
@@ -11,8 +11,8 @@ local M = {}
 ---@class moonclave.sim.page.options
 ---@field title? string     the heading; default "simulated run"
 ---@field replay? string    the command that repeats the run
----@field schedule? (string|{ text: string, step: integer?, time_us: integer? })[] the steps of a
----  shrunk run, in words; an item with a step or a time links to that moment
+---@field schedule? (string|{ text: string, step: integer?, time_us: integer? })[]
+---  describes the steps of a shrunk run; an item with a step or a time links to that moment
 
 -- ---- text ----
 
@@ -36,7 +36,7 @@ local function escape(text)
   return (clean(text):gsub("[&<>\"']", entities):gsub("[\0-\8\11\12\14-\31\127]", "\u{fffd}"))
 end
 
--- A JSON string that cannot end a script element.
+-- Returns a JSON string that is safe inside a script element.
 local function json_string(text)
   text = clean(text):gsub(
     "[\0-\31\127\"\\<>&']",
@@ -79,8 +79,8 @@ end
 
 local SCRIPTS = { "model.js", "describe.js", "lanes.js", "strips.js", "panel.js", "input.js" }
 
--- Returns a file of moonclave/web/trace: from the program, or in any other Lua from the folder of
--- this library.
+-- Returns the contents of a file in moonclave/web/trace. The file is embedded in the program; any
+-- other Lua interpreter reads it from the folder of this library.
 local function read(name)
   local in_program, library = pcall(require, "moonclave.library")
   if in_program then return assert(library.read("moonclave/web/trace/" .. name), name) end

@@ -19,9 +19,9 @@ local function process_ended(ending)
   }
 end
 
--- ---- the first run that is wanted ----
+-- ---- finding the first run with a wanted result ----
 
--- Starts a process that does the runs number `from`, `from + stride` ... until one is `wanted`.
+-- Starts a process that executes the runs `from`, `from + stride` ... until a result is `wanted`.
 local function start_list(app, list, from, stride, wanted)
   return process.start(function(send)
     for i = from, #list, stride do
@@ -41,8 +41,8 @@ local function start_list(app, list, from, stride, wanted)
   end)
 end
 
--- Reads a process's messages: which run it is at, and the wanted result. true: the process has
--- ended.
+-- Reads a process's messages, which report its current run and the wanted result. Returns true if
+-- the process has ended.
 local function hear(job)
   for message in job.child.take, job.child do
     local what = core.unpack(message)
@@ -61,9 +61,9 @@ local function hear(job)
   return ending ~= nil
 end
 
----Does the runs of the list in several processes, until the first one that is wanted is known. A
----run whose process is aborted has the violation "process_ended", and the faults and requests up to
----then. A run whose sim.lua raises an error is not wanted.
+---Executes the runs of the list in several processes, and returns the first run in list order whose
+---result is `wanted`. If a process is aborted, its run has the violation "process_ended", with the
+---faults and requests up to that point. A run whose sim.lua raises an error is never wanted.
 ---@param app moonclave.sim.app
 ---@param list moonclave.sim.seed_options[]
 ---@param jobs integer
@@ -125,9 +125,9 @@ end
 ---@field jobs integer
 ---@field options moonclave.sim.seed_options  without the seed
 ---@field seconds? number      stop after this time
----@field all? boolean         go on after a violation
----@field situations? boolean  also sum up the situations that the runs have met
----@field coverage? table      also count the app's lines with this (observe/coverage.lua)
+---@field all? boolean         continue after a violation
+---@field situations? boolean  also count the situations that occurred in the runs
+---@field coverage? table      measures the app's line coverage (observe/coverage.lua)
 
 local function run_counted(app, options, coverage)
   if not coverage then return seeds.run(app, options) end
@@ -179,7 +179,7 @@ local function note_violation(state, seed, result)
   table.sort(state.violations, function(a, b) return a.seed < b.seed end)
 end
 
--- Reads a job's new messages. false: the job has ended.
+-- Reads a job's new messages. Returns false if the job has ended.
 local function listen(state, job)
   for message in job.child.take, job.child do
     local what = core.unpack(message)

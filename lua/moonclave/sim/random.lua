@@ -32,11 +32,11 @@ function random.__call(self, m, n)
   return m + below(self, n - m + 1)
 end
 
----One of a few short keys, so that several clients use the same ones.
+---Returns one of a few short keys, so that clients often use the same key.
 ---@return string
 function random:key() return KEYS[1 + below(self, #KEYS)] end
 
----One of the list's values.
+---Returns a random element of the list.
 ---@param list any[]
 function random:choice(list)
   if type(list) ~= "table" or #list == 0 then
@@ -45,7 +45,7 @@ function random:choice(list)
   return list[1 + below(self, #list)]
 end
 
----A string of 0 to `max` letters and digits (default 12).
+---Returns a string of 0 to `max` letters and digits (default 12).
 ---@param max? integer
 ---@return string
 function random:string(max)
@@ -61,19 +61,19 @@ end
 ---@return boolean
 function random:boolean(share) return self() < (share or 0.5) end
 
----A string that is returned only once in a run, so that a value read tells which write it came
----from.
+---Returns a string that is unique within the run, so that a value that is read identifies the write
+---that stored it.
 ---@return string
 function random:unique()
   self.given = self.given + 1
   return "v" .. self.given
 end
 
----Starts again with another seed. unique() still does not repeat.
+---Restarts the generator with another seed. The values of unique() still do not repeat.
 ---@param seed integer
 function random:reseed(seed) self.state = seed end
 
----One of the list's tables, with the probability of its `weight`.
+---Returns a random element of the list, with a probability proportional to its `weight`.
 ---@param list { weight: number }[]
 function random:weighted(list)
   local weights = 0

@@ -1,13 +1,13 @@
--- A simulated run as one compact JSON text, for page.lua.
+-- Encodes a simulated run as compact JSON, for page.lua.
 --
---   {"version":1, "nodes":n, "dropped":d, "time":t, "step":s, "kinds":[[name, format], ...],
---   "types":[...],
---    "strings":[...], "rows":[[dt, ds, kind, ...], ...]}
+--   {"version":1, "nodes":n, "dropped":d, "time":t, "step":s,
+--    "kinds":[[name, format], ...], "types":[...], "strings":[...],
+--    "rows":[[dt, ds, kind, ...], ...]}
 --
--- A row is a moment of the run (src/sim/moment.h): how much later it is than the row before, in
--- time and in steps, its position in `kinds`, and the values that its format names
--- (src/bindings/sim/moments.c). `time` and `step` are where the rows begin. A text is its position
--- in `strings`; -1 means no node, or no text.
+-- A row is a moment of the run (src/sim/moment.h). It holds the time and the steps since the
+-- previous row, the index of its kind in `kinds`, and the values that the kind's format lists
+-- (src/bindings/sim/moments.c). `time` and `step` give the start of the first row. A string is
+-- stored as its index in `strings`. The value -1 means no node, or no string.
 --
 -- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. They are
 -- preceded by rows that give the state at that time.
@@ -21,7 +21,7 @@ local NODES, STATE_FIELDS = 7, 12 -- of src/sim/moment.h
 
 local kinds, types = core.moments()
 local kind_of = {} -- the kinds' numbers by name
--- by kind: the columns of a row with texts, with nodes, with a body
+-- For each kind: the columns of a row that hold strings, nodes, and a body.
 local texts_of, nodes_of, body_of = {}, {}, {}
 for i, kind in ipairs(kinds) do
   local texts, nodes, at = {}, {}, 3
@@ -37,8 +37,8 @@ end
 local record = {}
 record.__index = record
 
--- Half of what is kept, as a list of rows. The first `preface` of them say how things were when it
--- began.
+-- The record keeps two halves, each a list of rows. The first `preface` rows of a half describe the
+-- state at its beginning.
 local function new_half(time, step) return { time = time, step = step, preface = 0 } end
 
 local function new(rows_max)
@@ -49,24 +49,21 @@ local function new(rows_max)
   for node = 0, NODES - 1 do
     nodes[node] = { state = {}, faults = {}, order = {} }
   end
-  return setmetatable(
-    {
-      half_max = rows_max // 2,
-      newer = new_half(0, 0),
-      dropped = 0,
-      time = 0,
-      step = 0,
-      strings = {},
-      positions = { [""] = -1 },
-      nodes = nodes,
-      node_count = 0,
-    },
-    record
-  )
+  return setmetatable({
+    half_max = rows_max // 2,
+    newer = new_half(0, 0),
+    dropped = 0,
+    time = 0,
+    step = 0,
+    strings = {},
+    positions = { [""] = -1 },
+    nodes = nodes,
+    node_count = 0,
+  }, record)
 end
 
--- A text that can also stand in a script element: nothing in it ends that. Bytes that are not UTF-8
--- are shown as \xNN.
+-- Returns a JSON string that is safe inside a script element. Bytes that are not UTF-8 are shown as
+-- \xNN.
 local function json_string(text)
   text = text:gsub("[%c\"\\<>&']", function(char) return ("\\u%04x"):format(char:byte()) end)
   if utf8.len(text) then
@@ -86,7 +83,7 @@ function record:intern(text)
   return position
 end
 
--- ---- the rows that are written again where a half begins ----
+-- ---- the rows that are repeated at the beginning of each half ----
 
 local remember = {
   [kind_of.phase] = function(self, row) self.phase = row end,
@@ -99,8 +96,8 @@ local remember = {
   end,
 }
 
--- Keeps the rows of a node's faults by their texts; false: the fault is over. `order` lists the
--- texts as they came.
+-- Stores the row of each of a node's faults under its description, or false once the fault has
+-- ended. `order` lists the descriptions in order of arrival.
 local function remember_fault(self, row)
   local node, text = self.nodes[row[4]], row[3] == kind_of.impaired and row[6] or row[5]
   if node.faults[text] == nil then node.order[#node.order + 1] = text end
@@ -143,7 +140,7 @@ function record:moment(time, step, kind, ...)
   end
   if body_of[kind] then row[body_of[kind]] = bodies.text(row[body_of[kind]]) end
   for _, at in ipairs(texts_of[kind]) do
-    -- most messages have a number there
+    -- Most messages have a number in this column.
     if type(row[at]) == "string" then row[at] = self:intern(row[at]) end
   end
   half[#half + 1] = table.concat(row, ",")
@@ -171,8 +168,8 @@ function record:text(nodes)
   ) .. "]\n]}\n"
 end
 
--- Runs the simulator. With options.record the result has the record; options.record_rows: how many
--- moments that keeps.
+-- Runs the simulator. If options.record is set, the result includes the record, which keeps at most
+-- options.record_rows moments.
 function M.run(given, options)
   if not options.record then return core.run(given) end
   local made = new(options.record_rows or ROWS_MAX)

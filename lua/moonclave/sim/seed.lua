@@ -1,5 +1,5 @@
--- One run of an app: returns the simulator's result, with the app's model and invariants checked,
--- and with the faults and requests.
+-- Runs one seed of an app, and checks the app's model and invariants. The simulator's result is
+-- extended with the run's faults (`strikes`) and requests (`asks`).
 local records = require "moonclave.sim.record"
 local trims = require "moonclave.sim.trim"
 local workloads = require "moonclave.sim.workload"
@@ -13,12 +13,12 @@ local M = {}
 ---@field trace? boolean|string
 ---@field divergence? boolean
 ---@field steps? integer
----@field record? boolean  result.record: what the page shows
+---@field record? boolean  store the data for the HTML trace in result.record
 ---@field record_rows? integer
 ---@field report? fun(what: table) called for each fault and request as it happens, since the run
 ---  may be aborted
 
--- The requests, with only the fields that can be sent to another process.
+-- Returns the requests, with only the fields that can be sent to another process.
 local function asks_of(workload)
   local list = {}
   for i, op in ipairs(workload:history()) do
@@ -76,8 +76,8 @@ end
 ---Runs one seed. Errors of the app's sim.lua are raised, with file and line.
 ---@param app moonclave.sim.app
 ---@param options moonclave.sim.seed_options
----@return moonclave.sim.result with strikes; after a violation also with asks and, if there was a
----  second one, `also`
+---@return moonclave.sim.result result has `strikes`; after a violation it has `asks` too, and
+---  `also` holds a second violation if there was one
 function M.run(app, options)
   math.randomseed(options.seed, 0)
   local workload = workloads.new(app:scenario())

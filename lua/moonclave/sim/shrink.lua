@@ -22,14 +22,14 @@ local function run_options(self, trim)
   return options
 end
 
--- Does the run fail while there are still faults? Later requests cannot be left out, so a late
--- failure is less useful.
+-- Returns true if the run fails during the phase with faults. Requests after that phase cannot be
+-- removed, so a later failure is less useful.
 local function is_early(result)
   local at = result.violation.time_us
   return not result.safety_us or not at or at == 0 or at <= result.safety_us
 end
 
--- Does the same invariant fail?
+-- Returns true if the result violates the same invariant as the original failure.
 local function fails_alike(self, result)
   local also = result and result.also
   if also and also.invariant == self.invariant then
@@ -41,8 +41,8 @@ local function fails_alike(self, result)
     and (is_early(result) or not self.early)
 end
 
--- Tries several trims; the first one that still fails becomes the best. false: none does, or time
--- is up.
+-- Tries several trims, and makes the first that still fails the best run. Returns false if none
+-- fails, or the time is up.
 local function try(self, candidates)
   if #candidates == 0 or out_of_time(self) then return false end
   local list = {}
@@ -128,7 +128,8 @@ local function all_of(self, field, list)
   return try(self, { with(self, function(trim) trim[field] = set_of(list) end) })
 end
 
--- Makes everything calm except for the deploy of the next version, which is the likely cause.
+-- Tries to remove all disturbances except the deploy of the next version, which is the likely
+-- cause.
 local function calm_but_for_the_deploy(self)
   local rest = {}
   for _, name in ipairs(trims.calm_names) do
@@ -142,20 +143,17 @@ local function each_of(self, field, list)
   for _, name in ipairs(list) do
     local left_out = self.best.trim[field]
     if not (left_out and left_out[name]) then
-      try(
-        self,
-        {
-          with(self, function(trim)
-            trim[field] = trim[field] or {}
-            trim[field][name] = true
-          end),
-        }
-      )
+      try(self, {
+        with(self, function(trim)
+          trim[field] = trim[field] or {}
+          trim[field][name] = true
+        end),
+      })
     end
   end
 end
 
--- The numbers of the best run's faults, or of its requests while there were faults.
+-- Returns the numbers of the best run's faults, or of its requests during the phase with faults.
 local function numbers_of(self, field)
   local list = {}
   local result = self.best.result
@@ -178,7 +176,7 @@ local function without(list, from, to)
   return rest
 end
 
--- Lists what the best run really had, so that the list is complete.
+-- Sets the trim's list to the faults or requests that actually occurred in the best run.
 local function name_the_rest(self, field) self.best.trim[field] = numbers_of(self, field) end
 
 local function minimize(self, field)
@@ -212,12 +210,12 @@ local function measure(self)
     + (self.best.trim.us or 0) // 1000
 end
 
----Shrinks a failing run. If that fails, returns the run itself.
+---Shrinks a failing run. If shrinking fails, returns the original run. In the returned table,
+---`whole` is the result before shrinking.
 ---@param app moonclave.sim.app
 ---@param failing { seed: integer, result: moonclave.sim.result }
 ---@param options { seconds: number, jobs: integer, run: moonclave.sim.seed_options }
----@return { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table } `whole`:
----  unshrunk
+---@return { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table }
 function M.shrink(app, failing, options)
   local began = channel.clock()
   local self = setmetatable({
@@ -231,8 +229,8 @@ function M.shrink(app, failing, options)
     best = { trim = trims.copy(options.run.trim or {}), result = failing.result },
     early = failing.result.safety_us and is_early(failing.result),
   }, shrinker)
-  -- First repeats the run unchanged. This gives the faults and requests of an aborted process, and
-  -- finds failures that cannot be repeated, because sim.lua uses other random numbers.
+  -- First repeat the run unchanged. This yields the faults and requests of an aborted process, and
+  -- detects failures that are not reproducible because sim.lua uses another source of randomness.
   if not try(self, { self.best.trim }) then
     return {
       trim = self.best.trim,

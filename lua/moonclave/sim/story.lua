@@ -10,7 +10,7 @@ local function quote(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 local function plain(text) return text:find "^[%w_./@%%+=:,-]+$" and text or quote(text) end
 
 ---@param options { app: string, deploy?: string, program?: string }
----  program: its name in the command
+---   program: the name of the executable in the returned command
 ---@param seed integer
 ---@param trim moonclave.sim.trim
 function M.replay_command(options, seed, trim)
@@ -36,7 +36,7 @@ local function heading(seed, violation)
   return ("seed %d: %s does not hold%s"):format(seed, violation.invariant, at)
 end
 
----The report's lines.
+---Returns the lines of the report.
 ---@param failing { seed: integer, result: table }
 ---@param found { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table?, not_again: boolean? }
 ---@param options { app: string }

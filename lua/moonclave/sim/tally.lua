@@ -1,22 +1,22 @@
 -- Finds commands and queries that always failed, with their first error. A run in which all writes
--- fail finds no mistakes, and proves nothing.
+-- fail cannot find bugs, and proves nothing.
 local errors = require "moonclave.client.errors"
 
 local M = {}
 
-local TRIES_MIN = 5 -- tries, before "every time" means anything
--- the host adds this to an error that has no message
+local TRIES_MIN = 5 -- a request with fewer attempts is not reported as always failing
+-- The message that the host adds to an error without one.
 local NO_MESSAGE = "the state machine refused the command"
 local RAISED = { command_failed = true, bad_request = true }
 
 ---@class moonclave.sim.tried
 ---@field tried integer
 ---@field done integer
----@field raised? string   the first error that was not a refusal by the app
----@field refused? string  the first refusal by the app
+---@field raised? string   the first error that was not a rejection by the app
+---@field refused? string  the first rejection by the app
 ---@field status? any       the first invalid HTTP status in an error of the app
 
----Notes one outcome. Errors of the cluster (no leader, timeout) do not count.
+---Records one outcome. Errors of the cluster (no leader, timeout) do not count.
 ---@param tally table<string, moonclave.sim.tried>  by "command NAME" or "query NAME"
 ---@param kind "command"|"query"
 ---@param name string
@@ -52,8 +52,8 @@ function M.add(sums, more)
   end
 end
 
----Those that never succeeded, sorted: { what = "command put", tried, raised = true, text = the
----first error }.
+---Returns the requests that never succeeded, sorted by name. Each is a table such as `{ what =
+---"command put", tried = 7, raised = true, text = FIRST_ERROR }`.
 ---@param tally table<string, moonclave.sim.tried>
 function M.never_done(tally)
   local list = {}

@@ -1,11 +1,16 @@
--- A trim says what to leave out of a seed's run: as a table, as text for the command line, and as
--- options of the simulator.
+-- A trim describes the parts to leave out of a seed's run. This module converts a trim between a
+-- table, a string for the command line, and options of the simulator.
 --
 --   nodes=3 clients=1 us=350000 kinds=pause,stop calm=drops,late faults=3,9 asks=1-100,104
 --
--- nodes: cluster size; clients: number of clients; us: time with faults, in virtual microseconds;
--- kinds: no faults of these kinds; calm: without these disturbances; faults, asks: only the faults
--- and requests with these numbers. `all` and `none` may replace a list.
+--   nodes          the size of the cluster
+--   clients        the number of clients
+--   us             the duration of the phase with faults, in virtual microseconds
+--   kinds          the kinds of faults to leave out
+--   calm           the disturbances to leave out
+--   faults, asks   the numbers of the only faults and requests to keep
+--
+-- `all` and `none` may replace a list.
 local core = require "moonclave.simcore"
 local names = require "moonclave.sim.names"
 
@@ -178,8 +183,8 @@ function M.parse(text)
   return trim
 end
 
----The kinds of faults that --faults LIST leaves out. "crash,partition": all others; "-stop": only
----this one.
+---Returns the kinds of faults that `--faults LIST` leaves out. "crash,partition" leaves out all
+---other kinds, and "-stop" leaves out only `stop`.
 ---@param list string
 ---@return table<string, true>
 function M.kinds_left_out(list)

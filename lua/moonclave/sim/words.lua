@@ -4,7 +4,7 @@ local values = require "moonclave.linearizable.values"
 
 local M = {}
 
-local SHORT = 12 -- the most lines for requests between two faults; more are summed up in one line
+local SHORT = 12 -- at most this many lines of requests between two faults, or else a summary
 
 local function seconds(us) return us and ("%.3f s"):format(us / 1e6) or "       " end
 
@@ -50,7 +50,7 @@ local function runs_of(asks)
   return runs
 end
 
--- Sums up requests: "43 x get, 12 x put by 3 clients".
+-- Summarizes requests, as in "43 x get, 12 x put by 3 clients".
 local function sums_of(asks)
   local counts, list, clients, client_count = {}, {}, {}, 0
   for _, ask in ipairs(asks) do
@@ -89,7 +89,7 @@ local function strike_text(strike)
   return ("fault %d: %s%s"):format(strike.number, (strike.kind:gsub("_", " ")), what)
 end
 
--- The command at the index at which nodes disagree.
+-- Describes the command at the log index where the nodes disagree, or returns "".
 local function culprit(result)
   local index =
     math.tointeger(tonumber(result.violation.detail:match "^n%d+: index (%d+) of term"))
@@ -106,7 +106,7 @@ local function culprit(result)
   return ""
 end
 
----The steps that led to the violation.
+---Returns the steps that led to the violation.
 ---@param result moonclave.sim.result  with strikes and asks
 ---@return { time_us: integer?, text: string }[]
 function M.steps(result)
@@ -162,7 +162,7 @@ function M.steps(result)
   return lines
 end
 
----The steps as numbered lines.
+---Returns the steps as numbered lines.
 ---@param result moonclave.sim.result
 ---@return string[]
 function M.schedule(result)

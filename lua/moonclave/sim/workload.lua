@@ -1,5 +1,5 @@
--- The clients of one run: sends the requests that an app's sim.lua defines, keeps their outcomes,
--- and judges them by the model.
+-- The clients of one run. They send the requests that an app's sim.lua defines and record the
+-- outcomes, which are then checked against the model.
 local model_checker = require "moonclave.linearizable.model"
 local names = require "moonclave.sim.names"
 local randoms = require "moonclave.sim.random"
@@ -31,7 +31,7 @@ local function next_request(self, random, seed, stale)
     self.scenario.user and self.scenario.user(random)
 end
 
--- A function that checks the app's invariants; nil: there are none.
+-- Returns a function that checks the app's invariants, or nil if there are none.
 local function state_check(invariants)
   local list = names.of(invariants)
   if #list == 0 then return nil end
@@ -81,7 +81,7 @@ function M:attach(options)
     or settings.duration and math.floor(settings.duration * 1000000)
 end
 
----The operations by number, each command with the index at which it took effect.
+---Returns the operations sorted by number. Each command has the log index at which it was applied.
 function M:history()
   table.sort(self.operations, function(a, b) return a.number < b.number end)
   for _, operation in ipairs(self.operations) do

@@ -1,7 +1,7 @@
 -- Makes a copy of src in which conditions can be switched off at run time, with MOONCLAVE_MUTANT.
---   lua5.4 scripts/verify/mutants/generate.lua OUT           every condition of raft and host (see
---                                                            OUT/mutants.lua)
+--   lua5.4 scripts/verify/mutants/generate.lua OUT           every condition of raft and host
 --   lua5.4 scripts/verify/mutants/generate.lua --named OUT   the mutants of named.lua, by name
+-- The first form lists its mutants in OUT/mutants.lua.
 -- The Makefile builds OUT/src in place of src if its SOURCE is set to that folder.
 local here = debug.getinfo(1, "S").source:match "^@(.*/)" or "./"
 package.path = here .. "?.lua;" .. package.path
