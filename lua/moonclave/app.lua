@@ -26,7 +26,7 @@ local function fail(format, ...) error(format:format(...), 0) end
 
 local function is_refusal(result, err) return not result and err ~= nil end
 
--- ---- calls within a transaction ----
+-- ---- nested calls within a transaction ----
 
 local function refusal_of(err)
   if type(err) == "string" then return { code = err, message = err } end
@@ -49,8 +49,8 @@ local function failure_of(message, traceback)
   return { failure = message, traceback = traceback }
 end
 
--- This handler runs before the call is undone, so the error may still refer to what the call has
--- changed.
+-- This handler runs before the call is rolled back, so the error may still refer to values that the
+-- call has changed.
 local function caught(err)
   local is_table = type(err) == "table"
   if is_table and (type(err.code) == "string" or type(err.status) == "number") then
@@ -87,7 +87,7 @@ local function calls_of(host)
     local protect = kind == "query" and host.read_only or moonclave.savepoint
     local fine, result = protect(run, caught, body, state, checked, host.ctx)
     if fine then return result end
-    -- The handler itself has raised.
+    -- The error handler itself has raised an error.
     if type(result) ~= "table" then result = { failure = result } end
     if not result.code then
       return nil,
@@ -134,7 +134,7 @@ local function context_of(mount, calls, ctx)
   return setmetatable(own, { __index = ctx })
 end
 
--- ---- the first state, and deploys ----
+-- ---- initialization and deploys ----
 
 local function table_from(what, value)
   if type(value) ~= "table" then
@@ -167,7 +167,7 @@ local function migrate_module(state, mount)
   state[VERSIONS][name] = to
 end
 
--- Makes a table the app's part of the state. The parts of the modules stay as they are.
+-- Replaces the app's part of the state with the contents of `own`. The modules' parts are kept.
 local function replace_own(state, own, mounts)
   if own == state then return end
   local function is_own(name)
@@ -216,9 +216,9 @@ local function run_hook(hook, state, ctx)
   if err then fail("%s", err.message or err.code) end
 end
 
--- Makes the first state if `from` is nil, or else deploys this version. Modules come first, so that
--- the app's init and migrate can call them. A new module whose key the app still uses must wait
--- until the app's migrate has freed it.
+-- Creates the initial state if `from` is nil, and otherwise migrates to this version. Modules come
+-- first, so that the app's init and migrate can call them. A new module whose key the app still
+-- uses must wait until the app's migrate has freed the key.
 local function start(app, mounts, state, from, ctx, config)
   state[VERSIONS] = state[VERSIONS] or moonclave.object()
   for _, mount in ipairs(mounts) do
@@ -305,7 +305,7 @@ local function check_module(name, module)
   end
 end
 
--- Sets owner[field][name], unless the app or another module has done so.
+-- Sets owner[field][name]. Raises an error if the app or another module has already set it.
 local function claim(owner, field, name, value)
   owner[field] = owner[field] or {}
   if owner[field][name] ~= nil then
@@ -329,8 +329,8 @@ local function add_sql(app, name, sql)
   end
 end
 
--- `wrapped` gets the module's own function for each wrapper, so that the help for it comes from the
--- module's source.
+-- `wrapped` maps each wrapper to the module's own function, so that help is taken from the module's
+-- source.
 local function add_module(app, mount, wrapped)
   local name, module, ctx = mount.name, mount.module, mount.ctx
   for _, field in ipairs { "commands", "queries" } do
@@ -360,7 +360,7 @@ local function data_of(value)
   return data
 end
 
--- Returns what the API's workers and the simulator need to know of the modules.
+-- Returns the description of the modules for the API workers and the simulator.
 local function describe(mounts)
   local about = { list = {}, needs_api = false }
   for i, mount in ipairs(mounts) do
@@ -379,7 +379,7 @@ end
 
 -- ---- fsm.use ----
 
--- Returns what fsm.use returns.
+-- Returns the result of fsm.use: a table of the module's commands, queries and exports.
 local function handle_of(name, module, calls)
   local handle = {}
   for own in pairs(module.commands or {}) do

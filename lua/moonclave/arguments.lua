@@ -9,8 +9,8 @@ local fail, names_of = declaration.fail, declaration.names_of
 
 local DEPTH_MAX = 16
 
--- For each type: its name in a sentence, what `min` and `max` count, and its options besides those
--- of all types.
+-- For each type: its description in messages, the unit of `min` and `max`, and the options that it
+-- has in addition to the common ones.
 local TYPES = {
   any = { text = "any value" },
   boolean = { text = "true or false" },
@@ -79,7 +79,7 @@ local function check_choices(place, declared)
   end
 end
 
--- Says what a value must be, as in "a string of 1 to 64 characters".
+-- Returns a description of the valid values, such as "a string of 1 to 64 characters".
 local function text_of(declared)
   local min, max, kind = declared.min, declared.max, TYPES[declared.type]
   if declared.one_of then
@@ -147,13 +147,12 @@ end
 
 -- ---- the rules ----
 
--- `declared` is fsm.arguments. Returns { types =, rules = }, or raises an error that names the
--- place of a mistake.
---   types: { NAME = { ARGUMENT = its long form } }, as GET /v1/app shows it
---   rules: the same as a list, which begins with a rule for each NAME. The fields of a table, or
---   the rule for the items
---          of a list, are the `count` rules after the `first`. `takes` names those fields; `place`
---          is in fsm.lua.
+-- `declared` is fsm.arguments. Raises an error that names the location of a mistake, or returns a
+-- table with these fields:
+--   types  { NAME = { ARGUMENT = its long form } }, as GET /v1/app shows it
+--   rules  the same declarations as a flat list, which begins with a rule for each NAME. The rules
+--          for the fields of a table, or for the items of a list, are the `count` rules after index
+--          `first`. `takes` names those fields, and `place` is the location in fsm.lua.
 return function(declared)
   local types, rules = object(), {}
   local names = names_of(declared)

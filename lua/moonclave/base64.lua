@@ -1,3 +1,3 @@
--- The module of fsm.lua and api.lua (meta/pure.lua), for specs, sim.lua, the prompt and other
--- programs.
+-- Makes this module of fsm.lua and api.lua (meta/pure.lua) available to specs, sim.lua, the REPL
+-- and other programs.
 return require "moonclave.fsm".pure["moonclave.base64"]

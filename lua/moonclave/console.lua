@@ -1,14 +1,13 @@
 -- Evaluates one input of the REPL on a node, as a query in the app's sandbox
 -- (src/script/fsm/console.c).
 --
--- The request is { text, saved?, status?, members? }. The last two are what status() and members()
--- return. A query leaves nothing behind on the node, so the REPL carries the globals from one input
--- to
--- the next: `saved` maps the name of each global to a Lua statement that assigns it again.
+-- The request is { text, saved?, status?, members? }. The last two are the results of status() and
+-- members(). A query leaves nothing behind on the node, so the REPL carries the globals from one
+-- input to the next: `saved` maps the name of each global to a Lua statement that assigns it again.
 --
 -- The result is { count, values, nils, output, cut, saved }. `nils` says for each value whether it
--- is
--- nil rather than null, `output` is the printed text, and `cut` is true if something was left out.
+-- is nil rather than null, `output` is the printed text, and `cut` is true if something was left
+-- out.
 -- luacheck: read globals copy count null
 local request, root, path_of = ...
 
@@ -61,8 +60,7 @@ end
 function builtins.load(text, name, mode, own) return load(text, name, mode, own or environment) end
 
 -- Runs the saved statement of a global. Its assignments to other globals are ignored, but a
--- function
--- that it defines has the ordinary globals afterwards.
+-- function that it defines has the ordinary globals afterwards.
 local function restore(name)
   local is_restoring = true
   local scope = setmetatable({}, {

@@ -1,6 +1,6 @@
 -- os.date and os.time in UTC, for fsm.lua and api.lua. src/script/pure.c calls them, and raises the
--- errors that they return. They do without the C library, whose gmtime and timegm count leap
--- seconds under some values of TZ.
+-- errors that they return. They avoid the C library, whose gmtime and timegm count leap seconds
+-- under some values of TZ.
 --
 -- This file runs in a state machine without its write guards. So it keeps no state, and changes a
 -- script's table only by rawset. Each VM runs it before the app, which may replace globals.
@@ -48,7 +48,7 @@ local function split(seconds)
       "the time is not within the years 1000 to 9999: os.date and os.time count seconds, not ms"
   end
   local days = seconds // DAY_S
-  local year = 1971 + days * 400 // 146097 -- 400 years have so many days
+  local year = 1971 + days * 400 // 146097 -- there are 146097 days in 400 years
   while days_until(year, 1) > days do
     year = year - 1
   end
@@ -159,8 +159,8 @@ end
 local FIELDS = { "year", "month", "day", "hour", "min", "sec" }
 local DEFAULTS = { hour = 12, min = 0, sec = 0 }
 
--- Like Lua, this brings the date's fields into their ranges, unless it `is_kept`: in the state, or
--- frozen.
+-- Like Lua's os.time, this normalizes the fields of `date` in place, unless `is_kept` says that the
+-- table is part of the state, or frozen.
 local function os_time(date, _, now, is_kept)
   if date == nil then return now, not now and "os.time()" .. NO_CLOCK or nil end
   if type(date) ~= "table" then return nil, "the date for os.time must be a table" end

@@ -1,4 +1,4 @@
--- What the checks of an app's declarations share: arguments.lua, schema.lua and parameters.lua.
+-- Helpers for validating an app's declarations, for arguments.lua, schema.lua and parameters.lua.
 local M = {}
 
 -- Raises an error about a place in fsm.lua. The text of `format` follows the place without a space.

@@ -1,6 +1,7 @@
--- Makes the texts of a caught error fit for the state, which must be the same on nodes with
--- different releases of Lua 5.4. The sandbox keeps addresses out of them. What remains to differ is
--- how Lua names what it calls by itself.
+-- Normalizes the message and traceback of a caught error so that they can be stored in the state,
+-- which must be identical on nodes with different releases of Lua 5.4. The sandbox already keeps
+-- addresses out of these texts. The remaining difference is how Lua names the functions that it
+-- calls implicitly, such as metamethods and iterators.
 local M = {}
 
 ---Returns a message without the notes that Lua has added since 5.4.3.
@@ -8,8 +9,8 @@ function M.message(text)
   return (text:gsub(" %(metamethod '%l+'%)", ""):gsub(" %(for iterator 'for iterator'%)", ""))
 end
 
----Returns the positions of a traceback, as one "FILE:LINE" in each line, or nil if there are none.
----With `is_own`, those in Moonclave's modules are left out.
+---Returns the positions in a traceback, one "FILE:LINE" per line, or nil if there are none. If
+---`is_own` is true, positions in Moonclave's modules are omitted.
 function M.positions(traceback, is_own)
   local positions = {}
   for frame in (traceback or ""):gmatch "[^\n]+" do

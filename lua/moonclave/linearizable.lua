@@ -1,14 +1,13 @@
--- Is this history linearizable? Takes what clients saw of a key-value store. For each key it looks
--- for one order of the operations that explains every answer and keeps real time: an operation that
--- ended before another began comes first.
+-- Checks whether the history of a key-value store is linearizable. For each key, the checker looks
+-- for an order of the operations that explains every answer and respects real time: an operation
+-- that ended before another began comes first.
 --
--- Shortcuts keep the search (linearizable/search.lua) fast if many outcomes are unknown; none of
--- them loses a solution:
---   * an operation that only observes, and fits, is taken at once: it could not fit better later;
---   * values that no later operation can tell apart are treated as one
---     (linearizable/expectations.lua);
---   * a value that must still be seen, and that nothing left can make again, is not overwritten;
---   * an operation that may not have happened is only taken if a later one depends on it.
+-- These optimizations keep the search (linearizable/search.lua) fast when many outcomes are
+-- unknown. None of them loses a solution.
+--   * A read-only operation is taken as soon as it fits, since it could not fit better later.
+--   * Values that no later operation can distinguish are merged (linearizable/expectations.lua).
+--   * A value that must still be seen, and that cannot be produced again, is not overwritten.
+--   * An operation that may not have happened is taken only if a later operation depends on it.
 --
 -- For histories of other services, with a model: linearizable/model.lua.
 local expectations = require "moonclave.linearizable.expectations"
@@ -22,12 +21,11 @@ local UNSEEN = expectations.UNSEEN -- stands for every value that no later opera
 ---@class moonclave.operation
 ---@field kind "write"|"read"|"cas"|"append"|"delete"
 ---@field key? string          keys are independent of each other; default ""
----@field value? string        write, append: what; cas: what to set
----@field expected? string     cas: the value it was to have; nil: none
----@field result? any read: the value seen, nil: none; cas, delete: true where done, false where not
----  applicable
----@field outcome? "ok"|"failed"|"unknown" default: "ok" with a `returned`, else "unknown";
----  "failed": not done
+---@field value? string       the value to write, to append, or to set in a cas
+---@field expected? string the value that a cas expects; nil means no value
+---@field result? any for a read, the value seen or nil; for cas and delete, whether it took effect
+---@field outcome? "ok"|"failed"|"unknown" "failed" means not executed; the default is "ok" if
+---  `returned` is set, and otherwise "unknown"
 ---@field invoked number       when it was sent, on one clock for all clients
 ---@field returned? number     when the answer came
 ---@field client? any          for the explanation
@@ -55,7 +53,7 @@ function steps.delete(op, value)
   return value == nil, nil
 end
 
--- Does the operation never change the value?
+-- Returns true if the operation never changes the value.
 local function only_observes(op)
   return op.kind == "read" or ((op.kind == "cas" or op.kind == "delete") and op.result == false)
 end
@@ -142,8 +140,8 @@ local function search(key, completed, unknown, initial, steps_max)
   return found, best and explain(key, best)
 end
 
--- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done,
--- or is a read without an answer.
+-- Returns a copy of the operation with its outcome filled in. Returns nil if the operation gives no
+-- information, because it was certainly not executed or is a read without an answer.
 local function normal(op)
   if not steps[op.kind] then error("no such kind of operation: " .. tostring(op.kind), 0) end
   local outcome = searches.outcome(op)
@@ -183,12 +181,12 @@ local function partition(history)
   return keys, by_key
 end
 
----Is the history linearizable?
+---Checks whether the history is linearizable.
 ---@param history moonclave.operation[]  in any order
----@param options? { initial?: table<string, string>, steps_max?: integer } what keys held before;
----  effort for each key
+---@param options? { initial?: table<string, string>, steps_max?: integer } the initial value of
+---  each key, and the search limit for each key
 ---@return boolean|nil answer  nil: undecided within steps_max
----@return string? explanation  of false and nil
+---@return string? explanation  given if the answer is false or nil
 function M.check(history, options)
   names.check("check", options, { "initial", "steps_max" }, 2)
   options = options or {}

@@ -2,18 +2,23 @@
 -- own on every node (src/script/fsm/selects.c), and looks only at the text, so that no release of
 -- SQLite decides whether an app loads.
 --
--- A URL has only text. In `n + 1 = :n` text matches nothing, and in `n < :n` text that is not a
--- number matches every row. So a parameter needs a declared type, unless it is plainly compared
--- with strings, or is a LIMIT or an OFFSET, which SQLite checks.
+-- Parameters from a URL are always text. In `n + 1 = :n` text matches nothing, and in `n < :n` text
+-- that is not a number matches every row. A parameter therefore needs a declared type, unless it is
+-- directly compared with strings, or is a LIMIT or an OFFSET, which SQLite checks.
 local declaration = require "moonclave.declaration"
 
 local fail, names_of = declaration.fail, declaration.names_of
 
 -- A statement's shape has one character for each token:
---   C  a column of strings               B  a column of bytes     P  a parameter    =  a comparison
---   A  a word that a condition follows   L  LIMIT or OFFSET       R  BETWEEN        w  any other
---   word, or a string
---   S  a word after which a column's name may stand for an expression, as the second SELECT does
+--   C  a column of strings
+--   B  a column of bytes
+--   P  a parameter
+--   =  a comparison
+--   A  a keyword that is followed by a condition
+--   L  LIMIT or OFFSET
+--   R  BETWEEN
+--   S  a keyword after which a column's name may stand for an expression, such as a second SELECT
+--   w  any other word, or a string
 local WORDS = {
   ["and"] = "A",
   ["or"] = "A",
@@ -37,8 +42,8 @@ local ENDS = "%f[ALSw);]" -- No operator follows the parameter.
 local COMPARED =
   { "[A(]C=P" .. ENDS, "[A(]CRPAP" .. ENDS, "[A(]C=%(P[P,]*%)", "[A(]%(C[C,]*%)=%(P[P,]*%)" }
 
--- The patterns of tokens, in the order in which they are tried, each with its character. A word's
--- depends on its text.
+-- The patterns of tokens, in the order in which they are tried, each with its character in the
+-- shape. The character of a word depends on its text.
 local TOKENS = {
   { "^%s+", "" },
   { "^%-%-[^\n]*", "" },

@@ -51,7 +51,8 @@ local function voters_by_zone(voters)
   return counts
 end
 
--- Would the loss of one zone lose the quorum? At most (#voters - 1) // 2 voters may fail.
+-- Returns true if losing one zone would lose the quorum. At most (#voters - 1) // 2 voters may
+-- fail.
 local function zone_holds_quorum(voters)
   for _, count in pairs(voters_by_zone(voters)) do
     if count > (#voters - 1) // 2 then return true end
@@ -75,8 +76,8 @@ local function without(voters, server)
   return list
 end
 
--- May this server vote too? Not if the loss of a zone would then lose the quorum, and does not now;
--- unless promoting another server that is ready will mend that.
+-- Returns true if this server may become a voter. It may not if its promotion would make the quorum
+-- depend on a single zone, unless promoting another ready server will fix that.
 local function fits(server, voters, ready)
   if zone_holds_quorum(voters) or not zone_holds_quorum(with(voters, server)) then
     return true
@@ -91,7 +92,7 @@ end
 
 -- ---- the policy ----
 
--- Computes something about the whole view once: the functions below are called for each server with
+-- Caches a result for the whole view, because the functions below are called for each server with
 -- the same view.
 local function once(view, key, find)
   if view[key] == nil then view[key] = find(view) or false end
@@ -116,8 +117,8 @@ local function to_promote(view)
   return best
 end
 
--- Returns a voter to demote, so that the loss of its zone no longer loses the quorum. Returns one
--- only if all other voters are stable.
+-- Returns a voter whose demotion makes the quorum survive the loss of any zone. Returns nil unless
+-- all other voters are stable.
 local function to_demote(view)
   local voters, last = select_from(view.voters, is_living, view), nil
   if not zone_holds_quorum(voters) then return nil end

@@ -172,7 +172,7 @@ function M.declare(declared)
   return { tables = tables, queries = queries }
 end
 
--- ---- another version ----
+-- ---- schema changes ----
 
 local function type_text(column) return column.type .. (column.optional and "?" or "") end
 
@@ -226,8 +226,8 @@ local function compare_tables(name, old, new, note)
   end
 end
 
--- Compares two schemas. Returns { adds, drops, refused }, which are lists of texts. `drops` has
--- what loses data.
+-- Compares two schemas. Returns { adds, drops, refused }, which are lists of descriptions. `drops`
+-- lists the changes that lose data.
 function M.compare(old, new)
   local found = { adds = {}, drops = {}, refused = {} }
   local function note(kind, format, ...) table.insert(found[kind], format:format(...)) end
@@ -244,8 +244,8 @@ function M.compare(old, new)
   return found
 end
 
--- `change` is { old schema, new schema, may_drop }. Returns true, or raises why the new schema may
--- not follow.
+-- `change` is { old schema, new schema, may_drop }. Returns true, or raises an error if the new
+-- schema may not replace the old.
 function M.admit(change)
   local found = M.compare(change[1], change[2])
   if found.refused[1] then fail("sql", ": %s", found.refused[1]) end

@@ -1,9 +1,9 @@
 -- Lets `require` find this library inside the program, and other modules beside the program.
 -- src/script/library.c runs this in the Lua states of commands and of api.lua.
---   folder: that of the program's file, or nil if it is unknown
---   is_static: the program cannot load modules in C
---   library(file): returns a file of the library as a function; nil in a stock Lua, which finds
---   them by its own paths
+--   folder         the folder of the program's executable, or nil if it is unknown
+--   is_static      true if the program cannot load C modules
+--   library(file)  returns a file of the library as a function. `library` is nil in a stock Lua
+--                  interpreter, which finds the files through its own paths.
 local folder, is_static, library = ...
 
 -- These folders exist beside a program that is installed or built. No wrapper script sets the

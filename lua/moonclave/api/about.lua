@@ -1,11 +1,14 @@
--- Finds help for one of an app's commands or queries in its source: the comment above the function,
--- and the fields of its arguments that it uses. Nothing is run. Fields are missed if the function
--- passes its arguments on as a whole. `find(list, name)` returns a function's path, its first and
--- last line, and its parameter; `files` has texts by path.
+-- Extracts help for an app's commands and queries from its source: the comment above each function,
+-- and the fields of its arguments that the function uses. No code of the app runs. Fields are
+-- missed if a function passes its arguments on as a whole.
+--
+-- `find(list, name)` returns a function's path, its first and last line, and the name of its
+-- parameter. `files` maps paths to source text.
 local find, object, files = ...
 local FIELDS_MAX, COMMENT_MAX, LINE_MAX = 32, 2048, 200
 local ROCKS = "lua_modules/share/lua/5.4/"
--- the lines of each text, by its size: as a key, the text would be hashed again for each function
+-- Caches the lines of each text. The key is the text's size, because the text itself would be
+-- hashed again for each function.
 local split = {}
 
 local function lines_of(text)
@@ -19,8 +22,8 @@ local function lines_of(text)
   return split[#text]
 end
 
--- The function is in the lines `first` to `last` of a file. `parameter` is its name for its
--- arguments, or nil.
+-- Returns the comment and the argument fields of the function in the lines `first` to `last` of a
+-- file. `parameter` is the name of the function's arguments table, or nil.
 local function read(path, first, last, parameter)
   local lines, comment, fields, seen, size = lines_of(files[path]), {}, {}, {}, 0
   last = math.min(last, #lines) -- the text may be of another version than the function
@@ -48,8 +51,7 @@ local function names_of(declared)
   return names
 end
 
--- Returns the parameters of a SELECT that callers give, in order. Quoted text and comments have
--- none.
+-- Returns the parameters of a SELECT that callers supply, in order. Skips quoted text and comments.
 local function parameters_of(sql)
   local ENDS = { ["'"] = "'", ['"'] = '"', ["--"] = "\n", ["/*"] = "*/" }
   local fields, seen, at = {}, { user = true }, 1
@@ -66,8 +68,8 @@ local function parameters_of(sql)
   return fields
 end
 
--- Adds the file of a module to `found`, as a text by its path, and then the files that it requires
--- by a literal name.
+-- Adds a module's source to `found` under its path, and recursively the files that the module
+-- requires by a literal name.
 local function add_required(name, found)
   for _, form in ipairs { "%s.lua", "%s/init.lua", ROCKS .. "%s.lua", ROCKS .. "%s/init.lua" } do
     local path = form:format((name:gsub("%.", "/")))
@@ -81,8 +83,8 @@ local function add_required(name, found)
   return found
 end
 
--- Returns the lines at which a workflow can wait, by "FILE:LINE". The rest of the source is not
--- given away, and neither is any line of a file that only api.lua uses.
+-- Returns the source lines at which a workflow can wait, indexed by "FILE:LINE". No other source is
+-- disclosed, and no line of a file that only api.lua uses.
 local function waiting_lines()
   local WAITS, found = { call = true, sleep = true, wait = true }, object()
   for path, text in pairs(add_required("fsm", {})) do
@@ -98,8 +100,8 @@ local function waiting_lines()
   return found
 end
 
--- Returns the names under which the app uses moonclave.workflows, and the lines for those; or nil
--- if there are none.
+-- Returns the names under which the app uses moonclave.workflows, and the lines at which workflows
+-- can wait. Returns nil if the app has no workflows.
 local function workflows_of(queries)
   local modules = {}
   for _, name in ipairs(queries) do
@@ -111,10 +113,12 @@ local function workflows_of(queries)
   return modules[1] and { modules = modules, lines = waiting_lines() }
 end
 
--- `names` is { commands = { NAME ... }, queries = { NAME ... } }. `types` has what the app
--- declares, by NAME. `sql` is what fsm_sql returns, or nil. The help for a SELECT is its statement.
--- `api` is what api/load.lua reports, or nil. The names that it closes to all clients are left out.
--- Until it is known, the result has `roles_unknown`.
+-- Returns the help for all commands and queries. The help for a SELECT is its statement.
+--   names  { commands = { NAME ... }, queries = { NAME ... } }
+--   types  the argument types that the app declares, by NAME
+--   sql    the result of fsm_sql, or nil
+--   api    the report of api/load.lua. Names that it closes to all clients are omitted. If it is
+--          nil although the app has an API, the result has `roles_unknown`.
 return function(names, types, sql, api)
   local roles = api and api.commands or {}
   local result = {

@@ -1,16 +1,17 @@
--- Runs api.authenticate, checks what it returns, and makes the answer that src/server/users.h
+-- Runs api.authenticate, validates its result, and builds the answer that src/server/users.h
 -- describes.
 --
--- The node remembers an answer for requests with equal credentials, but only the function knows
--- what the credentials are. So the function gets a proxy of the request, which notes the headers
--- that it reads. If it reads anything else, the answer is not remembered. pack(value) returns
--- msgpack, and raises unless the value is plain data.
+-- The node caches the answer for requests with equal credentials, but only api.authenticate knows
+-- which parts of a request are credentials. It therefore gets a proxy of the request, which records
+-- the headers that are read. If anything else is read, the answer is not cached.
+--
+-- pack(value) returns msgpack, and raises an error unless the value is plain data.
 local pack, log = ...
 local USER_BYTES_MAX, ID_BYTES_MAX = 4096, 255
 
--- How the client is refused, by the code of the function's error. The function may pass on a
--- transient error of the cluster or of moonclave.http. The client's request has not begun then, so
--- the client may try another node.
+-- Maps the code of an error from api.authenticate to the code with which the client is rejected.
+-- The function may pass on a transient error of the cluster or of moonclave.http. The client's
+-- request has not begun at that point, so the client may try another node.
 local REFUSALS = { unauthorized = "unauthorized" }
 for _, code in ipairs {
   "unavailable",
@@ -26,8 +27,8 @@ for _, code in ipairs {
   REFUSALS[code] = "unavailable"
 end
 
--- All headers that any call has read. One list for all calls lets the node find an answer with one
--- lookup.
+-- All headers that any call has read. With one list for all calls, the node finds a cached answer
+-- in a single lookup.
 local is_read, read_list = {}, ""
 
 local function note_header(name)
@@ -39,12 +40,12 @@ local function note_header(name)
   return true
 end
 
--- Returns the proxy, and a function that says whether only noted headers were read.
+-- Returns the proxy, and a function that returns true if only recorded headers were read.
 local function watched(request)
   local only_headers = true
   local function proxy(target, note)
-    -- The encoders ignore metatables. This field makes them refuse the proxy, which they would send
-    -- as an empty table.
+    -- The encoders ignore metatables. This field makes them reject the proxy, which they would
+    -- otherwise send as an empty table.
     return setmetatable({ ["(copy this table with pairs)"] = pairs }, {
       __index = function(_, name)
         if not note(name) then only_headers = false end

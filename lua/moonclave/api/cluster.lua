@@ -23,8 +23,9 @@ local cluster = {
   http_status = native.http_status,
 }
 
--- This is a Lua function, so that `return cluster.relay(...)` removes the caller's frame. A C
--- function would keep it. It is compiled under its own name, which errors then show.
+-- This is a Lua function, so that `return cluster.relay(...)` is a tail call and removes the
+-- caller's frame. A C function would keep the frame. The function is compiled with its own chunk
+-- name, which appears in error messages.
 local RELAY = "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
 cluster.relay = load(RELAY, "=cluster.relay")(native.relay)
 

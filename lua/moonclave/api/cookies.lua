@@ -16,8 +16,8 @@ local SAME_SITE = { Strict = true, Lax = true, None = true }
 local function byte_of(hex) return string.char(tonumber(hex, 16)) end
 local function trim(text) return text:find "%S" and text:match("^.*%S", (text:find "%S")) or "" end
 
----Returns the cookies of a Cookie header, which may be nil. Of equal names the first counts: it has
----the longest path.
+---Returns the cookies of a Cookie header, which may be nil. If a name is repeated, the first cookie
+---is used, because it has the longest path.
 function M.parse(header)
   local cookies = moonclave.object()
   for pair in (header or ""):gmatch "[^;]+" do
@@ -31,7 +31,7 @@ function M.parse(header)
   return cookies
 end
 
--- Says why a browser would ignore the cookie or misread it, or returns nil.
+-- Returns the reason why a browser would ignore or misread the cookie, or nil if it is valid.
 local function objection(name, value, options)
   if type(name) ~= "string" or not name:find "^[%w!#$%%&'*+.^_`|~-]+$" then
     return "a name is made of letters, digits, - _ and ."
@@ -73,7 +73,7 @@ local function objection(name, value, options)
   end
 end
 
----moonclave.cookie
+---Implements moonclave.cookie.
 function M.format(name, value, options)
   options = options or {}
   local wrong = objection(name, value, options)

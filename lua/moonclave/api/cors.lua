@@ -1,5 +1,5 @@
--- Checks api.cors, and returns what the node needs of it (src/server/http/cors.c): { origins = a
--- set, credentials, headers, expose }. The last two are values for headers.
+-- Validates api.cors, and converts it for the node (src/server/http/cors.c). The result has the
+-- fields `origins` (a set), `credentials`, `headers` and `expose`. The last two are header values.
 local function fail(format, ...) error("api.lua: api.cors" .. format:format(...), 0) end
 
 local FIELDS =

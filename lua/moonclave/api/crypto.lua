@@ -9,8 +9,9 @@ local RANDOM_BYTES_MAX, SALT_BYTES = 65536, 16
 -- One of OWASP's equally strong choices for scrypt. It needs 16 MiB, so that several hashes fit
 -- into a small worker.
 local LOG_N, R, P = 14, 8, 5
-local WORK_MAX = 1 << 24 -- N * r * p of a stored hash: about 25 times that of a new one
-local WAITING_MAX = 64 -- hashes of one worker
+-- the limit on N * r * p of a stored hash, about 25 times that of a new hash
+local WORK_MAX = 1 << 24
+local WAITING_MAX = 64 -- pending hash computations in one worker
 local PASSWORD_BYTES_MAX = 4096 -- so that the waiting hashes cannot fill the worker's memory
 
 local function check_strings(name, ...)
@@ -53,7 +54,7 @@ end
 local waiting = 0
 local place = setmetatable({}, { __close = function() waiting = waiting - 1 end })
 
--- Errors are raised, so that a caller cannot take them for a wrong password.
+-- Errors are raised, so that a caller cannot mistake them for a wrong password.
 local function scrypt(password, salt, log_n, r, p)
   if #password > PASSWORD_BYTES_MAX then
     error {

@@ -1,13 +1,13 @@
 -- Catches a forgotten `local` in a handler or a task, which would show one client's data to
 -- another.
 --
--- The app's files get an empty table as their _ENV, so every assignment to a global arrives here,
--- also one to a global that exists. The values are in _G. Installed rocks use _G itself, and may
--- set what they like.
+-- The app's files get an empty table as their _ENV, so every assignment to a global is intercepted
+-- here, even if the global already exists. The values are stored in _G. Installed rocks use _G
+-- directly, and are not restricted.
 local M = {}
 local shared -- the set of api.globals; nil until the app has started
 
--- Is a file being loaded? A handler may be the first to require it.
+-- Returns true if a file is being loaded. A handler may be the first to require a file.
 local function requiring()
   for level = 3, math.huge do
     local frame = debug.getinfo(level, "S")
@@ -34,8 +34,8 @@ local environment = setmetatable(
   { __index = _G, __newindex = assign, __pairs = function() return pairs(_G) end }
 )
 
----Watches a file of the app, unless it belongs to a rock. Takes and returns the results of a
----searcher.
+---Intercepts the global assignments of an app's file, unless the file belongs to a rock. Takes and
+---returns the results of a package searcher.
 function M.watch(chunk, path)
   if type(chunk) == "function" and not path:find "^lua_modules/" then
     debug.setupvalue(chunk, 1, environment)

@@ -17,7 +17,7 @@ local OPTIONS = {
 }
 local HAS_BODY = { POST = true, PUT = true, PATCH = true }
 
--- Raises an error at the line that has called M.request. Only the helpers of M.request call this.
+-- Raises an error at the line that called M.request. Only the helpers of M.request may call this.
 local function misuse(format, ...) error("http.request: " .. format:format(...), 4) end
 
 local function check(options)
@@ -46,7 +46,7 @@ local function check(options)
   end
 end
 
--- For libcurl, "name:" removes a header of its own, and "name;" is an empty header.
+-- For libcurl, "name:" removes a default header, and "name;" sends an empty header.
 local function header_lines(options)
   local lines = {}
   local defaults = {
@@ -76,8 +76,8 @@ local function header_lines(options)
   return lines
 end
 
--- Returns the headers of the last response. Those of a proxy or of a status 1xx may come before
--- them.
+-- Returns the headers of the final response. The headers of a proxy's response or of a 1xx response
+-- may precede them.
 local function read_headers(head)
   local headers = {}
   for line in head:gmatch "[^\r\n]+" do

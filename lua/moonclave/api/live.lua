@@ -1,4 +1,4 @@
--- cluster.live for api.lua. cluster.lua passes what it needs.
+-- Implements cluster.live for api.lua. cluster.lua passes the dependencies as arguments.
 -- luacheck: read globals null
 local cluster, iterator, poll, ERROR, REJECTION, live_queries = ...
 

@@ -1,7 +1,11 @@
--- Runs api.lua, checks the table that it returns, and gives its routes to the node
--- (src/script/api/vm.c). distance(a, b) is the number of characters that differ; add("routes",
--- pattern, handler) adds a route; search_app is the searcher for the app's modules; declare_secrets
--- is from secrets.lua; has_file(module) looks in the app's files.
+-- Runs api.lua, validates the table that it returns, and registers its routes with the node
+-- (src/script/api/vm.c). The arguments of this chunk are:
+--   distance(a, b)                    returns the number of characters that differ
+--   add("routes", pattern, handler)   adds a route
+--   add_tasks                         from tasks.lua
+--   search_app                        the package searcher for the app's modules
+--   declare_secrets                   from secrets.lua
+--   has_file(module)                  returns true if the module is among the app's files
 local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
 local authenticator = require "moonclave.api.authenticate"
 local cors_of = require "moonclave.api.cors"
@@ -30,8 +34,8 @@ local fields = { -- name, type, how many characters may be mistyped
   { "require_key", "boolean", 3 },
 }
 
--- Nothing would read a mistyped field. Other unknown fields may be the app's own: they only get a
--- warning.
+-- Rejects a misspelled field, which would otherwise be silently ignored. Other unknown fields may
+-- be the app's own, so they only cause a warning.
 local function check_field(name, value)
   local meant
   for _, field in pairs(fields) do
@@ -59,8 +63,8 @@ end
 
 local READING = { GET = true, HEAD = true, OPTIONS = true }
 
--- Returns the set of the commands and routes that need an Idempotency-Key, or nil; [""] is for all
--- commands. `commands` lists the app's commands, or is nil if they are not known.
+-- Returns the set of commands and routes that require an Idempotency-Key, or nil. The entry ""
+-- stands for all commands. `commands` lists the app's commands, or is nil if they are not known.
 local function keyed_of(api, commands)
   local listed, routes, keyed = api.require_key, api.routes or {}, {}
   if not listed then return nil end
@@ -93,7 +97,8 @@ local function keyed_of(api, commands)
   return keyed
 end
 
--- The node does the same for commands that a client calls by name (src/server/http/routes.c).
+-- Wraps a handler so that it rejects requests without an Idempotency-Key. The node makes the same
+-- check for commands that a client calls by name (src/server/http/routes.c).
 local function requiring_key(handler)
   return function(request)
     if (request.headers["idempotency-key"] or "") ~= "" then return handler(request) end
@@ -107,7 +112,7 @@ end
 
 -- ---- routes ----
 
--- Says what is wrong with a pattern, or returns nil if it is valid.
+-- Returns the reason why a pattern is invalid, or nil if it is valid.
 local function objection(pattern)
   local path = pattern:match "^[A-Z]+ +(.*)$"
   if not path then return 'it begins with a method in capitals and a space: "GET /path"' end
@@ -135,8 +140,8 @@ local function objection(pattern)
   end
 end
 
--- The node tries the routes in the order of these texts. The first segment that differs decides: a
--- literal comes before a parameter, and a parameter before the rest of the path.
+-- Returns a sort key for the order in which the node tries routes. The first segment that differs
+-- decides: a literal comes before a parameter, and a parameter before the rest of the path.
 local function precedence(pattern)
   local method, path = pattern:match "^(%u+) +(.*)$"
   local function rank(kind, text)
@@ -145,8 +150,8 @@ local function precedence(pattern)
   return path:gsub("/([:*]?)([^/]*)", rank) .. "\0" .. method
 end
 
--- Tables have no order: the patterns are sorted, and of several mistakes the first by its text is
--- reported.
+-- Table iteration order is undefined, so the patterns are sorted. If there are several errors, the
+-- first in alphabetical order is reported.
 local function add_routes(routes, keyed)
   local patterns, mistakes, same = {}, {}, {}
   local function report(format, ...) mistakes[#mistakes + 1] = format:format(...) end
@@ -193,13 +198,13 @@ local function definitions_of(routes)
   return definitions
 end
 
--- ---- who may do what ----
+-- ---- access control ----
 
 local ROLES =
   { user = true, internal = true, read = true, write = true, operate = true, admin = true }
 
--- Refuses a name that the app lacks, because a rule for it would protect nothing. `names` has the
--- lists `commands` and `queries`.
+-- Rejects a name that the app does not define, because a rule for it would protect nothing. `names`
+-- has the lists `commands` and `queries`.
 local function check_name(name, names)
   local meant, distance_min = nil, 3
   for _, list in ipairs { names.commands, names.queries, { "SUBSCRIBE" } } do
@@ -220,9 +225,9 @@ local function check_name(name, names)
   )
 end
 
--- Returns the roles that the app requires besides the node's own, by command or query; [""] is for
--- all of them. With `public`, the app's routes are for everybody, and its handlers check
--- request.identity.
+-- Returns the role that the app requires for each command or query, in addition to the node's own
+-- rules. The entry "" applies to all names. With `public`, the app's routes are open to everybody,
+-- and its handlers check request.identity.
 local function access_of(api, names)
   local needed, listed = { commands = {}, public = api.public == true }, {}
   needed.authenticates = api.authenticate ~= nil
@@ -265,8 +270,8 @@ local function check_unchanged(before, after)
 end
 
 -- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is
--- nil if they are not known.
--- Returns who may do what, and the api's functions stop and on_event.
+-- nil if they are not known. Returns the access rules, and the API's functions `stop` and
+-- `on_event`.
 return function(config, names)
   table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
   local api = {}

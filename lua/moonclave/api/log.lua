@@ -7,15 +7,15 @@ local concat, sort, utf8_len = table.concat, table.sort, utf8.len
 local byte, find, format, gsub, sub =
   string.byte, string.find, string.format, string.gsub, string.sub
 
-local ENTRIES, DEPTH = 50, 5 -- of one argument, with all tables in it
-local STRING_BYTES = 100 -- of a string in a table
+local ENTRIES, DEPTH = 50, 5 -- limits for one argument, including its nested tables
+local STRING_BYTES = 100 -- the limit for a string inside a table
 local ESCAPES = { ["\n"] = "\\n", ["\t"] = "\\t", ['"'] = '\\"', ["\\"] = "\\\\" }
 
 local function escape(char) return ESCAPES[char] or format("\\x%02x", byte(char)) end
 
 local function quote(text)
   local is_cut = #text > STRING_BYTES
-  -- not in a character
+  -- Do not cut within a UTF-8 character.
   if is_cut then text = gsub(sub(text, 1, STRING_BYTES), "[\194-\244][\128-\191]*$", "") end
   return '"'
     .. gsub(text, utf8_len(text) and '[%c"\\]' or '[%c"\\\128-\255]', escape)
@@ -38,11 +38,11 @@ local function take_entries(t, entries, max)
   end
 end
 
--- `walk` has the number of entries that are `left`, and the tables that contain the value.
+-- `walk` holds the number of entries still allowed (`left`), and the set of enclosing tables.
 local function show(value, walk, depth)
   if type(value) == "string" then return quote(value) end
   local text = tostring(value)
-  -- __tostring
+  -- A table with __tostring is shown as that text.
   if type(value) ~= "table" or text ~= "table" and not find(text, ": 0x%x+$") then
     return text
   end

@@ -1,9 +1,11 @@
--- Makes the OpenAPI 3.0 description of an app, which a node serves at /v1/openapi.json. None of the
--- app's code is run.
---   about: the chunk of about.lua; app: its result for fsm.lua; files: the app's source, by path
---   api: what api/load.lua reports, or nil; errors: { { code, status, help } ... }
---   dispatches: the set of the names that run other commands, and so need the highest role in
---   api.access
+-- Generates the OpenAPI 3.0 description of an app, which a node serves at /v1/openapi.json. None of
+-- the app's code is run. The arguments of this chunk include:
+--   about       the chunk of about.lua
+--   app         the result of about.lua for fsm.lua
+--   files       the app's source, by path
+--   api         the report of api/load.lua, or nil
+--   errors      a list of { code, status, help }
+--   dispatches  the set of names that run other commands, and so need api.access's highest role
 local object, about, hash, app, files, api, errors, dispatches = ...
 api = api or { commands = {}, routes = {} }
 
@@ -57,7 +59,7 @@ local function schema_of(declared)
   schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
   schema.enum, schema.items = declared.one_of, declared.items and schema_of(declared.items)
   schema.default = declared.default
-  -- Lua's empty table is a list
+  -- An empty Lua table would be encoded as a list.
   if declared.fields and declared.default then object(declared.default) end
   return schema
 end
@@ -111,7 +113,8 @@ end
 
 local paths, taken = object(), {}
 
--- Generators turn an id into a function name, so ids must differ in more than case and punctuation.
+-- Code generators turn an id into a function name, so ids must differ in more than case and
+-- punctuation.
 local function unique_id(name)
   local id, plain = name:gsub("%W+", "_"), name:lower():gsub("%W", "")
   local number = 1
@@ -167,8 +170,8 @@ local function add_call(kind, tag, name, role, parameters)
   operation.requestBody = { content = json(schema), required = schema.required and true }
 end
 
--- OpenAPI forbids two paths that differ only in the names of their parameters: the first names are
--- used for both.
+-- OpenAPI forbids two paths that differ only in the names of their parameters, so the names in the
+-- first such path are used for all of them.
 local templates = {}
 local function template_of(path)
   local template = path:gsub(
@@ -180,7 +183,7 @@ local function template_of(path)
   return templates[shape]
 end
 
--- `query` and `request` are the fields that the handler reads of request.query, and of request.
+-- `query` and `request` list the fields of request.query and of request that the handler reads.
 local function add_route(pattern, comment, query, request)
   local method, path = pattern:match "^(%u+) +(.*)$"
   method, path = method:lower(), template_of(path)

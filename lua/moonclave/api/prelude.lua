@@ -1,6 +1,6 @@
--- Adapts Lua for api.lua. The node runs this in each new Lua state, before the app.
--- `native` has the functions of src/script/api, and WAIT is what they yield. Returns the function
--- that loads the app, and the one that runs the callbacks of luv.
+-- Sets up the Lua environment for api.lua. The node runs this file in each new Lua state, before
+-- the app. `native` has the functions of src/script/api, and WAIT is the value that they yield.
+-- Returns a function that loads the app, and a function that runs the callbacks of luv.
 -- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
 -- luacheck: globals moonclave null sleep print
 local native, WAIT = ...
@@ -24,10 +24,10 @@ registry["moonclave.request"] = {
 
 -- ---- errors ----
 
--- the app may replace these globals
+-- The app may replace these globals.
 local tostring, type, metatable_of = tostring, type, debug.getmetatable
 
--- Returns a text like "conflict: the key has changed".
+-- Formats an error, as in "conflict: the key has changed".
 local function error_text(err)
   local kind = type(err.message)
   return tostring(err.code)
@@ -81,16 +81,16 @@ function native.random(size)
   return assert(entropy:read(size))
 end
 
--- Lua seeds math.random with the second and an address. Where addresses are not randomized, workers
--- that start together would draw the same numbers.
+-- Lua seeds math.random with the current second and an address. Without address randomization,
+-- workers that start together would generate the same numbers.
 math.randomseed(string.unpack("i8i8", native.random(16)))
 
 if native.is_simulated then library "moonclave/api/simulated.lua"(native) end
 
 -- ---- coroutines ----
 
--- Lets the script's own coroutines wait for the cluster: resume and wrap pass the host's wait
--- outwards, and the reply back inwards. So a generator can send a query.
+-- Lets the script's own coroutines wait for the cluster, so that a generator can send a query, for
+-- example. resume and wrap forward the WAIT to the enclosing coroutine, and pass the reply back.
 local resume, yield, create = coroutine.resume, coroutine.yield, coroutine.create
 
 local function pass(co, ok, first, ...)
@@ -129,7 +129,7 @@ end
 
 local searchers, compile = package.searchers, load
 
--- The last two searchers find modules in C. src/script/api/modules.c says why these need care.
+-- The last two searchers find C modules. src/script/api/modules.c explains why they are wrapped.
 for i = #searchers - 1, #searchers do
   local search = searchers[i]
   searchers[i] = function(name)
@@ -151,8 +151,8 @@ local function search_app(name)
   return chunk or error(problem, 0), path
 end
 
--- Runs the callbacks of luv that are due. Returns the timeout and the descriptor of its loop,
--- unless that is empty.
+-- Runs the luv callbacks that are due. Returns the timeout and the descriptor of luv's loop, or
+-- nothing if the loop has no active handles.
 local function turn()
   local luv = loaded.luv
   if luv and luv.run "nowait" then return luv.backend_timeout(), luv.backend_fd() end

@@ -1,6 +1,6 @@
--- api.secrets and moonclave.secret. The node reads the values (src/server/operations.c), and this
--- worker keeps them. report("secret/NAME") returns the value, or false if the node has none. It
--- raises where there is no node.
+-- Implements api.secrets and moonclave.secret. The node reads the values (src/server/operations.c),
+-- and this worker caches them. report("secret/NAME") returns the value, or false if the node has
+-- none. It raises an error if the code does not run on a node.
 local report = ...
 local M = {}
 
@@ -48,13 +48,14 @@ local function unlisted(name)
   return ('list the secret: api.secrets = { "%s" }'):format(tostring(name))
 end
 
----moonclave.secret
+---Implements moonclave.secret.
 function M.get(name)
   if listed and not listed[name] then error(unlisted(name), 2) end
   return read(name)
 end
 
----Reads all of api.secrets, so that a missing one is found now, and not by a request.
+---Reads all secrets in api.secrets, so that a missing secret is reported at load time instead of
+---during a request.
 function M.declare(names)
   listed = {}
   for i, name in pairs(names) do

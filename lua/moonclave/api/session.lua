@@ -1,14 +1,15 @@
--- cluster.session() of api.lua: numbers its commands, so that they can be retried until their
--- outcome is known. The host opens, renews and closes sessions (src/script/api/cluster.c).
+-- Implements cluster.session() for api.lua. A session numbers its commands, so that they can be
+-- retried until their outcome is known. The host opens, renews and closes sessions
+-- (src/script/api/cluster.c).
 --
 -- A command keeps its sequence number in all attempts. `waiting` holds the numbers of pending
--- commands. The oldest must stay within the window of replies that the cluster keeps, otherwise its
--- retry would find no reply. If a client disconnects, its handler ends while it waits, and closing
--- removes the number; weak keys do the same for coroutines that a script has dropped.
+-- commands. The oldest must stay within the window of replies that the cluster keeps, or its retry
+-- would find no reply. If a client disconnects, its waiting handler is closed, which removes the
+-- number. Weak keys do the same for coroutines that a script has dropped.
 --
--- Errors that are not in AGAIN end the attempts. But if an earlier attempt got no answer, a refusal
--- is not the outcome, since that attempt may have been done. The same holds for a refusal by the
--- app that means "try again".
+-- Errors that are not in AGAIN end the attempts. However, if an earlier attempt got no answer, a
+-- rejection is not the command's outcome, because that attempt may have been applied. The same
+-- holds for a rejection by the app that means "try again".
 local propose, manage, means_retry, ERROR = ...
 local AGAIN = { timeout = true, unavailable = true, not_leader = true }
 local OUTCOME =
@@ -17,7 +18,8 @@ local Session = {}
 Session.__index = Session
 Session.__name = "moonclave.session"
 
--- The code of one of the cluster's errors, else false: an app's own "timeout" is a known outcome.
+-- Returns the code of an error from the cluster, or false for any other value. An app's own
+-- "timeout" is a known outcome.
 local function code_of(err) return getmetatable(err) == ERROR and err.code end
 
 local function failure(code, message)
@@ -104,15 +106,12 @@ return function(options)
   end
   local opened, err = manage("open", 0, 0)
   if not opened then return nil, err end
-  return setmetatable(
-    {
-      id = opened.session,
-      window = opened.window,
-      timeout = opened.timeout_ms / 1000,
-      attempts = attempts,
-      next = 1,
-      waiting = setmetatable({}, { __mode = "k" }),
-    },
-    Session
-  )
+  return setmetatable({
+    id = opened.session,
+    window = opened.window,
+    timeout = opened.timeout_ms / 1000,
+    attempts = attempts,
+    next = 1,
+    waiting = setmetatable({}, { __mode = "k" }),
+  }, Session)
 end

@@ -1,7 +1,7 @@
--- Answers with server-sent events when a handler returns a function as its body
--- (src/script/api/request.c). `live_queries` has the name and the arguments of each iterator from
--- cluster.live. The node runs such a query itself, so its stream takes nothing of the worker. Any
--- other function is called with `send`.
+-- Responds with server-sent events when a handler returns a function as its body
+-- (src/script/api/request.c). `live_queries` holds the name and the arguments of each iterator from
+-- cluster.live. The node runs such a query itself, so its stream uses no resources of the worker.
+-- Any other function is called with `send`.
 local native, live_queries = ...
 local json = require "moonclave.json"
 
@@ -28,7 +28,7 @@ local function text_of(data, options)
   return field("id", options.id) .. field("event", options.event) .. "data: " .. data .. "\n\n"
 end
 
--- Returns what the handler's response is once the stream has ended.
+-- Runs the stream, and returns the handler's response once the stream has ended.
 return function(status, body, headers, is_head)
   if status ~= 200 or headers ~= nil then
     error("a handler returns a stream with the status 200, and without headers", 0)

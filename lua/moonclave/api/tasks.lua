@@ -1,13 +1,13 @@
--- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run
--- (src/worker/tasks.c). add("tasks", title, run) has run(term) called in its own coroutine.
--- report(rows) sets `tasks` in the node's status.
+-- Implements api.tasks: the task object, and restarts after an error. The node decides when tasks
+-- run (src/worker/tasks.c). add("tasks", title, run) registers run(term), which is called in its
+-- own coroutine. report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
 local add, report = ...
 local cluster = require "moonclave.cluster"
 local sleep = sleep -- the app may have a global of that name
 
 local PAUSE_MS_MIN, PAUSE_MS_MAX = 100, 30000
-local STEADY_S = 60 -- after a run of this length, the pauses start over
+local STEADY_S = 60 -- after a run of this length, the restart delay is reset
 
 local Task = { __name = "moonclave.task" }
 Task.__index = Task
@@ -18,7 +18,7 @@ local function check(task, method)
   end
 end
 
--- The term is given here, because the task may have passed itself to a handler.
+-- The term is passed explicitly, because the task may have handed its object to a handler.
 function Task:propose(name, arguments, options)
   check(self, "propose")
   local fenced = {}

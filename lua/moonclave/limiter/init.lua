@@ -1,5 +1,6 @@
--- A rate limiter: each name may make so many requests in a window of time. The options `limit` and
--- `window_ms` fix those two for all names. Without them, each call gives its own.
+-- A rate limiter: each name may make `limit` requests in a window of `window_ms` milliseconds. If
+-- these are given as options of the module, they apply to all names. Otherwise each call gives
+-- them.
 local DAY_MS = 24 * 60 * 60 * 1000
 local NAME = { type = "string", required = true, max = 256 }
 

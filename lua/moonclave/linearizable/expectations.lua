@@ -1,9 +1,9 @@
--- What later operations expect: which values they must find, which they must not find, and which
--- they can still make. With this the search of linearizable.lua skips useless orders.
+-- Tracks the expectations of the remaining operations: the values that they must find, must not
+-- find, and can still produce. The search in linearizable.lua uses this to skip hopeless orders.
 local M = {}
 
 local NOTHING = {} -- stands for nil where a table's key is needed
-local LONG = 256 -- for longer values not every prefix is counted, so they are always told apart
+local LONG = 256 -- prefixes of longer values are not counted, so such values are never merged
 
 ---Stands for every value that no later operation can tell from others.
 M.UNSEEN = {}
@@ -13,8 +13,8 @@ local function key_of(value) return value == nil and NOTHING or value end
 
 local function add(counts, key, n) counts[key] = (counts[key] or 0) + n end
 
--- Returns what an operation must find, and what it must not find. Both are nil if its outcome is
--- unknown.
+-- Returns the value that an operation must find, and the value that it must not find. Both are nil
+-- if its outcome is unknown.
 local function expectation(op)
   if op.unknown or op.kind == "write" or op.kind == "append" then return nil, nil end
   if op.kind == "read" then return key_of(op.result) end
@@ -35,8 +35,8 @@ local function beginnings(text)
   return list
 end
 
--- Maps each operation to the values that it may leave. For appends, only values that another
--- operation finds or misses are known.
+-- Maps each operation to the values that it may produce. For an append, only the values that
+-- another operation must find or must not find are listed.
 local function makers_of(ops, expected)
   local makes, appends, lengths = {}, {}, {}
   for _, op in ipairs(ops) do
@@ -66,9 +66,10 @@ function M.new(completed, unknown)
   table.move(unknown, 1, #unknown, #ops + 1, ops)
 
   local finds, misses = {}, {} -- of each operation: the value it must find, or must not
-  local begins = {} -- of each value: its beginnings
-  -- How many later operations find or make exactly this value; find or miss, or only miss, a value
-  -- with this prefix.
+  local begins = {} -- for each value: its prefixes
+  -- For each value, the number of remaining operations that must find it (`seers`), can produce it
+  -- (`makers`), must find or not find a value with this prefix (`wanted`), and must not find a
+  -- value with this prefix (`avoided`).
   local seers, makers, wanted, avoided = {}, {}, {}, {}
   local guessed, has_long = {}, false
   local has_appends, has_misses = false, false
@@ -112,7 +113,7 @@ function M.new(completed, unknown)
 
   local self = {}
 
-  ---Notes that an operation was taken (n = -1), or taken back (n = 1).
+  ---Records that the search has taken an operation (n = -1), or has backtracked over it (n = 1).
   function self.take(op, n)
     count(op, n)
     for _, value in ipairs(makes[op]) do
@@ -127,18 +128,18 @@ function M.new(completed, unknown)
     return ((wanted[value] or 0) > 0 or guessed_begins[value]) and value or UNSEEN
   end
 
-  ---Must the value still be found, and no operation left can make it again?
+  ---Returns true if the value must still be found, and no remaining operation can produce it again.
   function self.needed(value)
     local key = key_of(value)
     return (seers[key] or 0) > 0 and (makers[key] or 0) == 0
   end
 
-  ---Is the value needed for this operation?
+  ---Returns true if the value is needed, and this operation must find it.
   function self.waits_for(op, value) return self.needed(value) and finds[op] == key_of(value) end
 
-  ---Can a later operation depend on one with an unknown outcome that changes `before` to `after`
-  ---(settled)? Only if there are at most appends between them; otherwise it might as well not have
-  ---happened.
+  ---Returns true if a later operation can depend on an operation with an unknown outcome that
+  ---changes `before` to `after` (settled). That requires that only appends come between the two.
+  ---Otherwise the unknown operation can be treated as if it had not happened.
   function self.matters(before, after)
     if has_long then return true end
     if after == nil then

@@ -1,33 +1,36 @@
--- Is this history linearizable, by the user's own model? Takes what clients saw of any service. It
--- looks for one order of the operations in which the model gives every answer, and which keeps real
--- time: an operation that ended before another began comes first.
+-- Checks whether a history is linearizable with respect to a user-defined model. The history holds
+-- the operations that clients observed on any service. The checker looks for an order of the
+-- operations in which the model gives every answer, and which respects real time: an operation that
+-- ended before another began comes first.
 --
--- There are two ways. If operations have the `index` at which the service says they took effect,
--- that order is checked first, real time included. This needs only one step for each operation, and
--- for a correct service it succeeds. If there is no such order, or it fails, search.lua tries all
--- orders. Three things keep that search short without losing a solution: queries and refusals
--- change nothing, so one that fits is taken at once; an operation with an unknown outcome is taken
--- last, and only if it changes something; and of several equal ones only the oldest is tried.
+-- If the operations have the `index` at which the service says they took effect, that order is
+-- checked first, including real time. This takes only one step per operation, and succeeds for a
+-- correct service. If there is no such order, or it fails, search.lua tries all orders. Three
+-- optimizations keep that search short without losing a solution:
+--   * queries and rejected commands change nothing, so they are taken as soon as they fit;
+--   * an operation with an unknown outcome is taken last, and only if it changes the state;
+--   * among equal operations with unknown outcomes, only the oldest is tried.
 local names = require "moonclave.sim.names"
 local searches = require "moonclave.linearizable.search"
 local values = require "moonclave.linearizable.values"
 
 local M = {}
 
----A sequential service: the answers that it gives to one operation after another.
----`step` says whether an answer is right, and gives the next state. It may change the given state
----in place, and return only one result; a second result replaces the state, even nil. For queries,
----and for commands that the service answered with an error, only the first result counts. An
----operation with `unknown` has neither result nor error: return true and the state after it, or
+---A sequential specification of a service.
+---
+---`step` returns whether an operation's answer is correct. It may change the state in place, or
+---return the next state as a second result, which replaces the state even if it is nil. For
+---queries, and for commands that the service answered with an error, only the first result is used.
+---An operation with `unknown` has neither result nor error: return true and the state after it, or
 ---false if it could not have had an effect.
 ---@class moonclave.model
 ---@field init? fun(): any  the first state: plain data; default nil
 ---@field step fun(state: any, operation: moonclave.model.operation): boolean, any
----@field partition? fun(operation: moonclave.model.operation): any its key: keys are independent;
----  false: not checked
----@field equal? fun(a: any, b: any): boolean  default: deeply equal
----@field hash? fun(state: any): string|number the same for equal states; default: the whole state
----  as text
+---@field partition? fun(operation: moonclave.model.operation): any returns the operation's key, or
+---  false to leave it unchecked; each key is checked independently
+---@field equal? fun(a: any, b: any): boolean compares states; default: deep equality
+---@field hash? fun(state: any): string|number must be the same for equal states; default: the whole
+---  state as text
 ---@field describe? fun(operation: moonclave.model.operation): string
 
 ---@class moonclave.model.operation
@@ -36,20 +39,20 @@ local M = {}
 ---@field arguments? any
 ---@field user? table  its ctx.user
 ---@field result? any
----@field error? any                the service refused, and changed nothing
----@field outcome? "ok"|"failed"|"unknown" default: "ok" with a `returned`, else "unknown";
----  "failed": not done
+---@field error? any the service rejected the operation, and changed nothing
+---@field outcome? "ok"|"failed"|"unknown" "failed" means not executed; the default is "ok" if
+---  `returned` is set, and otherwise "unknown"
 ---@field unknown? true             set by the checker
 ---@field invoked number            when it was sent, on one clock for all clients
 ---@field returned? number          when the answer came
----@field index? integer of a command: where it took effect; of a query: the command whose state it
----  saw
----@field time? integer ctx.time there, from the simulator: for models of timers and expiry
----@field consistency? string of a query; "stale" ones need not be linearizable, and are only
+---@field index? integer the log index at which a command took effect, or of the last command that a
+---  query saw
+---@field time? integer ctx.time at that index, from the simulator; for models of timers and expiry
+---@field consistency? string for a query; a "stale" query need not be linearizable, and is only
 ---  checked by `index`
 ---@field client? any
 
-local FALLBACK_STEPS = 200000 -- steps of the search after a wrong order of indexes
+local FALLBACK_STEPS = 200000 -- the step limit of the search after the index order has failed
 local LISTED = 8 -- operations shown before the one that does not fit
 
 local function describe(model, op)
@@ -93,13 +96,13 @@ local function outcome_of(model, state, op, completed, ok, ...)
   return ok, (...)
 end
 
--- Returns whether the answer is right, and the state after it.
+-- Returns whether the operation's answer is correct, and the state after the operation.
 local function step(model, state, op)
   return outcome_of(model, state, op, pcall(model.step, state, op))
 end
 
--- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done,
--- or is a query without an answer.
+-- Returns a copy of the operation with its outcome filled in. Returns nil if the operation gives no
+-- information, because it was certainly not executed or is a query without an answer.
 local function normal(op)
   local outcome, kind = searches.outcome(op), op.kind or "command"
   if kind ~= "command" and kind ~= "query" then
@@ -151,8 +154,8 @@ end
 
 -- ---- in the order of the indexes ----
 
--- Sorts commands before the queries that saw their state, and the queries of one state as they were
--- asked.
+-- Sorts commands before the queries that saw their state, and the queries of one state in the order
+-- in which they were sent.
 local function by_index(a, b)
   if a.index ~= b.index then return a.index < b.index end
   if a.kind ~= b.kind then return a.kind == "command" end
@@ -161,8 +164,8 @@ local function by_index(a, b)
   return a.order < b.order
 end
 
--- Returns the operations in the order of their indexes, or nil if one has no index. Unknown ones
--- without an index did not happen.
+-- Returns the operations in the order of their indexes, or nil if a completed operation has no
+-- index. An operation with an unknown outcome and no index is assumed not to have happened.
 local function named_order(ops)
   local list = {}
   for i, op in ipairs(ops) do
@@ -178,7 +181,7 @@ local function named_order(ops)
   return list
 end
 
--- Does the order keep real time? Stale queries need not.
+-- Returns true if the order respects real time. Stale queries are exempt.
 local function keeps_real_time(list)
   local first_end = math.huge
   for i = #list, 1, -1 do
@@ -228,8 +231,8 @@ end
 
 -- ---- in any order ----
 
--- Returns a function that says whether a configuration was tried before, and records it: by its
--- text, or by the model's `hash` and `equal`.
+-- Returns a function that records a configuration, and returns true if it was tried before. States
+-- are compared as text, or by the model's `hash` and `equal`.
 local function memory(model)
   local seen = {}
   local equal = model.equal or values.equal
@@ -317,7 +320,7 @@ local FIELDS = {
   describe = "function",
 }
 
----Says what is wrong with a model, or returns nil if it is valid.
+---Returns the reason why a model is invalid, or nil if it is valid.
 ---@param model any
 ---@return string?
 function M.objection(model)
@@ -339,13 +342,13 @@ function M.objection(model)
   return nil
 end
 
----Is the history linearizable by this model?
+---Checks whether the history is linearizable with respect to the model.
 ---@param history moonclave.model.operation[]  in any order
 ---@param model moonclave.model
----@param options? { steps_max?: integer }  effort for each key; default 10,000,000 steps
+---@param options? { steps_max?: integer }  the search limit for each key; default 10,000,000 steps
 ---@return boolean|nil answer   nil: undecided within steps_max
----@return string? explanation  of false and nil
----@return moonclave.model.operation? operation the one that does not fit, if the operations have
+---@return string? explanation  given if the answer is false or nil
+---@return moonclave.model.operation? operation the operation that does not fit, if there are
 ---  indexes
 function M.check(history, model, options)
   local objection = M.objection(model)

@@ -1,7 +1,7 @@
--- The search for one order of operations that explains a history and keeps real time: Wing and
--- Gong's, with Lowe's memory of configurations (the operations done so far, and the state) that
--- were tried in vain. linearizable.lua and linearizable/model.lua say what an operation does to a
--- state.
+-- Searches for an order of operations that explains a history and respects real time. This is Wing
+-- and Gong's algorithm, with Lowe's cache of the configurations (the operations taken so far, and
+-- the state) that have already failed. linearizable.lua and linearizable/model.lua define the
+-- effect of an operation on a state.
 --
 -- References: Wing, Gong: Testing and Verifying Concurrent Objects (1993); Lowe: Testing for
 -- Linearizability (2017).
@@ -13,25 +13,25 @@ local LISTED = 8 -- operations shown before the ones that do not fit
 
 ---@class moonclave.linearizable.rules
 ---@field state any  the first state; states are never changed in place
----Can the operation come next, and what is the state after it? `guessed`: its outcome is unknown,
----and it need not have happened; `after_guess`: so was the one before.
+---Returns whether the operation can come next, and the state after it. `guessed` is true if its
+---outcome is unknown, and `after_guess` if the previous operation's outcome is unknown.
 ---@field step fun(state: any, op: table, guessed: boolean, after_guess: boolean): boolean, any
----@field tried fun(done: string, state: any, guessed: boolean): boolean was this configuration
----  tried before? Notes it
----@field observes fun(op: table): boolean true: it changes nothing, so it is done at once if it
----  fits
----@field undo? fun(op: table)  called when a step that was possible is taken back
----@field note? fun(best: table, node: table) adds to what `explain` will show; node: the first end
----  in the timeline
----@field elder? table<integer, integer> number of an unknown operation -> of an equal one that is
----  tried first
+---@field tried fun(done: string, state: any, guessed: boolean): boolean records the configuration,
+---  and returns true if it was tried before
+---@field observes fun(op: table): boolean returns true if the operation changes nothing, so that it
+---  can be taken as soon as it fits
+---@field undo? fun(op: table) is called when the search backtracks over a step
+---@field note? fun(best: table, node: table) adds details for `explain` to `best`; `node` is the
+---  first end in the timeline
+---@field elder? table<integer, integer> maps the number of an unknown operation to the number of an
+---  equal operation that is tried first
 
 ---@param completed table[]  in the order in which they were invoked
 ---@param unknown table[]    likewise; their outcome is unknown
 ---@param rules moonclave.linearizable.rules
 ---@param steps_max integer
 ---@return boolean? found  nil: undecided after steps_max
----@return table? best     of false: the longest attempt, for `explain`
+---@return table? best     if no order exists: the longest attempt, for `explain`
 function M.run(completed, unknown, rules, steps_max)
   local head = timeline.new(completed)
   local done, done_unknown = timeline.set(#completed), timeline.set(#unknown)
@@ -85,7 +85,7 @@ function M.run(completed, unknown, rules, steps_max)
     state, at, guess = after, head.next, 0
   end
 
-  -- Takes back choices until there is another one to make. Returns false if there is none.
+  -- Backtracks to the latest choice that has an alternative. Returns false if there is none.
   local function back()
     remember()
     while #stack > 0 do
@@ -106,8 +106,8 @@ function M.run(completed, unknown, rules, steps_max)
     return false
   end
 
-  -- Takes the operation if it can come next and that was not tried before. Else says why not:
-  -- "unfit" or "again".
+  -- Takes the operation and returns "taken". Returns "unfit" if it cannot come next, or "again" if
+  -- the resulting configuration was tried before.
   local function attempt(op)
     local last = stack[#stack]
     local fits, after = rules.step(state, op, guess > 0, last ~= nil and last.guess > 0)

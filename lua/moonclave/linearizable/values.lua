@@ -1,5 +1,5 @@
--- Plain Lua values for the model checker: copies, comparison, a text as a key for equal values, and
--- a text for people.
+-- Helpers for plain Lua values in the model checker: copying, comparison, a canonical string for
+-- use as a table key, and a readable string.
 local M = {}
 
 local KINDS =
@@ -37,7 +37,7 @@ function M.copy(value)
   return copy
 end
 
----Are two values deeply equal? 1 and 1.0 are, as in Lua.
+---Returns true if two values are deeply equal. As in Lua, 1 equals 1.0.
 function M.equal(a, b)
   if a == b then return true end
   if type(a) ~= "table" or type(b) ~= "table" then return false end

@@ -17,8 +17,8 @@ M.arguments = {
   holder = { name = NAME },
 }
 
--- The log's index also grows across a restore from a backup, but one entry can run several
--- commands.
+-- The token is based on the log index, which increases even across a restore from a backup. The
+-- counter is needed too, because one entry can run several commands.
 local function new_lease(state, owner, ctx)
   state.token = math.max(ctx.index, state.token + 1)
   return { owner = owner, token = state.token, since = ctx.time, ends = 0 }

@@ -10,21 +10,21 @@ local M = {}
 ---@field depth integer  as in the events of the hook
 ---@field caller? moonclave.observe.frame
 
----A listener has `begin`, and any of the other methods. It may add fields to frames.
+---A listener must have `begin`; the other methods are optional. It may add fields to frames.
 ---@class moonclave.observe.listener
 ---@field begin fun(self, kind: string, name: string, files: table): boolean  true: follow this call
----@field spend? fun(self, frame: moonclave.observe.frame?, steps: integer) no frame: on arguments
----  or
----  the result
+---@field spend? fun(self, frame: moonclave.observe.frame?, steps: integer)
+---  `frame` is nil for the steps that are spent on the arguments or the result
 ---@field enter? fun(self, frame: moonclave.observe.frame)
 ---@field line? fun(self, frame: moonclave.observe.frame)
----@field leave? fun(self, frame: moonclave.observe.frame, returns: boolean) false: by an error or a
----  tail call
+---@field leave? fun(self, frame: moonclave.observe.frame, returns: boolean)
+---  `returns` is false if the function is left by an error or a tail call
 ---@field error? fun(self, frame: moonclave.observe.frame?, message: string)
 
 local function ignore() end
 
----Calls `body`, and returns its first result. Meanwhile the listener hears what state machines do.
+---Calls `body`, and returns its first result. During the call, the listener receives the events of
+---all state machines.
 ---@param listener moonclave.observe.listener
 function M.observe(listener, body)
   local spend, enter, line =

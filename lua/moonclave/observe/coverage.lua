@@ -2,8 +2,8 @@
 -- format.
 --
 -- Counts are a flat table of numbers, so that the counts of several processes are easy to send and
--- to add up. A key is "PATH:DEFINED:LINE" for a line of the function that begins at DEFINED, and
--- "PATH:DEFINED" for the calls of that.
+-- to add up. The key "PATH:DEFINED:LINE" counts a line of the function that begins at line DEFINED,
+-- and "PATH:DEFINED" counts the calls of that function.
 local calls = require "moonclave.observe.calls"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
@@ -50,8 +50,8 @@ function M:count(body)
   return result, counts
 end
 
--- A line that several functions share counts as often as the rarest of them. Otherwise a function
--- of one line would seem to have run when it was only defined.
+-- A line that several functions share gets the lowest of their counts. Otherwise a one-line
+-- function would seem to have run when it was only defined.
 local function report_file(file, path, counts)
   local report, by_line = { path = path, functions = {}, lines = {}, missed = {} }, {}
   for _, defined in ipairs(printer.sorted_keys(file:code())) do
@@ -84,8 +84,8 @@ function M:report(counts)
   return files
 end
 
--- Returns a report as a tracefile of lcov (see geninfo(1)). There the names of a file's functions
--- must differ.
+-- Returns a report as an lcov tracefile (see geninfo(1)). That format requires the function names
+-- in a file to be unique.
 function M.lcov(files)
   local out = {}
   local function add(format, ...) out[#out + 1] = format:format(...) .. "\n" end
@@ -108,7 +108,7 @@ function M.lcov(files)
   return table.concat(out)
 end
 
--- Returns one line for people about a file of a report.
+-- Returns a readable one-line summary of a file in a report.
 function M.summary(file)
   local ranges, first = {}, nil
   for i, line in ipairs(file.lines) do

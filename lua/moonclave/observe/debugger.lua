@@ -1,6 +1,6 @@
--- The prompt inside a call: a listener (calls.lua) that stops at lines and at errors, and reads
--- commands there. It follows calls while its field `index` is that of an entry. It stops only in
--- the app's files.
+-- The interactive debugger: a listener (calls.lua) that stops at lines and at errors, and reads
+-- commands there. It follows calls while its field `index` holds the index of a log entry. It stops
+-- only in the app's files.
 local completer = require "moonclave.cli.repl.completer"
 local editors = require "moonclave.cli.repl.editor"
 local fail = require "moonclave.cli.cluster".fail
@@ -12,11 +12,12 @@ local M = {}
 M.__index = M
 
 local PROMPT = "debug> "
--- `list` shows so many lines on each side, and `backtrace` so many frames
+-- `list` shows AROUND lines on each side, and `backtrace` shows up to FRAMES_MAX frames.
 local AROUND, FRAMES_MAX = 5, 40
 
 -- The *engine* is the code that calls modules and runs workflows. It catches the app's bugs, and
--- passes each to one of these functions. The expression gives the message there.
+-- passes each to one of these functions. The value is an expression that yields the error message
+-- inside that function.
 local CATCHERS = { failure_of = "message", note_bug = "not pass.bug and message" }
 
 local function is_engine(frame)
@@ -26,9 +27,9 @@ end
 
 local function say(format, ...) io.stdout:write(format:format(...), "\n") end
 
--- `stops` says at which lines the call stops, other than at breakpoints: true for all, or a set of
--- frames, or false. `has_run` says whether any call has stopped, and `failed` whether a command
--- from a pipe was wrong.
+-- `stops` says where the call stops, apart from breakpoints: true for every line, a set of frames,
+-- or false. `has_run` is true once any call has stopped, and `failed` if a command from a pipe has
+-- failed.
 function M.new()
   return setmetatable({
     stops = true,
@@ -59,8 +60,7 @@ end
 
 -- ---- breakpoints ----
 
--- Returns the function with this name, which may lack its first parts: `put` finds
--- `fsm.commands.put`.
+-- Returns the function with this name. The name may be unqualified: `put` finds `fsm.commands.put`.
 local function find_function(files, name)
   local found = {}
   for _, file in pairs(files) do
@@ -84,7 +84,8 @@ local function find_function(files, name)
   return found[places[1]]
 end
 
--- Returns the file with that path, or the only one whose path ends so: "dkjson.lua" finds a rock.
+-- Returns the file with this path, or the only file whose path ends with it, so that "dkjson.lua"
+-- finds a rock.
 function M:find_file(path)
   local found, own = {}, {}
   for _, other in ipairs(printer.sorted_keys(self.files)) do
@@ -101,8 +102,8 @@ function M:find_file(path)
   return self.files[found[1]]
 end
 
--- Returns the file and the number of the line that a breakpoint names. If that line has no code, it
--- is the next that has some. Returns nothing for the name of a function.
+-- Returns the file and line number of a breakpoint. If that line has no code, returns the next line
+-- that has. Returns nothing if `where` is the name of a function.
 function M:find_line(where)
   local path, number = (where:find ":" and where or ":" .. where):match "^(.*):(%d+)$"
   if not number then return end
@@ -115,8 +116,8 @@ function M:find_line(where)
   fail("usage", "%s has no code from line %s on", file.path, number)
 end
 
--- Returns the number of the breakpoint that stops here. A condition that cannot be evaluated stops,
--- too.
+-- Returns the number of the breakpoint that stops at this frame, if any. A breakpoint also stops if
+-- its condition cannot be evaluated.
 function M:breakpoint_at(frame)
   for number, point in ipairs(self.breakpoints) do
     local is_here = point.fn and point.fn == frame.fn and not frame.has_begun
@@ -140,7 +141,7 @@ local function show_breakpoint(number, point)
   )
 end
 
--- ---- commands: each gets the rest of its line, and returns true if the call goes on ----
+-- ---- commands: each gets the rest of its line, and returns true to resume the call ----
 
 local function frames_from(frame)
   local set = {}

@@ -1,9 +1,10 @@
--- Looks into a call that has stopped in a listener (calls.lua). Each look runs in a child process,
--- on that process's copy of the state machine. So an expression may call any function, and still
--- changes nothing, not even the budget.
+-- Inspects a call that has stopped in a listener (calls.lua). Each inspection runs in a child
+-- process, on that process's copy of the state machine. An expression may therefore call any
+-- function without changing anything, not even the budget.
 --
--- Each function takes a frame, and raises { code, message }. Tables come back as copies, which are
--- cut where they are large. What cannot be copied is a table that prints itself.
+-- Each function takes a frame, and raises { code, message } on failure. Tables are returned as
+-- copies, which are truncated if they are large. A value that cannot be copied is returned as a
+-- table with __tostring.
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.cluster".fail
@@ -133,8 +134,8 @@ local function rebuilt(value)
   return t
 end
 
--- Returns the answer's bytes, or nil and the reason. However this function ends, it leaves no
--- child.
+-- Returns the answer's bytes, or nil and the reason. The child process is always ended, even after
+-- an error.
 local function run_in_child(request)
   local child = process.start(
     function(send) send(core.pack(fsm.inside(string.dump(inside), request))) end

@@ -1,6 +1,6 @@
 -- A listener (calls.lua) that counts steps by command, function and line, and by the stack that
--- leads to each line. It follows calls while its field `index` is that of an entry. It leaves out
--- the loading of an app.
+-- leads to each line. It follows calls while its field `index` holds the index of a log entry. The
+-- loading of an app is not profiled.
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -12,8 +12,8 @@ local SHARE_MIN = 1 / 200
 
 function M.new() return setmetatable({ steps = 0, calls = {}, functions = {} }, M) end
 
--- A node stands for one stack. It has the steps of its function's lines, and a node for each
--- function that this calls.
+-- A node of the call tree represents one stack. It holds the steps of its function's lines, and a
+-- child node for each callee.
 local function new_node(parent)
   return {
     parent = parent,
@@ -47,7 +47,7 @@ function M:spend(frame, steps)
   end
 end
 
--- A function that calls itself stays in its node. Its total counts only the outermost call.
+-- A directly recursive function stays in its node. Its total counts only the outermost call.
 function M:enter(frame)
   local fn, caller = frame.fn, frame.caller
   local node, counts = caller and caller.node or self.call.root, self.functions[fn]
@@ -153,7 +153,7 @@ local TABLES = {
   { "lines", { "%", "steps", "place", "source" } },
 }
 
--- Returns the report as three tables for people.
+-- Returns the report as three readable text tables.
 function M:text()
   local report, texts = self:report(), {}
   for _, part in ipairs(TABLES) do

@@ -63,7 +63,8 @@ function File:function_at(defined)
   return self.functions[defined]
 end
 
--- Does the line only close or divide a block? Lua gives such lines instructions that need not run.
+-- Returns true if the line only closes or divides a block. Lua assigns instructions to such lines
+-- that need not run.
 local function only_closes(text)
   text = text:gsub("%-%-.*", ""):gsub("%a+", function(word) return CLOSERS[word] and "" end)
   return not text:find "[^%s)},;]"

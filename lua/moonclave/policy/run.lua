@@ -20,14 +20,15 @@ local function fail(format, ...) error(format:format(...), 0) end
 
 -- ---- loading ----
 
--- Returns the first line that has the name, for a field that is not a function.
+-- Returns the position of the first line that contains the name, for a field that is not a
+-- function.
 local function line_of(source, name)
   local _, lines = source:sub(1, (source:find(name, 1, true) or 1) - 1):gsub("\n", "")
   return "policy.lua:" .. lines + 1
 end
 
--- A misspelled function would never be called. `pairs` has an order here: the first mistake by name
--- is reported.
+-- Rejects unknown fields, because a misspelled function would never be called. `pairs` is ordered
+-- in this VM, so the first mistake by name is reported.
 local function check(own, source)
   if type(own) ~= "table" then
     fail("policy.lua must return a table with %s; it returned a %s", NAMES, type(own))
@@ -92,9 +93,9 @@ local function admit(view)
   return { { "refuse", reason } }
 end
 
--- Asks about every server in the list except the leader, which runs this. Operators keep some
--- learners as they are: those are not promotable. Only a server that has lost its data can be
--- replaced.
+-- Calls a policy function for every server in the list except the leader, which runs this code.
+-- Learners that an operator wants to keep as learners are not promotable. Only a server that has
+-- lost its data can be replaced.
 local function ask(name, servers, view, actions)
   for _, server in ipairs(servers) do
     if

@@ -1,6 +1,7 @@
--- The membership policy for the pods of a Kubernetes StatefulSet:
--- `moonclave start --policy statefulset`. An app's policy.lua can call these functions too: require
--- "moonclave.policy.statefulset".
+-- The membership policy for the pods of a Kubernetes StatefulSet. Select it with
+-- `moonclave start --policy statefulset`. An app's policy.lua can also call these functions:
+--
+--   local statefulset = require "moonclave.policy.statefulset"
 --
 -- The members follow the replicas, although the policy cannot see their number. A pod's id ends
 -- with its ordinal, and scaling down stops the highest ordinals. The first policy_voters_min pods
@@ -23,9 +24,9 @@ local function is_silent(server, view)
   return not server.healthy and server.silent_for >= view.settings.stable_for
 end
 
--- Returns the voter that gives up its vote next. Silent ones go first, because that makes the
--- majority smaller at no cost. There is only one at a time, because the host refuses an answer that
--- takes many votes.
+-- Returns the next voter to demote. Silent voters come first, because demoting them shrinks the
+-- majority at no cost. Only one is returned at a time, because the host rejects an answer that
+-- removes many votes.
 local function to_demote(view)
   local leaving
   for _, server in ipairs(view.voters) do

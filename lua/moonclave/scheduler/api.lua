@@ -1,5 +1,5 @@
--- The task that calls webhooks. It runs on the leader only. If it raises, or the leader changes, it
--- begins again.
+-- The task that calls webhooks. It runs only on the leader, and restarts after an error or a change
+-- of leader.
 local http = require "moonclave.http"
 
 -- Returns why the call failed, or nothing.

@@ -70,8 +70,8 @@ return function(line, time_ms)
   local cron, start = parse(line), time_ms // 1000 + 1
   local today = start // DAY
   for year = 1970 + today // 366, 2010 + today // 365 do
-    -- each date has each weekday within 40 years
-    -- the month's day 0
+    -- The loop covers 40 years, within which each date falls on each weekday.
+    -- `before` is the day before the first of the month, counted from 1970.
     local before = (year - 1970) * 365 + leap_years_until(year - 1) - leap_years_until(1969) - 1
     for month, days in ipairs(MONTH_DAYS) do
       local length = month == 2 and days + leap_years_until(year) - leap_years_until(year - 1)

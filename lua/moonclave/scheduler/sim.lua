@@ -1,5 +1,5 @@
--- The scheduler in the simulator. With webhooks, the clients play the task: they report the calls
--- that they found due.
+-- The scheduler in the simulator. With webhooks, the clients take the place of the task: they
+-- report the calls that they found due.
 
 -- Each schedule either waits for its timer, or is due once.
 local function alive(state)

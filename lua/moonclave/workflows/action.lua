@@ -16,8 +16,8 @@ local function text_of(err)
   return err.message and ("%s: %s"):format(err.code, err.message) or err.code
 end
 
--- `call` is what the command `work` has returned. Returns the answer for that command, and about
--- how large it is.
+-- `call` is a call that the command `work` has returned. Returns the answer for that command, and
+-- its approximate size in bytes.
 return function(action, call)
   local answer = { key = call.key, attempt = call.attempt }
   local fine, result, err = pcall(action, call.input, call)

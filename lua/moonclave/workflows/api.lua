@@ -1,15 +1,17 @@
--- The worker for api.actions: a task on the leader. One command at a time sends all answers that
--- are ready, and takes as many calls as there is room for. So the batches grow with the load.
+-- The worker for api.actions, which is a task on the leader. It has one command in flight at a
+-- time. Each command sends all answers that are ready, and takes as many calls as the worker has
+-- capacity for, so batches grow with the load.
 --
--- The actions and the sender run outside the task. When it is cancelled, they finish what they have
--- taken.
+-- The actions and the sender run outside the task, so that they finish the calls that they have
+-- taken even if the task is cancelled.
 local cluster = require "moonclave.cluster"
 local run_action = require "moonclave.workflows.action"
 local sleep, spawn = sleep, moonclave.spawn -- the app may have globals of these names
 
 local HELD_MAX = 256 -- calls that are taken and not answered
 local BATCH_BYTES = 1 << 19 -- a batch gets no further answer after this size
--- after so many failed commands in a row, the answers are left to the leases
+-- After FAILURES_MAX failed commands in a row, the worker drops its answers and lets their leases
+-- expire.
 local PAUSE_MS, FAILURES_MAX = 250, 40
 
 local Worker = {}
@@ -40,7 +42,8 @@ function Worker:run()
     end
     self.running = self.running - 1
     self:post(answer, bytes)
-    if os.time() ~= second then -- many actions that compute must not look like a stalled worker
+    if os.time() ~= second then
+      -- yield, so that CPU-bound actions do not look like a stalled worker
       sleep(0)
       second = os.time()
     end

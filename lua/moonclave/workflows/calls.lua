@@ -1,14 +1,12 @@
--- Outside calls: their queues, limits, leases and retries.
+-- Calls of external actions: their queues, limits, leases and retries.
 --
---   state.calls[key]                     a call. It is queued (`ticket`), leased (`leased`), or
---                                        pauses before a retry
---   state.lanes[key(action, group)]      counts the calls that share limits; it exists only while
---                                        it has any
---   state.queue[lane .. key(ticket)]     the keys of the queued calls, oldest first
---   state.ready[key(action, ticket)]     the lanes from which a worker may take a call now
+--   state.calls[key]                  a call: queued (`ticket`), `leased`, or waiting for a retry
+--   state.lanes[key(action, group)]   counts the calls that share limits; deleted if there are none
+--   state.queue[lane .. key(ticket)]  the keys of the queued calls, oldest first
+--   state.ready[key(action, ticket)]  the lanes from which a worker may take a call now
 --
--- Tickets only grow. A lane gets a new one after each call that is taken from it, so the groups
--- take turns. `world` has the module's state, ctx and options (init.lua).
+-- Ticket numbers only increase. A lane gets a new ticket after each call that is taken from it, so
+-- groups are served round-robin. `world` has the module's state, ctx and options (init.lua).
 local options = require "moonclave.workflows.options"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.workflows.values"
@@ -20,15 +18,15 @@ local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of thi
 
 -- ---- lanes ----
 
----Returns a number that is higher than all before it.
+---Returns a new ticket number, which is higher than all earlier ones.
 function M.next_ticket(state)
   local ticket = state.tickets + 1
   state.tickets = ticket
   return ticket
 end
 
----Lists a lane as ready if it has a queued call, and its limits allow one more. Call it after each
----change of the lane.
+---Marks a lane as ready if it has a queued call and its limits allow another call. Call this after
+---each change to the lane.
 function M.review(world, name, lane)
   local state, action, ticket = world.state, lane.action, lane.ticket
   local limits, queued, leased, recent =
@@ -45,8 +43,8 @@ function M.review(world, name, lane)
   if queued + leased + recent == 0 then state.lanes[name] = nil end
 end
 
----Takes one from a lane's count: "queued", "leased", or "recent" for the calls that count for its
----rate.
+---Decrements one of a lane's counters: "queued", "leased", or "recent" (the calls that count
+---towards the rate limit).
 function M.count_down(world, name, field)
   local lane = world.state.lanes[name]
   lane[field] = lane[field] - 1
@@ -67,9 +65,9 @@ end
 
 -- ---- for workflows ----
 
----Returns the key of a step's call. It is also the same if the call is made again after a backup
+---Returns the key of a step's call. The key stays the same if the call is repeated after a backup
 ---was restored. The workflow may then call another action at the same place, so the action's name
----is a part of the key.
+---is part of the key.
 function M.key(world, run, step)
   return sha256
     .hex(key(world.ctx.name, run.id, run.started, run.round, step.place, step.name))
@@ -93,13 +91,14 @@ function M.add(world, run, step, input, given)
   world.state.calls[call_key] = call
 end
 
----Has a worker ever taken the call? A call that no longer exists was answered.
+---Returns true if a worker has ever taken the call. A call that no longer exists was answered.
 function M.has_begun(world, call_key)
   local call = world.state.calls[call_key]
   return not call or call.attempt > 0
 end
 
----Gives up a call. If a worker has it, the call counts for its limits until that attempt ends.
+---Abandons a call. If a worker holds it, the call counts towards its limits until that attempt
+---ends.
 function M.drop(world, call_key)
   local call = world.state.calls[call_key]
   if not call then return end
@@ -123,11 +122,10 @@ end
 
 -- ---- for workers ----
 
----Returns the key in state.ready of the action's lane whose turn it is, and the lane's name; or
----nil.
+---Returns the key in state.ready of the action's next lane, and the lane's name, or nil.
 function M.first_ready(state, action) return range(state.ready, { prefix = key(action) })() end
 
--- Returns the length of the new lease: that of the call's options, or `lease_ms_max`.
+-- Leases a call, and returns the lease's length: the configured length, capped at `lease_ms_max`.
 local function lease(world, call_key, call, limits, lease_ms_max)
   local lease_ms = call.lease_ms or limits.lease_ms
   if lease_ms_max and lease_ms_max < lease_ms then lease_ms = lease_ms_max end
@@ -135,7 +133,7 @@ local function lease(world, call_key, call, limits, lease_ms_max)
   return lease_ms
 end
 
----Starts the lease of a call again.
+---Renews the lease of a call.
 function M.renew(world, call_key, lease_ms_max)
   local call = world.state.calls[call_key]
   world.ctx.cancel(call.timer)
@@ -148,7 +146,8 @@ function M.renew(world, call_key, lease_ms_max)
   )
 end
 
--- Returns the action's next call as a worker gets it, and the size of its input; or nil.
+-- Leases the action's next call. Returns the call as a worker receives it and the size of its
+-- input, or nil.
 local function take_one(world, action, lease_ms_max)
   local state = world.state
   local position, name = M.first_ready(state, action)
@@ -174,11 +173,11 @@ local function take_one(world, action, lease_ms_max)
     #(input or "")
 end
 
----Leases up to `limit` calls, from each of the actions in turn. Returns them, and whether more may
----be ready.
+---Leases up to `limit` calls, round-robin across the actions. Returns the calls, and whether more
+---may be ready.
 function M.take(world, actions, limit, lease_ms_max)
   local taken, bytes, turns = {}, 0, copy(actions)
-  -- so that a small limit does not always favour the first action
+  -- Start at a random action, so that a small limit does not always favour the first.
   local turn = world.ctx.random(math.max(#turns, 1))
   while turns[1] and #taken < limit and bytes < BATCH_BYTES do
     turn = turn % #turns + 1

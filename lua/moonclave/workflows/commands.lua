@@ -7,7 +7,7 @@ local values = require "moonclave.workflows.values"
 
 local clients, timers = {}, {}
 
-local SIGNALS_MAX = 100 -- that wait for one workflow
+local SIGNALS_MAX = 100 -- unread signals for one workflow
 local UNPARK_BATCH = 100
 
 local function refuse(code, format, ...) error { code = code, message = format:format(...) } end
@@ -63,7 +63,8 @@ function clients.start(world, command)
   return reply(runs.wake(world, run))
 end
 
--- A signal for which the workflow waits is read at once, so it needs no room.
+-- Returns true if the workflow can accept the signal. A signal for which the workflow is waiting is
+-- read at once, so the limit does not apply to it.
 local function has_room(world, run, name)
   if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
   return run.status == "running"
@@ -176,9 +177,9 @@ local function accept(world, answer, command)
     wrong
 end
 
--- If a wake-up spends the budget of this command, all its answers are lost. So the workflows of
--- later attempts are woken in their own transactions: the one at fault is then parked, and the
--- others go on.
+-- If a wake-up exhausts the budget of this command, all answers in the command are lost. Workflows
+-- whose calls are on a later attempt are therefore woken in separate transactions, so that the
+-- faulty workflow is parked and the others continue.
 function clients.work(world, command)
   local rejected, ids, wakes = {}, {}, {}
   for _, answer in ipairs(command.answers or {}) do

@@ -1,16 +1,17 @@
--- What a deploy does to the open workflows: it replays them through the new code, without any
--- effect.
+-- Checks a deploy against the open workflows, by replaying them through the new code without side
+-- effects.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 
-local NAMED_MAX, LOGGED_MAX = 3, 100 -- how many broken workflows the error names, and the log
--- for check_max, so many bytes of a workflow count as one more step
+-- how many broken workflows are named in the error, and in the log
+local NAMED_MAX, LOGGED_MAX = 3, 100
+-- For check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80
 
--- Says why the new code cannot go on with a workflow, or returns nil.
+-- Returns the reason why the new code cannot continue a workflow, or nil.
 local function objection(world, run)
   local steps = history.decode(run.steps)
   for _, step in ipairs(steps) do
@@ -22,7 +23,7 @@ local function objection(world, run)
       return ("its undo needs the command %s"):format(step.name)
     end
   end
-  -- it is undoing, or has not begun
+  -- There is nothing to replay if the workflow is running its compensations, or has not begun.
   if run.error or not steps[1] and world.define[run.name] then return nil end
   local fine, pass = moonclave.limited(
     world.options.instructions_max,
@@ -41,9 +42,9 @@ local function objection(world, run)
   return bug and (line and line:match "[^\n]+" .. ": " or "") .. bug.message
 end
 
--- Returns the first workflows that would break, how many would, and how many were not replayed.
--- After check_max steps, a workflow is only replayed if no other of its name, version and number of
--- steps was.
+-- Returns the first workflows that would break, the total number of those, and the number that were
+-- not replayed. After check_max steps, a workflow is replayed only if it is the first with its
+-- name, version and number of steps.
 local function check(world)
   local broken, total, skipped, seen, left = {}, 0, 0, {}, world.options.check_max
   for _, status in ipairs { "parked", "undoing", "running" } do
@@ -93,8 +94,8 @@ local function check_definitions(world)
   end
 end
 
--- Raises if a workflow would break. Otherwise the new limits apply, and the parked workflows are
--- tried again.
+-- Raises an error if a workflow would break. Otherwise applies the new limits, and retries the
+-- parked workflows.
 return function(world)
   check_definitions(world)
   local broken, total, skipped = check(world)

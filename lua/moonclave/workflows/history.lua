@@ -1,15 +1,15 @@
 -- A workflow's history: the list of its steps, in the order in which they were first reached. The
--- state holds it as one string, which takes far less memory than tables, and is read much faster
--- than JSON.
+-- state holds the history as one string, which takes far less memory than tables, and is much
+-- faster to read than JSON. A step has these fields:
 --
---   kind, name         the method of `flow`, and its first argument if that is a name
---   place              "3" is the third step, and "3.2.1" the first step in the second branch of
---                      that
---   done, dropped      it has its `result` or `error`; it will never be done
---   due, timer         of a sleep, or of a wait with a timeout
---   decided            the branch that has ended a `first`, or has failed in an `all`
---   input, options     of an undo. Only an action has options
---   calling            the call of an undo was made
+--   kind, name      the method of `flow`, and its first argument if that is a name
+--   place           "3" is the third step, and "3.2.1" the first step in its second branch
+--   done            the step has its `result` or `error`
+--   dropped         the step will never complete
+--   due, timer      for a sleep, or a wait with a timeout
+--   decided         the branch that has ended a `first`, or has failed in an `all`
+--   input, options  for a compensation (flow:undo); only an action has options
+--   calling         the call of a compensation has been queued
 --
 -- `result`, `error`, `input` and `options` are JSON text.
 local M = {}
@@ -71,7 +71,7 @@ function M.decode(bytes)
   return steps
 end
 
----Does the workflow wait for this step?
+---Returns true if the workflow is waiting for this step.
 function M.is_pending(step)
   if step.done or step.dropped then return false end
   return step.kind == "call"
@@ -81,7 +81,7 @@ function M.is_pending(step)
     or false
 end
 
----Returns the first step that waits for an event (runs.lua), or nil.
+---Returns the first step that is waiting for `event` (runs.lua), or nil.
 function M.waiting_for(steps, event)
   local place, signal = event.place, event.signal
   for i = 1, #steps do
@@ -95,12 +95,12 @@ function M.waiting_for(steps, event)
   end
 end
 
----Ends a step with the outcome that an event has.
+---Completes a step with the event's result or error.
 function M.finish(step, event)
   step.done, step.result, step.error, step.timer = true, event.result, event.error, nil
 end
 
----Does the workflow wait within a flow:all, and within no flow:first?
+---Returns true if the workflow is waiting inside a flow:all, and not inside any flow:first.
 function M.is_gathering(steps)
   local found = false
   for i = 1, #steps do
@@ -111,7 +111,7 @@ function M.is_gathering(steps)
   return found
 end
 
----Returns a step in words, such as `call "charge"`.
+---Returns a description of a step, such as `call "charge"`.
 function M.title(step)
   return step.name and ('%s "%s"'):format(step.kind, step.name) or step.kind
 end

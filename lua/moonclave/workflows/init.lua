@@ -55,7 +55,8 @@ end
 return function(name, given)
   local define, versions, checked = {}, {}, options.of_module(name, given or {})
 
-  -- The other files get what a command needs as one table: `world`. `replayed` adds up runs.size.
+  -- The other files receive the context of a command as one table, `world`. Its field `replayed` is
+  -- the sum of runs.size over the replays so far.
   local function world(state, ctx)
     return {
       state = state,
@@ -84,7 +85,7 @@ return function(name, given)
     module.access[own] = "internal"
   end
 
-  -- The prompt, the web page and OpenAPI show the comment above each of these functions.
+  -- The REPL, the dashboard and OpenAPI show the comment above each of these functions.
 
   -- Starts the workflow `name` under an id of your choice, and runs it until it first waits.
   function module.commands.start(state, command, ctx)

@@ -64,7 +64,7 @@ local function complete(place, given, known, defaults)
   return all
 end
 
----Returns the options of fsm.use with their defaults. Raises if one is wrong.
+---Returns the options of fsm.use with their defaults. Raises an error if an option is invalid.
 function M.of_module(name, given)
   local place = ('fsm.use("%s")'):format(name)
   local options = complete(place, given, MODULE, MODULE_DEFAULTS)
@@ -79,7 +79,7 @@ end
 ---Returns the options of an action with their defaults. `options` is the result of of_module.
 function M.of_action(options, action) return options.actions[action] or ACTION_DEFAULTS end
 
----Says what is wrong with the options of flow:call or flow:undo, or returns nil.
+---Returns the reason why the options of flow:call or flow:undo are invalid, or nil.
 function M.call_objection(given) return objection(given, CALL) end
 
 return M

@@ -10,9 +10,9 @@ local queries = {}
 
 local PAGE_BYTES = 2 << 20 -- a page ends after replays of this size
 
--- Returns the steps for which a workflow waits, and its unread signals. A step whose event has come
--- is marked as done in `steps`, even if the workflow is parked. The lines come from a dry pass, so
--- they are right after a deploy.
+-- Returns the steps for which a workflow waits, and its unread signals. A step whose event has
+-- arrived is marked as done in `steps`, even if the workflow is parked. The source lines come from
+-- a dry pass, so they are still correct after a deploy.
 local function waits_of(world, run, steps)
   local waits, signals = {}, {}
   if run.ended then return waits, signals end
@@ -89,8 +89,8 @@ function queries.counts(world)
   return counts
 end
 
--- A ticket is never ready twice. So a worker that has taken all calls cannot miss the next one
--- while it follows this.
+-- Returns the lowest ready ticket, or false. A ticket is never ready twice, so a worker that has
+-- taken all calls and follows this query cannot miss the next call.
 function queries.ready(world, query)
   local lowest = false
   for _, action in ipairs(query.actions) do

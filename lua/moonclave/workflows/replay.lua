@@ -1,10 +1,12 @@
--- Runs a workflow's function from its first line: the `flow` that it gets, and the steps of that.
+-- Replays a workflow's function from its first line, and implements the methods of `flow`.
 --
--- A step that is done answers from the history. Any other step stops the function, or its branch.
+-- A completed step returns its outcome from the history. Any other step stops the function, or the
+-- current branch.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
--- *drains* has been called off: it goes on only to register the undos of what has happened. It runs
--- commands only while it `seeks_undo`, which is from the result of a call to the next undo.
+-- *drains* has been cancelled: it continues only to register the compensations for steps that have
+-- already happened. It runs commands only while `seeks_undo` is set, which is from the result of a
+-- call until the next flow:undo.
 local calls = require "moonclave.workflows.calls"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
@@ -41,8 +43,8 @@ local function purely(body, ...)
   return body(...)
 end
 
--- Calls the workflow's function or a branch. Returns true and its result, false and its refusal, or
--- nil if it stopped.
+-- Calls the workflow's function or a branch. Returns true and the result, false and the rejection,
+-- or nil if the function stopped.
 local function attempt(pass, body, ...)
   local ended, result, err = moonclave.stoppable(purely, function(raised)
     if not values.is_refusal(raised) then
@@ -70,7 +72,7 @@ local function encode(pass, step, what, value)
   return text
 end
 
--- Returns the pass, its next step, and whether that is new.
+-- Returns the pass, its next step, and whether that step is new.
 local function next_step(flow, kind, name)
   local pass = type(flow) == "table" and flow._pass
     or error(("write flow:%s(...), with a colon"):format(kind), 0)
@@ -121,7 +123,7 @@ local function outcome(pass, step)
 end
 
 ---Drops the pending steps whose places begin with `prefix`. Without `force`, calls that have begun
----are kept, because their effect may need an undo. Returns whether any was kept.
+---are kept, because their effect may need compensation. Returns true if any step was kept.
 function M.drop(world, run, steps, prefix, force)
   local kept = false
   for _, step in ipairs(steps) do
@@ -142,9 +144,9 @@ function M.drop(world, run, steps, prefix, force)
   return kept
 end
 
--- ---- steps that end at once ----
+-- ---- steps that complete immediately ----
 
--- Does a new step by a function with the results of ctx.try.
+-- Executes a new step by calling `action`, which returns the same values as ctx.try.
 local function perform(pass, step, action, ...)
   moonclave.pure(false)
   local fine, result, err, has_failed = pcall(action, ...)
@@ -261,9 +263,9 @@ local function is_function_list(list)
   return true
 end
 
--- Runs each branch until it ends or waits. The first that `decides(ended)` becomes step.decided,
--- and the others drain from then on. Returns the results, how many branches have returned, and
--- whether the deciding one has.
+-- Runs each branch until it ends or waits. The first branch for which `decides(ended)` is true
+-- becomes step.decided, and the other branches drain from then on. Returns the results, the number
+-- of branches that have returned, and whether the deciding branch has returned.
 local function run_branches(pass, step, branches, decides, force)
   if not is_function_list(branches) then
     bug(
@@ -329,8 +331,8 @@ end
 
 local PLAIN = { __index = Flow }
 
--- `return flow:call(...)` removes the frame of its caller. So the line is noted earlier, when the
--- method is looked up.
+-- `return flow:call(...)` is a tail call, which removes the caller's frame. The line is therefore
+-- recorded earlier, when the method is looked up.
 local NOTING = {
   __index = function(_, name)
     local method, at = Flow[name], debug.getinfo(2)
@@ -342,10 +344,13 @@ local NOTING = {
   end,
 }
 
----Runs a workflow's function over its history `steps`, and adds new steps to that. Returns the
----pass, which has `bug` (as for runs.park), `restart` (input), or `ended` with `result` or `error`;
----otherwise the workflow waits. `dry` is nil, "check" or "lines". With "lines", the pass has
----`lines`: debug.getinfo of each step, by its place.
+---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
+---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
+---is waiting:
+---  bug      as for runs.park
+---  restart  holds the `input` for the restart
+---  ended    together with `result` or `error`
+---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
 function M.run(world, run, steps, dry)
   local recorded, known = {}, #steps
   for i = 1, known do

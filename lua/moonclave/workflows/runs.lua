@@ -1,14 +1,12 @@
--- The life of a workflow: it starts, is woken by events, undoes its steps, is parked, and ends.
+-- The life cycle of a workflow: starting, waking on events, compensating, parking, and ending.
 --
---   state.runs[status][id]          a workflow: one flat record, with its history in `steps`
---   state.busy                      set during a wake-up, whose steps may call the module's
---                                   commands
---   state.events[key(id, number)]   what it has not seen yet: { place, result, error } or { signal,
---                                   result }
+--   state.runs[status][id]         a workflow: one flat record, with its history in `steps`
+--   state.busy                     set during a wake-up, whose steps may call the module's commands
+--   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
 --
--- A wake-up gives a workflow its oldest event, and runs one pass. So the workflow decides alike,
--- and a wake-up costs the same, however many events have piled up. A wake-up is one savepoint:
--- after a bug, the history and the events are as before.
+-- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
+-- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
+-- savepoint, so a bug leaves the history and the events unchanged.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
@@ -20,11 +18,11 @@ local M = {}
 M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
 
 local HISTORY_BYTES_MAX = 4 << 20
--- After replays of this size (M.size), a command leaves further wake-ups to timers. They can take
--- 25 steps for each byte, and one more wake-up must still fit into command_steps_max.
+-- After replaying this many bytes (M.size), a command defers further wake-ups to timers. A replay
+-- can take 25 steps per byte, and one more wake-up must still fit into command_steps_max.
 local INLINE_BYTES = 64 << 10
--- The line at which a budget runs out may differ between releases of Lua, so the state must not
--- have it.
+-- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
+-- in the state.
 local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: "
   .. "the node's log names the line"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
@@ -38,7 +36,7 @@ function M.find(state, id)
   end
 end
 
----Returns the workflow with this id, or refuses the command or query.
+---Returns the workflow with this id, or rejects the command or query with "not_found".
 function M.get(state, id)
   return M.find(state, id)
     or error {
@@ -50,7 +48,7 @@ function M.get(state, id)
     }
 end
 
----Returns the bytes that a replay of the workflow reads.
+---Returns the number of bytes that a replay of the workflow reads.
 function M.size(run) return #(run.steps or "") + #(run.input or "") end
 
 -- Gives a workflow another status. Returns its new record.
@@ -87,8 +85,8 @@ function M.events(state, id) return range(state.events, { prefix = key(id) }) en
 ---Adds an event. The caller wakes the workflow.
 function M.post(state, id, event) state.events[key(id, calls.next_ticket(state))] = event end
 
--- Returns the oldest event for which a step waits, that step, and the event's key. A signal stays
--- until its wait, but the event of a dropped step is deleted.
+-- Returns the oldest event for which a step waits, that step, and the event's key. A signal is kept
+-- until the workflow waits for it, but the event of a dropped step is deleted.
 local function next_event(state, id, steps)
   for position, event in M.events(state, id) do
     local step = history.waiting_for(steps, event)
@@ -97,9 +95,9 @@ local function next_event(state, id, steps)
   end
 end
 
--- Ends a step by the oldest event. Results of calls that follow each other count as one event,
--- unless a flow:first depends on their order. Otherwise a flow:all would be replayed once for each
--- of its calls.
+-- Completes a step with the oldest event. Consecutive results of calls are applied together, unless
+-- a flow:first depends on their order. Otherwise a flow:all would be replayed once for each of its
+-- calls.
 local function apply_event(world, id, steps)
   local event, step, position = next_event(world.state, id, steps)
   local merges = event
@@ -116,10 +114,10 @@ local function apply_event(world, id, steps)
   end
 end
 
--- ---- beginnings and ends ----
+-- ---- starting and ending ----
 
----Lets a workflow begin with an empty history, in its newest version. Returns the new record. The
----caller wakes it.
+---Restarts a workflow with an empty history, in its newest version. Returns the new record. The
+---caller wakes the workflow.
 function M.begin_again(world, run, input)
   run = move(world.state, run, "running")
   for position, event in M.events(world.state, run.id) do
@@ -145,7 +143,7 @@ function M.save(run, steps)
   run.steps, run.length = text, #steps
 end
 
----Returns what clients see of a step.
+---Returns a step as clients see it.
 function M.show_step(step)
   return {
     place = step.place,
@@ -160,7 +158,7 @@ function M.show_step(step)
   }
 end
 
----Returns what clients see of a workflow. With `steps`, that includes its values and its history.
+---Returns a workflow as clients see it. With `steps`, the result includes its values and history.
 function M.show(run, steps)
   local shown = {
     id = run.id,
@@ -186,7 +184,7 @@ function M.show(run, steps)
   return shown
 end
 
----Returns what clients see of a workflow, with its result or error, but without its input and
+---Returns a workflow as clients see it, with its result or error, but without its input and
 ---history.
 function M.show_outcome(run)
   local shown = M.show(run)
@@ -219,8 +217,8 @@ end
 
 -- ---- waking ----
 
--- Runs the undos, newest first, until one waits for a worker. If one fails, those before it stay
--- done.
+-- Runs the compensations, newest first, until one has to wait for a worker. If a compensation
+-- fails, those that ran before it remain completed.
 local function undo(world, run, steps)
   run = move(world.state, run, "undoing")
   apply_event(world, run.id, steps)
@@ -256,7 +254,7 @@ local function undo(world, run, steps)
   )
 end
 
--- Returns the pass that has seen the next event, or raises its bug.
+-- Applies the next event and replays the workflow. Returns the pass, or raises the pass's bug.
 local function replay_event(world, run, steps)
   if steps[1] then apply_event(world, run.id, steps) end
   world.replayed = world.replayed + M.size(run)
@@ -287,7 +285,7 @@ end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
----Lets a workflow go on until it waits again, or parks it. Returns its new record.
+---Runs a workflow until it waits again, or parks it after a bug. Returns its new record.
 function M.wake_now(world, run)
   local state, id = world.state, run.id
   if run.guard then
@@ -303,8 +301,9 @@ function M.wake_now(world, run)
   return M.park(world, M.find(state, id), outcome)
 end
 
----Wakes a workflow in a transaction of its own. If it exceeds a limit that nothing can catch, such
----as block_bytes_max, a second timer parks it. Otherwise the first timer cancels the second.
+---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
+---cannot be caught, such as block_bytes_max, the second timer parks the workflow. Otherwise the
+---first timer cancels the second.
 function M.wake_later(world, run)
   if run.guard then return run end
   world.ctx.after(0, "wake", run.id)
@@ -312,8 +311,9 @@ function M.wake_later(world, run)
   return run
 end
 
----Wakes a workflow within this command if that is safe. It is not while a step of any workflow
----runs, or if the steps would see the user who sent this command as their ctx.user.
+---Wakes a workflow within this command if possible. The wake-up is deferred if a step of any
+---workflow is running, if the steps would see this command's user as their ctx.user, or if the
+---command has already replayed more than INLINE_BYTES.
 function M.wake(world, run)
   if world.state.busy or world.ctx.user or world.replayed > INLINE_BYTES then
     return M.wake_later(world, run)

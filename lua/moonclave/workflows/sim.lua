@@ -1,6 +1,6 @@
--- Workflows in the simulator. Its clients start, signal and cancel workflows, and play workers that
--- are as bad as workers can be: they lose calls and answers, repeat calls, and run and answer them
--- long after their leases. guide/workflows.md describes the settings.
+-- Workflows in the simulator. The simulated clients start, signal and cancel workflows. They also
+-- act as unreliable workers, which lose calls and answers, repeat calls, and run and answer calls
+-- long after their leases have expired. guide/workflows.md describes the settings.
 local fronts = require "moonclave.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
@@ -10,12 +10,12 @@ local sha256 = require "moonclave.sha256"
 local values = require "moonclave.workflows.values"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
--- the shares of what happens to a call in a worker
+-- The probability of each fault for a call in a worker.
 local LATE, DIES, UNANSWERED, REPEATED = 0.2, 0.05, 0.1, 0.2
--- of the requests, and again of the responses
+-- The probability that an HTTP request is lost, and separately that its response is lost.
 local HTTP_LOST = 0.05
 
--- ---- api.lua, with sim.lua's `http` as the world outside ----
+-- ---- running api.lua, with sim.lua's `http` in place of external services ----
 
 -- Runs a file of moonclave/api, which takes the node's functions as its arguments.
 local function api_module(name, ...)
@@ -68,7 +68,7 @@ local function crypto_module(missing)
   })
 end
 
--- Returns api.actions. `missing(name)` is called if api.lua uses what only a node has.
+-- Returns api.actions. `missing(name)` is called if api.lua uses a function that needs a real node.
 local function actions_of_api(http, missing)
   local function absent(name)
     return setmetatable({}, {
@@ -83,7 +83,7 @@ local function actions_of_api(http, missing)
   for _, name in ipairs { "moonclave.cluster", "moonclave.jwt", "luv" } do
     loaded[name] = absent(name)
   end
-  -- It is called during loading.
+  -- api.lua may call this function while it loads, so the call must succeed.
   loaded["moonclave.jwt"].verifier = function() return absent "api".authenticate end
   local function same(value) return value or {} end
   local globals = setmetatable(

@@ -1,5 +1,6 @@
--- Inputs, results, errors and signals are kept as JSON text. So they are small, a workflow cannot
--- change what was recorded, and it sees the same value in the first run as in each replay.
+-- Inputs, results, errors and signals are stored as JSON text. This keeps them small, prevents a
+-- workflow from changing a recorded value, and gives it the same value in the first run as in each
+-- replay.
 local json = require "moonclave.json"
 
 local M = {}
@@ -7,8 +8,8 @@ local M = {}
 local BYTES_MAX = 256 << 10
 local MESSAGE_BYTES_MAX = 1000
 
--- A reply has a value within up to four tables. If it were too deep there, each `work` that takes
--- its call would fail.
+-- A reply nests a value inside up to four tables, so the depth is checked with that nesting.
+-- Otherwise every `work` command that takes the value's call could fail.
 local function encode_nested(value)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
@@ -26,8 +27,8 @@ local function encode_nested(value)
   return text
 end
 
----Returns the text of a value, which is nil for nil and null; or nil, the end of a sentence about
----what is wrong, and the code for that.
+---Returns the JSON of a value, or nil for nil and null. On failure, returns nil, the end of an
+---error message, and an error code.
 function M.encode(value)
   if value == nil or value == null then return nil end
   local fine, text = pcall(encode_nested, value)
@@ -48,7 +49,8 @@ end
 ---The reverse of encode.
 function M.decode(text) return text and (json.decode(text)) end
 
----An error with a code is a refusal, which a workflow may handle. Any other error is a bug.
+---Returns true for an error with a code: a rejection, which a workflow may handle. Any other error
+---is a bug.
 function M.is_refusal(err) return type(err) == "table" and type(err.code) == "string" end
 
 ---Shortens a message, but never within a character.

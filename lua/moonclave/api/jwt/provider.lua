@@ -1,13 +1,13 @@
--- The keys of an OpenID provider, as one worker knows them. They are fetched when they are first
--- needed, again when they are old, and when a token names a key that is not among them. One request
--- at a time goes to the provider, and a pause follows each that has not helped. So no client can
--- make the worker flood the provider.
+-- One worker's cache of an OpenID provider's keys. The keys are fetched when they are first needed,
+-- when they have become stale, and when a token names an unknown key. Only one request at a time
+-- goes to the provider, and each unsuccessful request is followed by a pause, so no client can make
+-- the worker flood the provider.
 local native, keys = ...
 local http = require "moonclave.http"
 local log = require("moonclave.cluster").log
 
 local FRESH_S = 300 -- after this time, a key that the provider has removed stops working
-local USABLE_S = 86400 -- unless the provider is down: then its keys stay in use for this long
+local USABLE_S = 86400 -- while the provider is down, its keys stay in use for this long
 local STALE_PAUSE_S = 60 -- between two attempts to replace keys that are still usable
 local FAILURE_PAUSE_S = 2 -- after a failure
 local UNKNOWN_PAUSE_S = 10 -- after the provider did not have a token's key
@@ -22,7 +22,8 @@ local function is_within(seconds, time)
   return time ~= nil and math.abs(os.time() - time) < seconds
 end
 
----Is the URL safe from tampering on the network? It is if it uses HTTPS or stays on this machine.
+---Returns true if the URL is safe from tampering on the network: it uses HTTPS, or is on this
+---machine.
 function M.is_safe(url)
   if type(url) ~= "string" then return false end
   local host = url:match "^http://([^/?#]*)"
@@ -31,7 +32,7 @@ function M.is_safe(url)
   return host == "localhost" or host == "[::1]" or host:find "^127%.%d+%.%d+%.%d+$" ~= nil
 end
 
--- ---- fetching: a failure is nil and a text ----
+-- ---- fetching: on failure, these functions return nil and a message ----
 
 function Provider:get(url)
   local response, err = http.request {
@@ -76,8 +77,9 @@ function Provider:download()
   return nil, url .. " has not answered with a key set"
 end
 
--- Waits for the fetch that is under way, or for a new one. A fetch belongs to no request: a client
--- that leaves could otherwise make it fail for all. `waiting` is empty unless a fetch is under way.
+-- Waits for the fetch in progress, or starts one. A fetch belongs to no request, because a client
+-- that disconnects could otherwise make it fail for everyone. `waiting` is empty unless a fetch is
+-- in progress.
 function Provider:fetch()
   if self.waiting[1] then return native.suspend(self.waiting) end
   native.suspend(self.waiting, function()
@@ -97,8 +99,9 @@ end
 
 function Provider:usable() return is_within(USABLE_S, self.fetched_at) and self.list or nil end
 
----Calls `try(keys)`, which returns nil if the token's key is not in the list, and then again if
----there are newer keys. Returns whether the provider's keys are known, and the result of `try`.
+---Calls `try(keys)`, which returns nil if the token's key is not in the list. In that case, calls
+---it again if there are newer keys. Returns whether the provider's keys are known, and the result
+---of `try`.
 function Provider:with_keys(try)
   local before = self.list
   if
@@ -131,15 +134,12 @@ local known = {}
 function M.of(options)
   local name = ("%s\n%s\n%s"):format(options.issuer, options.keys_url, options.ca_file)
   known[name] = known[name]
-    or setmetatable(
-      {
-        issuer = options.issuer,
-        keys_url = options.keys_url,
-        ca_file = options.ca_file,
-        waiting = {},
-      },
-      Provider
-    )
+    or setmetatable({
+      issuer = options.issuer,
+      keys_url = options.keys_url,
+      ca_file = options.ca_file,
+      waiting = {},
+    }, Provider)
   return known[name]
 end
 

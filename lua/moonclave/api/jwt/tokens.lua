@@ -9,7 +9,7 @@ local M = {}
 
 local SKEW_S, LIFETIME_S = 10, 3600
 local SECRET_BYTES_MIN = 32 -- RFC 7518, section 3.2
-local TIME_S_MAX = 1 << 43 -- its milliseconds are exact in JSON
+local TIME_S_MAX = 1 << 43 -- the largest time allowed, so that its milliseconds are exact in JSON
 
 -- ---- options ----
 
@@ -75,7 +75,7 @@ local function check(name, options)
   if wrong then error(("jwt.%s: %s"):format(name, wrong), 3) end
 end
 
-local parsed = {} -- keys by their PEM: reading one takes longer than checking a signature
+local parsed = {} -- caches keys by their PEM: parsing is slower than checking a signature
 
 -- A key is read when it is first used, because `check` and `deploy` load api.lua without its
 -- secrets.
@@ -127,8 +127,8 @@ end
 local OTHER_KEY, OTHER_ALGORITHM =
   "was signed by another key, or was changed", "has another algorithm than its key"
 
--- Returns true if one of the keys has signed the token, or else what is wrong. Returns nil if a
--- provider's list may lack the key.
+-- Returns true if one of the keys has signed the token, or else an error message. Returns nil if
+-- the key may be missing from a provider's list.
 local function try_keys(list, token)
   local id, verdict = token.header.kid, nil
   for _, key in ipairs(list) do
@@ -145,7 +145,7 @@ local function try_keys(list, token)
   return verdict
 end
 
--- Returns the token's parts, or nil and what is wrong.
+-- Returns the token's parts, or nil and an error message.
 local function parse(text)
   local signed, header, claims, signature = text:match "^(([%w_-]+)%.([%w_-]+))%.([%w_-]*)$"
   local token = signed
@@ -173,7 +173,8 @@ local function parse(text)
   return token
 end
 
--- The claims come first, so that tokens of other issuers cost no signature and no request.
+-- The claims are checked first, so that a token of another issuer causes neither a signature check
+-- nor a request.
 local function verify(text, options)
   local token, wrong = parse(text)
   wrong = wrong or objection_to_claims(token.claims, options)
