@@ -173,7 +173,7 @@ return {
     "a node that has diverged answers stale queries",
     "`!state_trusted(host)` && waiter->kind != REQUEST_ADMIN",
     "!ON && ...",
-    "if (`!state_trusted(host)`) /* another node",
+    "if (`!state_trusted(host)`) /* Another node",
     "!ON && ...",
   },
   {

@@ -4,7 +4,7 @@
  * core (after a restart) are read ahead from the disk.
  *
  * A waiting command gets the reply of its own entry, found by index and term. If an entry of
- * another term was committed at its index, the command was certainly not done.
+ * another term was committed at its index, the command was certainly not executed.
  */
 #include "host/replica/internal.h"
 
@@ -20,9 +20,12 @@
 #include <string.h>
 
 #define READ_AHEAD_BYTES 1048576
-#define INDEX_STEPS      16  /* blocks or shards of the keys' index per iteration: about 1 ms */
-#define APPLY_BATCH_MIN  8   /* so many entries take much longer than an extra iteration */
-#define APPLY_LONG_US    100 /* so does a slice of this length: one entry may hold many calls */
+/* blocks or shards of the idempotency key index per iteration: about 1 ms */
+#define INDEX_STEPS 16
+/* applying this many entries takes much longer than an extra iteration */
+#define APPLY_BATCH_MIN 8
+/* a slice of this duration counts as long too, since one entry may hold many calls */
+#define APPLY_LONG_US 100
 
 /* ---- reading entries ahead ---- */
 
@@ -53,7 +56,8 @@ static const struct raft_entry *next_entry(struct host *host)
     return &apply->held[apply->held_at];
 }
 
-/* The memory of the entries is valid only for the call, so references to the payloads are taken. */
+/* Keeps an entry that was read ahead. Its memory is valid only during the call, so this takes a
+ * reference to the payload. */
 static void hold(struct host *host, const struct raft_entry *entry)
 {
     struct apply *apply = host->apply;
@@ -83,7 +87,7 @@ void apply_log_read(struct host *host, const struct raft_entry *entries, size_t 
                       index);
             return;
         }
-        /* else it was applied from memory meanwhile */
+        /* An entry that does not continue the held ones was applied from memory meanwhile. */
         bool needed = index == host->applied + 1 + apply->held_count;
         if (needed) hold(host, &entries[i]);
     }
@@ -118,7 +122,8 @@ void report_applying(const struct host *host, raft_index index)
     if (host->ports.applying != NULL) host->ports.applying(host->ports.context, index);
 }
 
-/* Other nodes may have had enough memory, so no reply of this node would be safe. */
+/* Other nodes may have had enough memory to apply the entry, so this node cannot safely give any
+ * reply. */
 enum error_code machine_failed(struct host *host, raft_index index)
 {
     return host_fail(host, ERROR_INTERNAL,
@@ -172,7 +177,8 @@ enum error_code refuse_skipped(struct host *host)
     return apply_refuse(host, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not done");
 }
 
-/* The app does not see the hash of a key as a session. */
+/* The `session` of a keyed entry holds the hash of its idempotency key, which the app must not see
+ * as a session. */
 struct machine_entry stamps_of(const struct host *host, const struct raft_entry *entry)
 {
     bool keyed = entry->flags & RAFT_ENTRY_KEYED;
@@ -212,8 +218,9 @@ static void report_applied(struct host *host)
     host_step(host, &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = host->applied});
 }
 
-/* An entry whose call was interrupted is not applied: the node stops, restores a snapshot, or skips
- * the entry. After a timer, the entry itself is still to come. */
+/* Continues after a call in the background. An entry whose call was interrupted is not applied: the
+ * node stops, restores a snapshot, or skips the entry. If the call was a timer's, the entry itself
+ * has yet to be applied. */
 static void call_ended(struct host *host, enum error_code code)
 {
     struct apply *apply = host->apply;
@@ -222,7 +229,7 @@ static void call_ended(struct host *host, enum error_code code)
     host->snapshots->apply_us += apply->long_us;
     host->background.yield_until_us = host->now_us + apply->long_us / YIELD_DIVISOR + 1;
     if (code == ERROR_TIMEOUT) {
-        if (!host->dead) report_applying(host, 0); /* not a crash */
+        if (!host->dead) report_applying(host, 0); /* The interruption must not count as a crash. */
     } else {
         bool timer = apply->then == timers_fired;
         if (entry.type == RAFT_COMMAND || timer) monitor_applied(host, entry.index, apply->long_us);
@@ -255,7 +262,7 @@ enum error_code apply_call(struct host *host, const struct raft_entry *entry,
         return code;
     }
     struct machine_figures figures = machine_figures(host);
-    figures.hash = hash; /* a batch has committed its first commands */
+    figures.hash = hash; /* A batch may already have committed its first commands. */
     raft_entry_take(&apply->entry);
     apply->then = then;
     apply->call = (struct machine_call){.run = run, .ended = call_ended};
@@ -303,7 +310,8 @@ static void warn_of_another_app(struct host *host)
              local, host->system->app_hash);
 }
 
-/* An app that does not load fails on every node: the nodes stay up and report why. */
+/* An app that does not load fails in the same way on every node. The nodes keep running and report
+ * the reason. */
 static enum error_code app_loaded(struct host *host, const struct raft_entry *entry,
                                   enum error_code code)
 {
@@ -321,7 +329,7 @@ static enum error_code app_loaded(struct host *host, const struct raft_entry *en
     return code;
 }
 
-/* Two leaders may each have proposed an INIT: the first one counts. */
+/* Two leaders may each have proposed an INIT. Only the first one takes effect. */
 static enum error_code apply_init(struct host *host, const struct raft_entry *entry)
 {
     struct init_payload init;
@@ -388,7 +396,7 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host,
     [RAFT_RESTORE] = apply_restore,   [RAFT_REWIND] = apply_rewind,
 };
 
-/* Returns whether the current entry needs more steps. */
+/* Returns true if the current entry is not completely applied yet. */
 static bool unfinished(const struct host *host)
 {
     return machine_busy(host) ||
@@ -401,7 +409,7 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
     if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL)
         return apply_unknown(host, entry);
     if (!host->timers_firing) {
-        /* also for its timers */
+        /* This comes first, so that the entry's timers also see the new offsets. */
         if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry);
         system_advance(host->system, &host->settings, entry->time_ms);
         if (restore_is_staged(host)) restore_expire(host);
@@ -453,8 +461,8 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     apply_release(apply, host->applied);
 }
 
-/* Marks the point in the node's output after which the lines of the state machine are not
- * repetitions. */
+/* Logs the point after which the state machine's output is new, instead of repeated by replaying
+ * the log. */
 static void report_replayed(struct host *host, raft_index index)
 {
     host->apply->replayed = true;
@@ -463,8 +471,8 @@ static void report_replayed(struct host *host, raft_index index)
              "has replayed its log: the entries from index %" PRIu64 " on are new", index);
 }
 
-/* Starts an entry, or continues one that takes many iterations. Returns the code of its reply once
- * it is complete. */
+/* Starts applying an entry, or continues an entry that takes many iterations. Returns the code of
+ * its reply once it is complete. */
 static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
     if (!host->apply->replayed && entry->index > host->last_at_start)
@@ -484,7 +492,8 @@ enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 
 /* ---- an iteration ---- */
 
-/* Fills or shrinks a slice of the index of idempotency keys. Returns true if it did. */
+/* Does a slice of the work of filling or shrinking the index of idempotency keys. Returns true if
+ * there was such work. */
 static bool index_keys(struct host *host)
 {
     unsigned steps = 0;
@@ -493,13 +502,13 @@ static bool index_keys(struct host *host)
     return steps > 0;
 }
 
-/* Returns true if entries are left. */
+/* Applies entries until `until_us`. Returns true if more entries can be applied. */
 static bool apply_slice(struct host *host, uint64_t until_us)
 {
     bool over = false;
     bool timed = until_us > 0;
     bool resumed = host->timers_firing;
-    /* entries wait until index_keys has filled the index */
+    /* Entries wait until index_keys has filled the index. */
     if (!idempotency_indexed(&host->system->sessions.keys)) return false;
     if (timed && host->applied < host->committed) host_now(host);
     while (host->applied < host->committed && !over && !host->dead && !host->restoring &&
@@ -511,11 +520,11 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         assert(entry->index == host->applied + 1);
         raft_index index = entry->index;
         apply_entry(host, entry);
-        /* at least one slice per iteration */
+        /* The time is checked after the entry, so every iteration makes progress. */
         over = timed ? host_now(host) >= until_us : half_applied(host);
-        /* queries and snapshots have waited for this entry */
+        /* Queries and snapshots have waited for this entry, so they run next. */
         if (resumed && !half_applied(host)) over = true;
-        /* the entry has restored a backup */
+        /* The entry has restored a backup, whose idempotency keys must be indexed first. */
         if (!idempotency_indexed(&host->system->sessions.keys)) over = true;
         if (timed) host->snapshots->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
@@ -524,8 +533,9 @@ static bool apply_slice(struct host *host, uint64_t until_us)
     return over && host->applied < host->committed && !machine_busy(host);
 }
 
-/* Messages and writes leave when an iteration ends. So a long slice of entries is applied one
- * iteration later, while the disk and the other nodes work. */
+/* Messages and writes are sent when an iteration ends. A long slice of entries is therefore
+ * deferred by one iteration, so that it is applied while the disk and the other nodes are
+ * working. */
 static bool apply_or_defer(struct host *host, uint64_t until_us)
 {
     struct apply *apply = host->apply;

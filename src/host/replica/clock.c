@@ -1,5 +1,5 @@
 /*
- * The replicated time, with which the next entry is stamped.
+ * The replicated time, which gives the next entry its timestamp.
  *
  * Every node advances it by its monotonic clock, from the latest stamp applied (a leader: from the
  * latest stamp in its log). So a new leader continues it, and no wall clock can stop it. Wall
@@ -13,8 +13,8 @@
  *   at once. It stamps no command before it knows the clocks of a majority, unless its own clock
  *   agrees with the replicated time.
  * - Later the time jumps forward only if `min` has been far ahead for a while. A clock that jumps
- *   and is set right again has no effect.
- * - If the time is more than a day ahead, because the clocks were once, it runs at normal speed:
+ *   and is soon corrected has no effect.
+ * - If the time is more than a day ahead, because the clocks once were, it runs at normal speed:
  *   slowing down would take years. An operator can set it back (rewind.c). From then on the stamps
  *   are ahead of it by a constant.
  */
@@ -23,11 +23,13 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#define CORRECTION 100 /* fraction of the passed time by which a difference is reduced */
-#define SLOWED_US  INT64_C(86400000000) /* a time that is further ahead is not slowed down */
-#define PATIENCE   60 /* election timeouts until a leader accepts clocks that are far ahead */
-#define OFF_US     (HOST_CLOCK_OFF_MS * 1000)
-#define LATEST_MS  (INT64_MAX / 4000) /* later times are compared as this one */
+#define CORRECTION 100 /* a difference is reduced by the elapsed time divided by this */
+/* a time that is further ahead than this is not slowed down */
+#define SLOWED_US INT64_C(86400000000)
+#define PATIENCE  60 /* election timeouts until a leader accepts clocks that are far ahead */
+#define OFF_US    (HOST_CLOCK_OFF_MS * 1000)
+/* later times are clamped to this, so that offsets cannot overflow */
+#define LATEST_MS (INT64_MAX / 4000)
 
 int64_t clock_offset_us(const struct host *host, uint64_t time_ms)
 {
@@ -90,7 +92,8 @@ uint64_t host_wall_ms(const struct host *host)
 
 void clock_follow(struct host *host)
 {
-    if (host->clock->since_us == 0) host->clock->since_us = host->now_us; /* the time starts here */
+    /* The time starts to run at the first call. */
+    if (host->clock->since_us == 0) host->clock->since_us = host->now_us;
     clock_note(host, host->system->clock_ms);
 }
 

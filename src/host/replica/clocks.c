@@ -1,7 +1,7 @@
 /*
- * The wall clocks of the members, by which a leader corrects the replicated time (replica/clock.c).
- * Each answer to an append has the clock of its sender. Each append has the time of the majority,
- * by which all nodes check tokens.
+ * The wall clocks of the members, which a leader uses to correct the replicated time
+ * (replica/clock.c). Each response to an append carries the clock of its sender. Each append
+ * carries the time of the majority, which all nodes use to check tokens.
  */
 #include "host/replica/internal.h"
 
@@ -12,7 +12,7 @@
 
 #define OFF_US (HOST_CLOCK_OFF_MS * 1000)
 
-/* ---- clocks that are off ---- */
+/* ---- wrong clocks ---- */
 
 /* Returns the time to compare clocks with: the replicated time, limited to the bounds of the
  * majority. */
@@ -48,7 +48,7 @@ void host_clock_text(int64_t off_ms, char *out, size_t size)
              off_ms < 0 ? "behind" : "ahead");
 }
 
-/* Logs a clock that is off, once, and when it is right again. */
+/* Logs once when a member's clock becomes wrong, and once when it is correct again. */
 static void log_wrong_clocks(struct host *host)
 {
     for (size_t i = 0; i < host->member_count; i++) {
@@ -71,7 +71,8 @@ static void log_wrong_clocks(struct host *host)
 
 /* ---- reading the clocks ---- */
 
-/* A delayed message makes a clock look slow, so the best reading per election timeout counts. */
+/* A delayed message makes a clock look slow, so the reading that is furthest ahead in each election
+ * timeout is used. */
 static void read_clock(struct host *host, struct member *member, uint64_t wall_ms)
 {
     struct clock_reading *clock = &member->clock;

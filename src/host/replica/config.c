@@ -1,6 +1,6 @@
 /*
  * The action [config, {name: value}] changes settings. The node that is asked changes its own
- * settings at once. Replicated settings are for the leader: it checks and proposes them, and every
+ * settings at once. Replicated settings go to the leader, which checks and proposes them, and every
  * node checks them again when it applies the entry (replica/settings.c). A rejected request changes
  * nothing.
  */
@@ -54,8 +54,8 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
                      "the arguments are {name: value} of the settings to change");
 }
 
-/* All settings of a request must have the same scope, because it is done completely or not at
- * all. */
+/* All settings of a request must have the same scope, because a request is applied completely or
+ * not at all. */
 static enum error_code common_scope(const struct settings_change *change, enum setting_scope *scope,
                                     struct error *error)
 {
@@ -75,7 +75,7 @@ static enum error_code common_scope(const struct settings_change *change, enum s
     return ERROR_OK;
 }
 
-/* Checks the change together with all settings in force on this node. */
+/* Checks the change together with all current settings of this node. */
 static enum error_code check_own(const struct host *host, const struct settings_change *change,
                                  struct error *error)
 {

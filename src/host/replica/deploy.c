@@ -8,8 +8,8 @@
  * any. `drop_data` allows a schema that loses rows or columns of SQL tables.
  *
  * Whether it is valid depends only on what has been applied, so all nodes accept it or all reject
- * it. The bundle that runs already changes nothing and gets the reply of its first DEPLOY, so a
- * request may be repeated.
+ * it. Deploying the bundle that is already running changes nothing and gets the reply of its first
+ * DEPLOY, so a request may be repeated.
  *
  * Releases of SQLite could disagree about the app's SELECTs. So only the leader checks those,
  * before it proposes.
@@ -17,8 +17,8 @@
  * The new code takes over the state of the app, and may migrate it (machine.upgrade), in the
  * background. If the app of INIT did not load, the new one starts as INIT's would have.
  *
- * Sessions and keys stay. The system tree gets the new bundle and the stamps of this entry, by
- * which a snapshot loads it again.
+ * Sessions and idempotency keys are kept. The system tree gets the new bundle and the stamps of
+ * this entry, with which the app is loaded again from a snapshot.
  */
 #include "host/replica/internal.h"
 
@@ -28,7 +28,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* after such a DEPLOY a snapshot is taken, so that a restart need not repeat it */
+/* A snapshot is taken after a DEPLOY that took this long, so that a restart need not repeat it. */
 #define LONG_US 1000000
 
 #define LAST_COMMANDS_BYTES (4u << 20)
@@ -100,7 +100,8 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
         return;
     }
     if (host->ports.check_selects != NULL && !waiter->checked) {
-        waiter_move(&host->waiters, waiter, WAITER_LONG); /* requests/long.c routes it again */
+        /* requests/long.c checks the app, and then routes the request again. */
+        waiter_move(&host->waiters, waiter, WAITER_LONG);
         waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
         return;
     }
@@ -114,7 +115,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
     propose_for(host, waiter, RAFT_DEPLOY, buffer_slice(&host->scratch));
 }
 
-/* ---- commands to try a new version with ---- */
+/* ---- recent commands, for testing a new version ---- */
 
 /* Prefers the entry in memory, because it may have replaced one of `previous`. */
 static const struct raft_entry *entry_at(const struct host *host, const struct raft_entry *previous,
@@ -162,7 +163,7 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
     const struct apply *apply = host->apply;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    /* also if the app is rejected */
+    /* A restart would repeat the work even if the app is rejected. */
     if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index;
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,

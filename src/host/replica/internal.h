@@ -1,5 +1,5 @@
 /*
- * The state of this topic, and the functions that only its own files and the top of the host call.
+ * The state of replica/, and the functions that only its own files and the top of the host call.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_INTERNAL_H
 #define MOONCLAVE_HOST_REPLICA_INTERNAL_H
@@ -8,11 +8,11 @@
 
 /* ---- timers.c ---- */
 struct timers {
-    uint64_t wake_us;                 /* when the leader must next check whether an entry is due */
-    uint64_t hash;                    /* of the state before the timers of the next entry fired */
-    struct machine_timer fired;       /* the last timer that fired */
-    bool skips;                       /* that timer ends without running */
-    uint64_t reports, reports_second; /* how many failures were reported in which second */
+    uint64_t wake_us;           /* when the leader must next check whether an entry is due */
+    uint64_t hash;              /* the state's hash before the timers of the next entry fired */
+    struct machine_timer fired; /* the last timer that fired */
+    bool skips; /* the timer that is firing fails without running, because its entry is skipped */
+    uint64_t reports, reports_second; /* the number of failures in the second `reports_second` */
 };
 
 /* Fires the first timer due at this entry. */
@@ -24,7 +24,8 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
 void timers_end(struct host *host);
 /* Sets timers_due_ms after the state or the time has changed. */
 void timers_update(struct host *host);
-uint64_t timers_poll(struct host *host); /* Returns when the timers need their next iteration. */
+/* Proposes a clock entry if one is due. Returns when to call it again, or 0. */
+uint64_t timers_poll(struct host *host);
 
 /* ---- apply.c ---- */
 struct apply {
@@ -38,10 +39,10 @@ struct apply {
     uint64_t tokens;        /* the last token used */
     struct timers timers;
     bool was_long; /* the last slice took APPLY_LONG_US or more */
-    bool deferred; /* the last iteration has left its entries to this one */
+    bool deferred; /* the last iteration has deferred its entries to this one */
 
     /* The arguments of a call for the current entry, which may be repeated in the background. */
-    /* has a reference to its payload while the call is in the background */
+    /* holds a reference to its payload while the call is in the background */
     struct raft_entry entry;
     struct machine_entry stamps;
     struct slice bundle, config; /* for load and upgrade */
@@ -53,19 +54,19 @@ struct apply {
     uint64_t long_us; /* how long the current entry has run in the background */
 };
 
-/* set in the tokens of the host's reads, and not in those of the core */
+/* This bit distinguishes the tokens of the host's own reads from those of the core. */
 #define APPLY_TOKEN (UINT64_C(1) << 63)
-/* Applies committed entries until `until_us` (0: no limit), and does a slice of the work that
- * entries leave behind. Returns true if work is left. */
+/* Applies committed entries until `until_us` (0: no limit), and does a slice of the deferred work
+ * that entries cause. Returns true if work is left. */
 bool apply_poll(struct host *host, uint64_t until_us);
-/* Replays an entry without a core. */
+/* Applies one entry completely, for a replay without a Raft core. Returns the code of its reply. */
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry);
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
 /* Drops the entries read ahead, up to an index. */
 void apply_release(struct apply *apply, raft_index up_to);
-/* Calls the machine for an entry, and passes the code to `then`, which returns that of the entry's
- * reply. If the call goes to the background, this returns at once, and the entry continues when the
- * call has ended. */
+/* Calls the machine for an entry through `run`, and passes the resulting code to `then`, which
+ * returns the code of the entry's reply. If the call moves to the background, this function returns
+ * at once, and the entry continues when the call has ended. */
 enum error_code apply_call(struct host *host, const struct raft_entry *entry,
                            enum error_code (*run)(struct host *host),
                            enum error_code (*then)(struct host *host,
@@ -87,13 +88,15 @@ struct batch {
     bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
 };
 
-void propose_give_up(struct host *host); /* Ends the proposals that this node will never apply. */
+/* Answers or retries the proposed commands that this node will never apply. */
+void propose_give_up(struct host *host);
 
 /* ---- clock.c ---- */
-/* The clock of the stamps showed time_ms plus part_us at the monotonic time since_us. */
+/* The clock for the entries' timestamps. It showed time_ms plus part_us at the monotonic time
+ * since_us. */
 struct clock {
     uint64_t time_ms, part_us, since_us;
-    /* to be applied gradually from since_us on; negative: the time is ahead */
+    /* a correction that is applied gradually from since_us on; negative if the time is ahead */
     int64_t correction_us;
     bool wall_known;
     int64_t wall_us; /* the clock_offset_us of a majority's wall clocks, from the leader */
@@ -103,27 +106,27 @@ struct clock {
     /* Only a leader uses these. */
     bool asked; /* the clocks of a majority are known, and give the bounds below */
     int64_t min_us, max_us;
-    uint64_t far_since_us; /* since when the time has been far behind min_us; 0: it is not */
+    uint64_t far_since_us; /* when the time fell far behind min_us; 0: it is not far behind */
     uint64_t check_us;     /* when to check the clocks next */
 };
 
 void clock_correct(struct host *host); /* Steers the time towards the clocks of a majority. */
-/* Returns how far time_ms is ahead of this node's monotonic clock. That is constant while both run
- * at one speed. */
+/* Returns how far time_ms is ahead of this node's monotonic clock. The offset is constant while
+ * both run at the same speed. */
 int64_t clock_offset_us(const struct host *host, uint64_t time_ms);
-/* Returns that offset of the replicated time (rewind.c). */
+/* Returns the clock_offset_us of the replicated time (rewind.c). */
 int64_t clock_replicated_us(const struct host *host);
-/* Returns a majority's time then; 0: not known. */
+/* Returns the time of a majority's wall clocks at `now_us`, or 0 if it is not known. */
 uint64_t clock_wall_ms(const struct host *host, uint64_t now_us);
 void clock_note_wall(struct host *host, int64_t offset_us);
-void clock_follow(struct host *host); /* Advances the time to the newest applied stamp. */
-/* Advances the time to this stamp, if it is later. */
+void clock_follow(struct host *host); /* Advances the time to the newest applied timestamp. */
+/* Advances the time to this timestamp, if that is later. */
 void clock_note(struct host *host, uint64_t stamp_ms);
 
 /* ---- rewind.c ---- */
 /* Returns whether this leader is about to apply an inherited REWIND entry, or to read a snapshot
  * that may cover one. Until then, it does not know the replicated time, and must neither correct it
- * nor stamp a command. */
+ * nor timestamp a command. */
 bool rewind_is_pending(const struct host *host);
 enum error_code apply_rewind(struct host *host, const struct raft_entry *entry);
 
@@ -147,11 +150,12 @@ struct skips {
     /* the entry that has crashed this node, and is not applied yet; 0: none */
     raft_index crash_index;
     bool crash_timers;  /* timers are due at that entry */
-    uint8_t crash_type; /* the type of that entry, once halted */
+    uint8_t crash_type; /* the type of that entry, once the node has halted */
 };
 
 void skips_init(struct host *host, const struct host_crash_marker *marker);
-/* These two find the SKIP entries: in the log at the start, and in every write to it. */
+/* These two record the SKIP entries: those in the log at the start, and those in every write to
+ * it. */
 void skips_remember(struct host *host, const struct raft_durable *durable);
 void skips_persisted(struct host *host, const struct raft_persist *persist);
 /* Returns false if the entry must wait. */
@@ -166,7 +170,7 @@ bool snapshot_poll(struct host *host);
 void snapshot_note(struct host *host, const struct raft_entry *entry);
 void snapshot_reported(struct host *host, const struct host_snapshot_report *report);
 void snapshot_deinit(struct host *host);
-/* This is like snapshot_open, without a core or a file. It sets the hashes of the meta. */
+/* Like snapshot_open, but without a core or a file. It sets the hashes in the snapshot's meta. */
 void snapshot_begin_parts(struct host *host);
 /* These three carry out effects of the core. */
 void snapshot_chunk(struct host *host, const struct raft_effect *effect);
@@ -188,7 +192,7 @@ void restore_read(struct host *host, const struct host_snapshot_report *report);
 void clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */
 void clocks_poll(struct host *host);
 void clocks_on_append(struct host *host, const struct raft_message *message);
-/* Takes an APPEND_RESULT. */
+/* Records the follower's clock from an APPEND_RESULT. */
 void clocks_on_result(struct host *host, const struct raft_message *message);
 
 #endif

@@ -1,5 +1,5 @@
-/* Proposals: all commands of an iteration become one event of the core, stamped with the replicated
- * time and a seed. */
+/* Proposes entries. All commands of an iteration become one event of the core, and each gets the
+ * replicated time and a seed. */
 #include "host/replica/internal.h"
 
 #include "base/memory.h"
@@ -31,7 +31,8 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     entry->payload = waiter->body;
 }
 
-/* Makes entries for the first waiters, as many as fit into uncommitted_bytes_max. */
+/* Creates entries for the first waiting commands, as many as fit into uncommitted_bytes_max, and
+ * returns their number. */
 static size_t gather(struct host *host)
 {
     size_t limit = host->settings.uncommitted_bytes_max,
@@ -103,12 +104,13 @@ static enum error_code propose_batch(struct host *host, size_t count)
     return code;
 }
 
-/* The log has the bodies now. A command that may be proposed again keeps a reference. */
+/* The log now holds the bodies, so only a command that may be proposed again keeps its
+ * reference. */
 static void batch_accepted(struct host *host, size_t count)
 {
     for (size_t i = 0; i < count; i++) {
         struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first;
-        /* it is the waiter of that entry */
+        /* The waiters are in the order of their entries. */
         assert(waiter->body.blob == host->batch->entries[i].payload.blob);
         if (!waiter_is_deduplicated(waiter)) waiter_drop_body(waiter);
         await_entry(host, waiter, host->batch->entries[i].index, host->batch->entries[i].term);
@@ -116,7 +118,7 @@ static void batch_accepted(struct host *host, size_t count)
 }
 
 /* The entries were certainly not appended, so the commands may go to another leader. A command that
- * an earlier attempt may have done cannot be rejected, so it is retried. */
+ * an earlier attempt may have executed cannot be rejected, so it is retried. */
 static void batch_refused(struct host *host, size_t count, enum error_code code)
 {
     bool transferring = code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE;
@@ -133,11 +135,10 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
     }
 }
 
-/* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for the
- * SQL tables or for commits.
- *
- * If commits have made no room for half an election timeout, all commands are rejected. That is
- * sooner than a leader without a majority steps down, so that clients hear of the limit. */
+/* Proposes one batch, up to the limit of uncommitted bytes. Returns false if the commands must wait
+ * for the SQL tables or for commits. If commits have freed no capacity for half an election
+ * timeout, all commands are rejected. That happens before a leader without a majority steps down,
+ * so that clients learn which limit was reached. */
 static bool propose_commands(struct host *host)
 {
     host->batch->awaits_commits = false;
@@ -169,8 +170,8 @@ void propose_poll(struct host *host)
 {
     if (!host_runs(host)) return;
     struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
-    /* A halted node cannot learn what became of a command. If commands waited, they would fill the
-     * limit and keep out the operator who wants to skip the entry. */
+    /* A halted node cannot learn the outcome of a command. Waiting commands would fill the limit,
+     * and lock out the operator who wants to skip the entry. */
     while (host->halted && commands->first != NULL)
         skip_refuse(host, commands->first);
     refuse_for_space(host);

@@ -23,19 +23,20 @@ raft_index propose_time(struct host *host, uint64_t min_ms);
 struct machine_figures machine_figures(const struct host *host); /* All zero without an app. */
 void app_runs(struct host *host); /* Called after the app of the system tree has loaded. */
 struct machine_entry stamps_of(const struct host *host, const struct raft_entry *entry);
-/* These three write the reply to an entry: {key: number}, or why nothing was done. */
+/* These three write the reply to an entry: either {key: number}, or an error that says why the
+ * entry had no effect. */
 enum error_code apply_done(struct host *host, const char *key, uint64_t number);
 enum error_code apply_refuse(struct host *host, enum error_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 enum error_code refuse_skipped(struct host *host);
-/* These two end the node, because the machine has no memory, or because a newer program wrote the
- * entry. */
+/* These two stop the node, because the machine is out of memory, or because a newer program wrote
+ * the entry. */
 enum error_code machine_failed(struct host *host, raft_index index);
 enum error_code apply_unknown(struct host *host, const struct raft_entry *entry);
 
 /* ---- propose.c ---- */
 void propose_poll(struct host *host);
-/* Returns whether the waiting commands do not fit into uncommitted_bytes_max yet. */
+/* Returns true if the waiting commands do not yet fit into uncommitted_bytes_max. */
 bool propose_awaits_commits(const struct host *host);
 /* Proposes one entry with a copy of `payload`. Returns the Raft core's code, or UNAVAILABLE while
  * this node does not know the time. */
@@ -46,20 +47,20 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
                  struct slice payload);
 
 /* ---- clock.c ---- */
-uint64_t clock_ms(const struct host *host); /* Returns the stamp for the next entry. */
-/* Returns that stamp on a leader that knows the clocks of a majority, and otherwise 0. */
+uint64_t clock_ms(const struct host *host); /* Returns the timestamp for the next entry. */
+/* Returns clock_ms on a leader that knows the clocks of a majority, and otherwise 0. */
 uint64_t clock_sure_ms(const struct host *host);
 
 /* ---- rewind.c ---- */
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 
 /* ---- settings.c ---- */
-/* These two make a change that the caller has checked: at once, or from the entry after `index`
- * on. */
+/* These two make a change that the caller has checked. A node's own settings change at once, and
+ * replicated settings from the entry after `index` on. */
 void settings_change_own(struct host *host, const struct settings_change *change);
 void settings_change_replicated(struct host *host, const struct settings_change *change,
                                 raft_index index);
-/* Takes those of INIT or of a snapshot. */
+/* Adopts the replicated settings from INIT or from a snapshot. */
 void settings_adopt(struct host *host, const struct settings *cluster);
 
 /* ---- deploy.c ---- */
@@ -82,8 +83,8 @@ void replica_start(struct host *host, const struct raft_durable *durable);
 void restore_begin(struct host *host, const struct raft_snapshot_meta *meta);
 
 /* ---- config.c ---- */
-/* Runs `config` for this node's own settings, and rejects wrong requests. Returns false if the
- * leader must run it. */
+/* Runs the action `config` for this node's own settings, and rejects invalid requests. Returns
+ * false if the request is for the leader. */
 bool settings_ask(struct host *host, struct waiter *waiter);
 /* These two run the actions `revoke` and `config` on the leader. */
 void revoke_propose(struct host *host, struct waiter *waiter, struct slice arguments);

@@ -7,7 +7,7 @@
  *   the app's state   the meta has its hash (state_hash); missing if the app did not load
  *
  * The next piece is read from the disk while one is processed. Meanwhile the core works and the log
- * grows, but committed entries wait. Damaged bytes end the node.
+ * grows, but committed entries wait. Damaged bytes stop the node.
  */
 #include "host/replica/internal.h"
 
@@ -44,7 +44,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     background_abandon(host);
     timers_end(host);
     host->timers_due_ms = MACHINE_NEVER;
-    restore_drop(host); /* a staged restore is wholly in the log after the snapshot */
+    restore_drop(host); /* A staged restore lies entirely in the log after the snapshot. */
     host->restoring = true;
     *restore = (struct restore){
         .token = APPLY_TOKEN | ++host->apply->tokens,
@@ -62,7 +62,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     host->app_loaded = false;
     host->app_error.code = ERROR_OK;
     host->applied_term = 0;
-    host->apply->token = 0; /* ignores a pending read of the previous log */
+    host->apply->token = 0; /* A pending read of the previous log will be ignored. */
     if (host->committed < meta->index) host->committed = meta->index;
     apply_release(host->apply, UINT64_MAX);
     system_deinit(host->system);
@@ -70,8 +70,8 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     ask(host);
 }
 
-/* A machine that cannot load the app means that the bytes are damaged; without memory the error
- * stays as it is. */
+/* The app in a snapshot has loaded before, so if it does not load now, the bytes are damaged. Other
+ * errors, such as running out of memory, keep their code. */
 static void failed(struct host *host, const struct error *error)
 {
     enum error_code code = error->code == ERROR_SCRIPT ? ERROR_CORRUPT : error->code;
@@ -79,8 +79,8 @@ static void failed(struct host *host, const struct error *error)
               host->restore->meta.index, error->text);
 }
 
-/* From here on the cluster's settings are in force. An app that did not load does not load on any
- * node. */
+/* The cluster's settings are in effect from here on. If the snapshot says that the app did not
+ * load, it is not tried again, because it fails on every node. */
 static enum error_code begin_state(struct host *host, struct error *error)
 {
     struct restore *restore = host->restore;
@@ -121,8 +121,8 @@ static enum error_code end_state(struct host *host, struct error *error)
                                         restore->meta.state_hash, error);
 }
 
-/* Commands proposed here at an index within the snapshot may have been done: the snapshot does not
- * tell. */
+/* Commands that were proposed here at an index within the snapshot may have been executed, but the
+ * snapshot does not have their outcome. */
 static void settle_waiters(struct host *host, raft_index index)
 {
     struct waiter *next;
@@ -146,7 +146,7 @@ static void restored(struct host *host)
     host->route_again = true;
     host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64,
              restore->meta.index);
-    /* if this node had halted, the others have applied or skipped that entry */
+    /* If this node had halted, the other nodes have applied or skipped that entry. */
     skip_passed(host, restore->meta.index);
     settle_waiters(host, restore->meta.index);
     if (!restore->no_app) app_runs(host);

@@ -1,14 +1,14 @@
 /*
- * Sets back a replicated time that is ahead: `moonclave repair time`.
+ * Sets back a replicated time that is ahead, for `moonclave repair time`.
  *
- * The stamps of the log never go back. The replicated time is a stamp minus system->rewind_ms, and
- * a REWIND entry raises that number. So whatever the host measures in stamps is not affected:
- * sessions, idempotency keys, reads that wait for a clock entry. The machine gets the replicated
- * time, and moves its timers and expiries by as much, so that each fires at the moment at which it
- * would have fired anyway.
+ * The timestamps in the log never go back. The replicated time is a timestamp minus
+ * system->rewind_ms, and a REWIND entry raises that number. Everything that the host measures in
+ * timestamps is therefore unaffected: sessions, idempotency keys, and reads that wait for a clock
+ * entry. The machine gets the replicated time, and moves its timers and expiries back by the same
+ * amount, so that each fires at the moment at which it would have fired anyway.
  *
- * The payload is the map {total_ms}: the new rewind_ms. It does not depend on what the leader has
- * applied, so an entry that is proposed twice sets the time back once.
+ * The payload is the map {total_ms}, which is the new rewind_ms. Because it is a total, an entry
+ * that is proposed twice sets the time back only once.
  */
 #include "host/replica/internal.h"
 
@@ -27,7 +27,8 @@ void rewind_propose(struct host *host, struct waiter *waiter, struct slice argum
 {
     int64_t ahead_ms;
     (void)arguments;
-    if (!host_clock_off(host, NULL, &ahead_ms)) { /* this leader is new */
+    if (!host_clock_off(host, NULL, &ahead_ms)) {
+        /* This leader is new, and does not know the clocks yet. */
         suspend(host, waiter, retry_at(host));
     } else if (ahead_ms <= HOST_CLOCK_OFF_MS) {
         answer_number(host, waiter, "back_ms", 0);
@@ -50,7 +51,7 @@ enum error_code apply_rewind(struct host *host, const struct raft_entry *entry)
     host->clock->asked = false; /* The leader compares the new time with the clocks at once. */
     if (host->app_loaded && host->machine.rewind != NULL)
         host->machine.rewind(host->machine.context, back_ms);
-    host->epoch++; /* live queries may have read times */
+    host->epoch++; /* Live queries may have read the time, so they must run again. */
     host_log(host, LOG_LEVEL_WARN, "the replicated time is set back by %.1f s, at index %" PRIu64,
              (double)back_ms / 1000, entry->index);
     return apply_done(host, "back_ms", back_ms);

@@ -1,23 +1,22 @@
 /*
- * Settings that change while running (the action `config`), and what a node reports about them.
+ * Settings that change while running (the action `config`), and a node's report of its settings.
  *
- * Settings of a node change on that node at once, until it restarts. The replicated ones change by
- * an entry of the log. The leader checks the change and proposes it, and every node checks it again
- * when it applies the entry, because another change may have come first. Only rules between
- * replicated settings count then, so that all nodes decide alike. Conflicts with settings of a node
- * are checked before: by the node that was asked, and by the leader.
+ * A node's own settings change on that node at once, and last until it restarts. Replicated
+ * settings change through an entry of the log. The leader checks the change and proposes it, and
+ * every node checks it again when it applies the entry, because another change may have come first.
+ * That second check uses only the rules between replicated settings, so that all nodes make the
+ * same decision. Conflicts with a node's own settings are checked earlier, by the node that was
+ * asked and by the leader.
  *
- * A rejected change has no effect. An accepted one applies from the next entry on: idle sessions
- * above a lowered limit are evicted when another session needs room, a session drops the replies
- * above its window with its next command, and sessions that are idle for longer than a new
- * session_timeout_ms expire with the next entry. host/sessions/idempotency.h says what lower
- * settings do
- * to idempotency keys.
+ * A rejected change has no effect. An accepted change applies from the next entry on. Idle sessions
+ * above a lowered limit are evicted when another session needs the capacity, a session drops the
+ * replies above its window with its next command, and sessions that are idle for longer than a new
+ * session_timeout_ms expire with the next entry. host/sessions/idempotency.h describes the effect
+ * of lower settings on idempotency keys. An app that has loaded once loads again at every restore,
+ * even if its limits have become too small, and a state above a lowered state_bytes_max is still
+ * restored from a snapshot.
  *
- * An app that has loaded once loads again at every restore, even if its limits have become too
- * small,
- * and a state above a lowered state_bytes_max is still restored from a snapshot. A node that meets
- * a replicated setting which it does not know stops, and names the setting.
+ * A node that encounters an unknown replicated setting stops, and names the setting.
  */
 #include "host/replica/internal.h"
 
@@ -132,8 +131,8 @@ void settings_adopt(struct host *host, const struct settings *cluster)
     notify(host, true);
 }
 
-/* The host calls this once the node has caught up, because its view of the cluster may be out of
- * date before. */
+/* The host calls this once the node has caught up, because until then it may have outdated values
+ * of the cluster's settings. */
 void settings_compare(struct host *host)
 {
     unsigned count;

@@ -3,8 +3,9 @@
  *
  * Before each call of the machine the owner is told the index of the entry (ports.applying), so
  * after a crash the next process knows which entry killed the last one. After two crashes in a row
- * at the same entry the node halts before it. It still stores entries, votes, and may lead, but it
- * applies nothing. It rejects commands and all queries except stale ones; a halted follower sends
+ * at the same entry the node halts before that entry. It still stores entries, votes, and may lead,
+ * but it applies nothing. It rejects commands and all queries except stale ones; a halted follower
+ * sends
  * them to the leader.
  *
  * An operator may then skip the entry, if it is a command or a DEPLOY. A SKIP entry has the index
@@ -16,7 +17,7 @@
  *   it.
  * - A node must know the SKIP before it applies the entry, although SKIP comes later in the log. A
  *   node with a SKIP in its log waits before the entry until the SKIP is committed or removed.
- *   SKIPs are found in what is persisted, and at the start in what is durable.
+ *   SKIPs are found in each write, and at the start in the durable log.
  *
  * The timers that are due at a skipped entry end without running, because one of them may be the
  * cause. With such timers an entry of any type can be skipped; it keeps its own effect unless it is
@@ -44,7 +45,7 @@ void skips_init(struct host *host, const struct host_crash_marker *marker)
 
 /* ---- the SKIPs in the log ---- */
 
-/* {"index": n} */
+/* The payload is {"index": n}. */
 static bool read_payload(struct slice payload, raft_index *index)
 {
     static const struct mp_limits limits = {.depth = 1, .elements = 3, .bytes = 64};
@@ -68,8 +69,9 @@ void skips_remember(struct host *host, const struct raft_durable *durable)
         note(host, &durable->skips[i]);
 }
 
-/* New entries replace everything from their first index on: entries that were truncated, or for
- * which the disk had no space. After a truncation the next entries begin where it did. */
+/* New entries replace all entries from their first index on, whether those were truncated or did
+ * not fit on the disk. After a truncation, the next entries begin at the index of the
+ * truncation. */
 void skips_persisted(struct host *host, const struct raft_persist *persist)
 {
     struct skips *skips = host->skips;
@@ -197,7 +199,8 @@ static void diverged(struct host *host, const struct raft_entry *entry, raft_ind
                       : "Start it again: it goes back to before that entry and skips it");
 }
 
-/* The entry must have been skipped on every node that gets here. */
+/* A node that applies a SKIP must already have skipped the entry that it names. Otherwise its state
+ * has diverged. */
 enum error_code apply_skip(struct host *host, const struct raft_entry *entry)
 {
     raft_index index = 0;

@@ -1,15 +1,14 @@
 /*
  * Snapshots: when they are taken, how they are written in the background, and the file operations
- * that the core asks for. restore.c describes their contents.
+ * that the core requests. restore.c describes their contents.
  *
- * A snapshot is due when the log since the last one is longer than a minimum and than the last
- * snapshot. So writing snapshots takes no more than writing the log, however large the state is. A
- * snapshot has the state of one moment; its bytes are made in slices, one per iteration, while
- * entries
- * are applied, and only a few writes are pending at a time.
+ * A snapshot is due when the log since the last snapshot is larger than both snapshot_log_bytes and
+ * that snapshot. Writing snapshots therefore costs no more than writing the log, however large the
+ * state is. A snapshot holds the state at one index. It is encoded in slices, one per iteration,
+ * while entries continue to be applied, and only a few writes are pending at a time.
  *
- * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than
- * replaying the log. A node that is short of disk space takes snapshots earlier, if they fit
+ * An idle or stopping node has time to spare, so it takes a snapshot as soon as that costs less
+ * than replaying the log. A node that is short of disk space takes snapshots earlier, if they fit
  * (core/space.h).
  *
  * For slow followers, the log keeps trailing_entries before the snapshot, but at most about
@@ -29,14 +28,14 @@
 #define AHEAD       4     /* the most writes that may be pending */
 
 #define LAST_PIECE_BYTES (2u << 20) /* the size of one write while the node stops */
-/* writing so much of a snapshot takes about as long as replaying one entry */
+/* Writing this much of a snapshot takes about as long as replaying one entry. */
 #define REPLAY_BYTES  2048
 #define IDLE_TIMEOUTS 5          /* election timeouts over which the load is measured */
 #define IDLE_ENTRIES  100        /* the most entries that an idle node applies in that time */
 #define IDLE_BYTES    (1u << 20) /* the most bytes of those entries */
 
-/* Small entries may take long to apply, and a start would repeat that work. So their time counts
- * like bytes of log. */
+/* Small entries may take long to apply, and a restart would repeat that work. Their time is
+ * therefore converted to bytes of log at this rate. */
 #define APPLY_BYTES_PER_US 16
 #define APPLY_US_MIN       4000000
 
@@ -89,7 +88,7 @@ static bool may_take(const struct host *host)
            !restore_is_staged(host) && !host->lacks_rows;
 }
 
-/* Answers all requests, because the newest snapshot has the present state. */
+/* Answers all waiting requests, because the newest snapshot has the current state. */
 static void answer_all(struct host *host)
 {
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
@@ -132,8 +131,9 @@ static bool may_write(const struct host *host)
            !half_applied(host);
 }
 
-/* Another node is fetching the newest snapshot, and would have to begin again. Like backups and
- * followers, it gives way below the free-space threshold. */
+/* Returns true if another node is fetching the newest snapshot for a repair, and would have to
+ * start again if it were replaced. Below the free-space threshold the snapshot is not kept for a
+ * repair, just as it is not kept for backups and followers. */
 static bool serves_repair(const struct host *host)
 {
     return repair_holds_snapshot(host) && !host->space.below;
@@ -148,7 +148,8 @@ static bool rows_are_asked(const struct host *host)
     return false;
 }
 
-/* A backup needs the rows of the very index of its snapshot, so both begin at once. */
+/* A backup needs the SQL rows at exactly the index of its snapshot, so the snapshot and the copy of
+ * the rows begin together. */
 static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
@@ -160,7 +161,7 @@ static bool is_due(const struct host *host, bool idle)
     if (!space_allows_snapshot(host)) return false;
     if (space_wants_snapshot(host) || repair_wants_snapshot(host)) return true;
     if (snapshots->long_deploy > snapshots->index) return true;
-    /* the log does not have a backup's rows */
+    /* The log does not contain the rows of a restored backup. */
     if (sql_restored_index(host) > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t min = host->settings.snapshot_log_bytes;
@@ -170,7 +171,7 @@ static bool is_due(const struct host *host, bool idle)
     return snapshots->log_bytes >= min;
 }
 
-/* The system tree is small and written at once. It has the hash of the sessions. */
+/* The system tree is small, so it is encoded at once. It contains the hash of the sessions. */
 void snapshot_begin_parts(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -187,7 +188,7 @@ void snapshot_begin_parts(struct host *host)
 void snapshot_open(struct host *host)
 {
     assert(host->snapshots->stage == SNAPSHOT_NONE);
-    assert(!half_applied(host)); /* a snapshot has whole entries only */
+    assert(!half_applied(host)); /* a snapshot contains only whole entries */
     assert(!host->restoring);
     struct snapshots *snapshots = host->snapshots;
     audit_abandon(host);
@@ -262,7 +263,7 @@ static void finish(struct host *host)
 
 static void refused(struct host *host, enum error_code code);
 
-/* Returns true if there is more to write at once. */
+/* Returns true if more can be written immediately. */
 static bool write_slice(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -272,8 +273,8 @@ static bool write_slice(struct host *host)
         divergence_damaged(host);
         return false;
     }
-    /* A snapshot that is too large ends before it fills the disk, so the log can still be
-     * written. */
+    /* A snapshot that is too large is abandoned before it fills the disk, so that the log can still
+     * be written. */
     if (!space_fits(host, host->space.written_bytes + snapshots->piece.size)) {
         refused(host, ERROR_DISK_FULL);
         return false;
@@ -289,10 +290,11 @@ bool snapshot_poll(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool idle = check_idle(host);
-    /* repair.c writes the next snapshot */
+    /* While the state is wrong, divergence/repair.c writes the next snapshot. */
     if (state_diverged(host) && host->stop.stage == STOP_NONE) return false;
     if (!may_write(host)) {
-        /* never tried again, because the disk may still finish this one */
+        /* A stopping node does not start another snapshot, because the disk may still finish this
+         * one. */
         host->stop.save_until_us = 0;
         snapshot_abandon(host);
         return false;
@@ -306,14 +308,15 @@ bool snapshot_poll(struct host *host)
     }
     bool more = snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded &&
                 snapshots->given < AHEAD && write_slice(host);
-    /* A finished snapshot lets the log go, which is the only other place that has the rows. */
+    /* The SQL tables are synced first. A finished snapshot allows the log to be deleted, and the
+     * log is the only other place that has the rows. */
     if (snapshots->stage == SNAPSHOT_WRITING && sql_sync(host, snapshots->meta.index) &&
         snapshots->encoded)
         finish(host);
     return more;
 }
 
-/* Takes a sample after each 32nd part of trailing_bytes, which is precise enough for keep_from. */
+/* Takes a sample after every 1/32 of trailing_bytes, which is precise enough for keep_from. */
 void snapshot_note(struct host *host, const struct raft_entry *entry)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -407,10 +410,10 @@ void snapshot_store(struct host *host, struct slice bytes, const struct raft_sna
     finish(host);
 }
 
-/* ---- requests of the core ---- */
+/* ---- effects of the core ---- */
 
-/* Reads a piece for a follower, or writes one that the leader has sent. The core sets only the
- * fields of its type. */
+/* Reads a chunk for a follower, or writes a chunk that the leader has sent. The core sets only the
+ * fields that belong to the effect's type. */
 void snapshot_chunk(struct host *host, const struct raft_effect *effect)
 {
     bool reads = effect->type == RAFT_EFFECT_CHUNK_READ;
@@ -424,7 +427,7 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.bytes = effect->chunk.bytes;
     if (!reads) host->space.incoming_bytes = chunk.meta.size;
     if (reads && !divergence_allows_send(host, chunk.meta.index))
-        chunk.meta.index = UINT64_MAX; /* the read fails, and the core retries */
+        chunk.meta.index = UINT64_MAX; /* This makes the read fail, and the core retries later. */
     job(host, &chunk);
 }
 
@@ -483,7 +486,7 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
 
 /* ---- reports of the disk ---- */
 
-/* Answers the requests for this snapshot. */
+/* Answers the requests that wait for this snapshot. */
 static void answer_waiters(struct host *host, enum error_code code)
 {
     static const char full[] =
@@ -514,8 +517,8 @@ static void refused(struct host *host, enum error_code code)
     answer_waiters(host, code);
 }
 
-/* The core gets no more events, but the next start should not read the log that the last snapshot
- * replaces. */
+/* Compacts the log of a stopping node. The core gets no more events, but the next start should not
+ * read the entries that the last snapshot replaces. */
 static void compact_last(struct host *host)
 {
     raft_index index = host->snapshots->index, trailing = host->settings.trailing_entries;

@@ -23,7 +23,7 @@ struct snapshots {
     uint64_t size;
     struct buffer newest;           /* its encoded meta */
     uint64_t newest_app, newest_ms; /* the hash of its app, and its replicated time */
-    uint64_t log_bytes;             /* the entries applied since */
+    uint64_t log_bytes;             /* the size of the entries applied since that snapshot */
     /* how long the entries since the beginning of the last snapshot took to apply */
     uint64_t apply_us;
 
@@ -32,8 +32,8 @@ struct snapshots {
     /* a ring whose oldest sample is at sample_at; index 0: unused */
     struct log_sample samples[LOG_SAMPLES];
     size_t sample_at;
-    uint64_t again_us;        /* when to try again after a rejection */
-    uint64_t asked_us;        /* since when requests are waiting for the next snapshot to begin */
+    uint64_t again_us;        /* when to try again after a snapshot has failed */
+    uint64_t asked_us;        /* when requests began to wait for the next snapshot */
     uint64_t check_us;        /* when to check whether the node has been idle */
     raft_index checked_index; /* the applied index at the last such check */
     uint64_t checked_bytes;   /* `bytes` at that check */
@@ -44,10 +44,10 @@ struct snapshots {
     struct buffer configuration;
     struct state_snapshot *sessions; /* null once the sessions are written */
     bool machine_open;               /* machine.snapshot_begin was called */
-    bool encoded;                    /* all bytes are given to the disk */
+    bool encoded;                    /* all bytes have been passed to the disk */
     struct buffer piece;             /* the bytes of the next write */
     uint64_t token;
-    size_t given; /* pending writes */
+    size_t given; /* the number of pending writes */
     /* log_bytes, the app's hash and the time when it began */
     uint64_t begun_bytes, begun_app, begun_ms;
 
@@ -56,19 +56,20 @@ struct snapshots {
     struct buffer incoming_configuration;
 };
 
-/* Answers once a snapshot has the present state. */
+/* Answers the request as soon as a snapshot contains the current state. */
 void snapshot_ask(struct host *host, struct waiter *waiter);
-/* Ends an unfinished snapshot, audit or repair, if there is one. */
+/* Abandons an unfinished snapshot, audit or repair, if there is one. */
 void snapshot_abandon(struct host *host);
-/* No snapshot is being taken, installed or restored. */
+/* Returns true if no snapshot is being taken, installed or restored. */
 bool snapshots_idle(const struct host *host);
 /* A repair calls these in order. snapshot_open begins a snapshot at the applied index.
- * snapshot_encode appends a slice of its bytes to `out` instead of the file, and returns false at
- * the end. snapshot_store writes another node's bytes to the file, and takes their meta with the
- * last ones. */
+ * snapshot_encode appends a slice of the snapshot's bytes to `out` instead of the file, and returns
+ * false at the end. snapshot_store writes another node's bytes to the file. With the final bytes,
+ * `last` is that node's meta, and before that it is null. */
 void snapshot_open(struct host *host);
 bool snapshot_encode(struct host *host, struct buffer *out);
-bool snapshot_may_write(const struct host *host); /* The disk can take another write. */
+/* Returns true if the disk can take another write. */
+bool snapshot_may_write(const struct host *host);
 void snapshot_store(struct host *host, struct slice bytes, const struct raft_snapshot_meta *last);
 
 #endif

@@ -6,8 +6,10 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define SLOW_HEARTBEATS 10 /* between two measurements while the threshold is far away */
-#define FAR_THRESHOLDS  4  /* it is far away while so many times as much space is free */
+#define SLOW_HEARTBEATS 10 /* heartbeats between two measurements while the threshold is far away \
+                            */
+/* the threshold is far away while this many times as much space is free */
+#define FAR_THRESHOLDS 4
 
 /* ---- the size of the next snapshot ---- */
 
@@ -20,8 +22,9 @@ static uint64_t memory_of_contents(const struct host *host)
     return bytes + idempotency_bytes(&sessions->keys);
 }
 
-/* New data is assumed to take as much in a snapshot as in memory. That is true of long strings, and
- * up to ten times too much for small records, which the next snapshot corrects. */
+/* New data is assumed to take as many bytes in a snapshot as in memory. That is true of long
+ * strings. For small records it is up to ten times too much, and the next snapshot corrects the
+ * estimate. */
 static uint64_t estimate(struct space_sample sample, uint64_t memory_bytes)
 {
     if (memory_bytes >= sample.memory_bytes)
@@ -36,8 +39,8 @@ void space_snapshot_began(struct host *host)
     host->space.begun_memory_bytes = memory_of_contents(host);
 }
 
-/* A snapshot that was too large shows a size that the next one will reach too. So that one is not
- * tried before more space is free or data is deleted. */
+/* If a snapshot was too large, the next one will reach at least the same size. It is therefore not
+ * attempted until more space is free or data is deleted. */
 void space_snapshot_ended(struct host *host, uint64_t bytes, bool finished)
 {
     struct space *space = &host->space;
@@ -75,8 +78,8 @@ bool space_wants_snapshot(const struct host *host)
 
 /* ---- the threshold ---- */
 
-/* The file of the SQL tables does not shrink, but new rows take the pages of deleted ones. Those
- * pages stand in for up to half of the reserve, so that deleting rows ends a shortage. */
+/* The file of the SQL tables does not shrink, but new rows reuse the pages of deleted rows. Those
+ * pages count for up to half of the reserve, so that deleting rows ends a shortage. */
 static uint64_t threshold(const struct host *host)
 {
     uint64_t next = host->space.next_bytes, reserve = host->settings.disk_reserve_bytes;
@@ -86,11 +89,13 @@ static uint64_t threshold(const struct host *host)
     return next + next / 8 + reserve - (unused < reserve / 2 ? unused : reserve / 2);
 }
 
-/* The newest snapshot and the log count on both sides, so a larger node is warned earlier. */
+/* The newest snapshot and the log are added to both the use and the maximum, so a node with more
+ * data is warned earlier. */
 struct limit_use space_limit(const struct host *host)
 {
     if (host->space.free_bytes == UINT64_MAX) return (struct limit_use){0};
-    uint64_t stored = host->snapshots->size + host->snapshots->log_bytes + 1; /* 0: no limit */
+    /* The 1 is added because a maximum of 0 means no limit. */
+    uint64_t stored = host->snapshots->size + host->snapshots->log_bytes + 1;
     return (struct limit_use){stored + threshold(host), stored + host->space.free_bytes};
 }
 
@@ -118,7 +123,8 @@ static void compare_with_threshold(struct host *host)
 
 /* ---- measuring ---- */
 
-/* An outdated measurement may have seen a snapshot file that is deleted by now. */
+/* An outdated measurement is ignored, because it may have counted a snapshot file that has since
+ * been deleted. */
 void space_measured(struct host *host, uint64_t free_bytes)
 {
     struct space *space = &host->space;

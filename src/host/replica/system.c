@@ -1,5 +1,5 @@
-/* The system tree: see system.h. Time and chain change with every entry, so they are kept beside
- * the tree and written into it only by system_seal. */
+/* The system tree (see system.h). The time and the chain change with every entry, so they are kept
+ * outside the tree, and only system_seal writes them into it. */
 #include "host/replica/system.h"
 
 #include "base/hash.h"
@@ -11,7 +11,7 @@
 
 /* ---- payloads ---- */
 
-/* Keys must be sorted. */
+/* The keys are written in sorted order, as canonical msgpack requires. */
 void settings_payload_encode(const struct settings_change *change, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
@@ -127,7 +127,7 @@ static struct state_table *find_table(const struct system *system, const char *n
     return state_get_table(state_root(system->tree), state_key_text(name));
 }
 
-/* Returns the table `name` of the root, and makes it if there is none. A transaction must be
+/* Returns the table `name` of the root, and creates it if there is none. A transaction must be
  * open. */
 static struct state_table *need_table(struct system *system, const char *name)
 {
@@ -184,7 +184,7 @@ void system_deinit(struct system *system)
     memset(system, 0, sizeof *system);
 }
 
-/* Leaves out a setting that is not replicated. */
+/* Does nothing for a setting that is not replicated. */
 static void put_setting(struct system *system, struct state_table *table,
                         const struct settings *settings, const struct setting_row *row)
 {

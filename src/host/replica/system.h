@@ -1,5 +1,5 @@
 /*
- * The system tree: what is replicated beside the state of the app. It has the app's bundle and
+ * The system tree: the replicated data besides the state of the app. It holds the app's bundle and
  * config, the replicated settings, the time and the chain of results. The sessions
  * (host/sessions/sessions.h) are next to it. All of it depends only on the entries applied.
  *
@@ -24,7 +24,7 @@ struct init_payload {
     uint32_t format_level;
     struct slice bundle;
     struct slice config; /* one msgpack value */
-    /* the replicated ones from the INIT or by default; the others are this node's */
+    /* the replicated settings from the INIT or their defaults; the others are this node's */
     struct settings settings;
 };
 
@@ -46,27 +46,28 @@ struct system {
      * skipped? and restored?. system_seal adds the rest. */
     struct state *tree;
     bool initialised;   /* an INIT has been applied */
-    uint64_t clock_ms;  /* the latest stamp applied */
-    uint64_t rewind_ms; /* the replicated time is so far behind the stamps (rewind.c) */
+    uint64_t clock_ms;  /* the latest timestamp applied */
+    uint64_t rewind_ms; /* how far the replicated time is behind the timestamps (rewind.c) */
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
     uint64_t fence_offset, session_offset; /* host/backup/offsets.h */
     uint64_t app_hash;
-    /* the entry that brought the app: INIT, DEPLOY or the commit of a restore */
+    /* the entry that installed the app: INIT, DEPLOY or the commit of a restore */
     raft_index app_index;
     uint64_t restored_id;       /* id of the last restore through the log; 0: none */
-    raft_index restored_index;  /* index of its commit */
+    raft_index restored_index;  /* the index of that restore's commit */
     struct machine_entry entry; /* the last entry passed to the machine */
-    struct sessions sessions;   /* beside the tree, with bytes and a hash of their own */
+    /* stored separately from the tree, with their own encoding and hash */
+    struct sessions sessions;
 };
 
 void system_init(struct system *system);
 void system_deinit(struct system *system);
 
-/* Applies the first INIT, with the stamps in `entry`. Returns false and does nothing for any later
+/* Applies the first INIT, whose stamps are in `entry`. Returns false and does nothing for any later
  * INIT. */
 bool system_apply_init(struct system *system, const struct machine_entry *entry,
                        const struct init_payload *init);
-/* Replaces the bundle, after an INIT. `entry`: the stamps by which it was loaded. */
+/* Replaces the bundle, after an INIT. `entry` has the stamps with which the new app was loaded. */
 void system_deploy(struct system *system, const struct machine_entry *entry, struct slice bundle);
 /* Applies SETTINGS, after an INIT. */
 void system_apply_settings(struct system *system, const struct settings_change *change,
@@ -88,15 +89,16 @@ bool system_has_learner(const struct system *system, const char *id, uint64_t in
 struct slice system_bundle(const struct system *system); /* borrowed; empty before INIT */
 struct slice system_config(const struct system *system);
 
-/* Moves the time forward, never back, and removes expired sessions and keys. `settings`: the
- * cluster's. */
+/* Moves the time forward, never back, and removes expired sessions and idempotency keys. `settings`
+ * must have the cluster's replicated settings. */
 void system_advance(struct system *system, const struct settings *settings, uint64_t time_ms);
-/* Returns the replicated time of a stamp. */
+/* Converts an entry's timestamp to the replicated time. */
 static inline uint64_t system_time_ms(const struct system *system, uint64_t stamp_ms)
 {
     return stamp_ms > system->rewind_ms ? stamp_ms - system->rewind_ms : 0;
 }
-static inline uint64_t system_now_ms(const struct system *system) /* of the latest stamp applied */
+/* Returns the replicated time of the latest applied timestamp. */
+static inline uint64_t system_now_ms(const struct system *system)
 {
     return system_time_ms(system, system->clock_ms);
 }
@@ -110,22 +112,26 @@ void system_chain(struct system *system, raft_index index, enum error_code code,
  * sessions' bytes (`sessions`), and returns its hash. */
 uint64_t system_seal(struct system *system, uint64_t sessions);
 
-/* Takes over the app with its config and the idempotency keys of a backup, and its settings if
- * there are none yet. What belongs to the log and the cluster stays (host/backup/restore_log.c).
- * `other` was filled by system_restored and keeps the rest. `entry`: the stamps of the commit, with
- * the new fence offset. Names that either of them has revoked stay revoked. */
+/* Adopts the app, its config and the idempotency keys from a backup, and also the backup's settings
+ * if there are none yet. The data that belongs to the log and the cluster is kept
+ * (host/backup/restore_log.c), and names that either system has revoked stay revoked.
+ *
+ * `other` was filled by system_restored, and keeps whatever is not adopted. `entry` has the stamps
+ * of the restore's commit, with the new fence offset. */
 void system_replace(struct system *system, struct system *other, const struct machine_entry *entry,
                     uint64_t id);
 
-/* What a sealed tree holds beside the fields of `system`. Borrowed from it. */
+/* The contents of a sealed tree that have no field in `struct system`. Slices are borrowed from the
+ * tree. */
 struct system_restored {
     struct settings settings;
-    struct machine_entry init; /* the stamps by which the app was loaded */
-    uint64_t sessions;         /* hash of their bytes */
+    struct machine_entry init; /* the stamps with which the app was loaded */
+    uint64_t sessions;         /* the hash of the encoded sessions */
     struct slice app_error;    /* empty: the app has loaded */
 };
-/* Reads `system` from its tree, which state_restore_finish has filled. `own` as above; null: ignore
- * the settings, which may then be unknown here. VERSION: written by a newer program. CORRUPT. */
+/* Fills in `system` from its tree, which state_restore_finish has completed. `own` has the settings
+ * of this node. If it is null, the tree's settings are ignored, and may include some that this
+ * program does not know. Fails with CORRUPT, or with VERSION if a newer program wrote the tree. */
 enum error_code system_restored(struct system *system, const struct settings *own,
                                 struct system_restored *restored, struct error *error);
 
@@ -138,8 +144,8 @@ struct system_intake {
     bool sessions;              /* the first tree is complete */
     struct system_restored restored;
 };
-/* Takes *used of these bytes, at most up to the end of a tree, into a freshly initialised `system`.
- * CORRUPT, VERSION. */
+/* Reads bytes into a freshly initialized `system`, at most up to the end of a tree, and sets *used
+ * to their number. Fails with CORRUPT or VERSION. */
 enum error_code system_feed(struct system *system, struct system_intake *intake,
                             const struct settings *own, struct slice bytes, size_t *used,
                             struct error *error);

@@ -3,9 +3,9 @@
  * fire.
  *
  * Everything that is due at the time of an entry fires before that entry, whatever its type. That
- * may take many iterations. Meanwhile the entry stays the next one to apply, Raft goes on, no query
- * runs, and no snapshot begins. So the outcome depends on the log alone. When no other entry comes,
- * the leader proposes a clock entry: a NOOP with the time.
+ * may take many iterations. Meanwhile the entry remains the next one to apply, Raft keeps running,
+ * no query runs, and no snapshot begins. So the outcome depends on the log alone. When no other
+ * entry comes, the leader proposes a clock entry: a NOOP with the time.
  */
 #include "host/replica/internal.h"
 
@@ -17,7 +17,8 @@
 
 #define REPORTS_MAX 10 /* failures per second that are logged and become events */
 #define SLEEP_MS    60000
-#define NEARLY_US   200 /* the replicated time may run a little slower than this node's clock */
+/* the minimum sleep, as the replicated time may run slower than this node's clock */
+#define NEARLY_US   200
 #define MESSAGE_MAX 400
 
 /* ---- on every node ---- */
@@ -83,8 +84,8 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
     apply_call(host, entry, run_timer, timers_fired);
 }
 
-/* The entry counts as being applied until here. Otherwise each timer that succeeds would reset the
- * crash marker. */
+/* The entry counts as being applied until this point. Otherwise each timer that succeeds would
+ * reset the crash marker. */
 void timers_end(struct host *host)
 {
     if (host->timers_firing) report_applying(host, 0);
@@ -112,8 +113,8 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
     return batch->last;
 }
 
-/* Returns the stamp at which a timer, the idempotency keys or an abandoned restore need an entry,
- * or MACHINE_NEVER. */
+/* Returns the timestamp at which a timer, the idempotency keys or an abandoned restore need an
+ * entry, or MACHINE_NEVER. */
 static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 {
     const struct sessions *sessions = &host->system->sessions;

@@ -2,14 +2,15 @@
  * A follower forwards commands and linearizable queries to the leader, with its own request ids.
  *
  * A plain command or an admin request is sent again only after a definite rejection, and only the
- * node that has it can tell its outcome. If that node's process has ended, the outcome is reported
- * as unknown at once. If the connection breaks, or the node falls silent and loses its leadership,
- * the node has one more election timeout to answer.
+ * node that received it can report its outcome. If that node's process has exited, the outcome is
+ * reported as unknown at once. If the connection breaks, or the node falls silent and loses its
+ * leadership, the node has one more election timeout to answer.
  *
- * A command in a session or under a key is done once even if it is proposed again, and a query has
- * no effect, so these are sent again to the present leader with a new request id. From then on a
- * command is uncertain: a rejection of one attempt is not the answer for all. Nothing is sent again
- * only because a slow link delays the answer.
+ * A command in a session or with an idempotency key is executed only once even if it is proposed
+ * again, and a query has no effect, so these are sent again to the current leader with a new
+ * request id. From then on such a command is marked `uncertain`, because the rejection of one
+ * attempt says nothing about the others. A request is never sent again only because a slow link
+ * delays the answer.
  */
 #include "host/requests/internal.h"
 
@@ -20,19 +21,22 @@
 
 #define ATTEMPTS_COUNTED 8
 
-/* An operator's request may wait at the leader until its deadline. The leader's answer, which has
- * the reason, needs time for the way back. */
+/* Returns the timeout to send with the request. An admin request may wait at the leader until its
+ * deadline, so its timeout is shortened by a heartbeat. The leader's answer, which gives the
+ * reason, then arrives in time. */
 static uint32_t remaining_ms(const struct host *host, const struct waiter *waiter)
 {
     uint64_t left_us = waiter->deadline_us > host->now_us ? waiter->deadline_us - host->now_us : 0;
     uint64_t back_us = waiter->kind == REQUEST_ADMIN ? retry_at(host) - host->now_us : 0;
     if (left_us > 2 * back_us) left_us -= back_us;
-    uint64_t left_ms = (left_us + 999) / 1000; /* rounded up, but never more than at first */
+    /* rounded up, but never more than the original timeout */
+    uint64_t left_ms = (left_us + 999) / 1000;
     return left_ms > 0 ? (uint32_t)left_ms : 1;
 }
 
-/* A silent leader is asked again after an election timeout, because there may be a new leader by
- * then. Each attempt of a command may cost an entry, so its waiting time doubles. */
+/* If the leader does not answer, the request is sent again after an election timeout, because there
+ * may be a new leader by then. Each attempt of a command may add an entry to the log, so its
+ * waiting time doubles with each attempt. */
 static void send_request(struct host *host, struct waiter *waiter)
 {
     assert(waiter->state == WAITER_FORWARDED);
@@ -55,8 +59,8 @@ static void send_request(struct host *host, struct waiter *waiter)
     host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
 }
 
-/* The leader takes the deadline of a SELECT that is repeated. So this repeats it with no time
- * left. */
+/* When the leader receives a SELECT again, it adopts the new deadline. Sending the SELECT again
+ * with no time left therefore ends it. */
 void forward_withdraw(struct host *host, struct waiter *waiter)
 {
     waiter_end_by(&host->waiters, waiter, host->now_us);
@@ -76,8 +80,8 @@ static void send_forward(struct host *host, struct waiter *waiter)
     send_request(host, waiter);
 }
 
-/* Forwards the request, or suspends it until there is another leader or, after a broken connection,
- * for a moment. */
+/* Forwards the request to the leader. If there is no suitable leader, suspends the request until
+ * the leader changes. If the connection to the leader has just broken, suspends it briefly. */
 void forward_or_suspend(struct host *host, struct waiter *waiter)
 {
     const struct member *leader =
@@ -92,8 +96,8 @@ void forward_or_suspend(struct host *host, struct waiter *waiter)
     }
 }
 
-/* Returns whether the leader has lost track of a command, or is too full for one that may have been
- * done before. */
+/* Returns true if the reply leaves a command's outcome unknown: the leader could not tell the
+ * outcome, or it had no capacity for a command that an earlier attempt may have executed. */
 static bool lost(const struct reply *reply, const struct waiter *waiter)
 {
     if (waiter->kind == REQUEST_QUERY) return false;
@@ -102,16 +106,17 @@ static bool lost(const struct reply *reply, const struct waiter *waiter)
 }
 
 /*
- * NOT_LEADER and SHUTTING_DOWN: ask the next leader. waiter->term keeps the request from going to
- * the same leader again. UNAVAILABLE: the leader was not reachable or could not do it now, so retry
- * soon if there is time. Anything else is the answer.
+ * After NOT_LEADER or SHUTTING_DOWN, the request goes to the next leader, and waiter->term keeps it
+ * from going to the same leader again. UNAVAILABLE means that the leader was unreachable or could
+ * not serve it now, so it is retried soon if there is time. An unknown outcome is retried if that
+ * is safe. Any other reply is passed on to the client.
  */
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,
                       const struct reply *reply)
 {
     struct waiter *waiter =
         waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
-    /* An answer to an earlier attempt, or a late one, finds no waiter. */
+    /* A late answer, or an answer to an earlier attempt, matches no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
@@ -127,8 +132,8 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
     }
 }
 
-/* Sends requests again where that is safe: those that wait for node `id`, or with `of_that` false
- * for any other node. */
+/* Sends forwarded requests again where that is safe. With `of_that` these are the requests that
+ * were sent to node `id`, and without it those sent to any other node. */
 static void ask_again(struct host *host, const struct raft_id *id, bool of_that)
 {
     struct waiter *next;
@@ -154,7 +159,7 @@ void forward_reconsider(struct host *host)
     ask_again(host, &host->leader, false);
 }
 
-/* ---- answers that do not come ---- */
+/* ---- missing answers ---- */
 
 static void give_up(struct host *host, struct waiter *waiter)
 {
@@ -198,7 +203,8 @@ void forward_overdue(struct host *host, struct waiter *waiter)
         waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
     } else if (waiter->kind == REQUEST_QUERY && host_runs(host) &&
                raft_id_equal(&waiter->peer, &host->leader)) {
-        /* under the same id, because the query may be long, and its answer on the way */
+        /* The request id stays the same, because the query may still be running, or its answer may
+         * be on the way. */
         send_request(host, waiter);
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;

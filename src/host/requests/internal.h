@@ -1,21 +1,21 @@
 /*
- * The state of this topic, and the functions that only its own files and the top of the host call.
+ * The state of requests/, and the functions that only its own files and the top of the host call.
  */
 #ifndef MOONCLAVE_HOST_REQUESTS_INTERNAL_H
 #define MOONCLAVE_HOST_REQUESTS_INTERNAL_H
 
 #include "host/requests/requests.h"
 
-#define SLACK_MS 10 /* how far the time that a query sees may be behind */
+#define SLACK_MS 10 /* the time that a query sees may be this far behind */
 
 struct reads {
-    struct round *first, *last; /* read rounds, in the order asked */
-    struct round *open[2];      /* by raft_read_mode: they collect queries until reads_ask */
-    uint64_t context;           /* the last one used */
-    uint64_t leader_time_ms;    /* the time in the leader's last answer to this follower */
+    struct round *first, *last; /* read rounds, in the order in which they began */
+    struct round *open[2]; /* by raft_read_mode: the rounds that collect queries until reads_ask */
+    uint64_t context;      /* the context of the newest round */
+    uint64_t leader_time_ms; /* the time in the leader's last answer to this follower */
 };
 
-/* The most that single requests have used recently. */
+/* The highest recent use of each limit by a single request. */
 struct peaks {
     struct limit_peak request, result, memory; /* bytes */
     struct limit_peak steps, query_steps;
@@ -24,11 +24,11 @@ struct peaks {
 /* Queries that are too long for the foreground (long.c). */
 struct long_queries {
     uint64_t running;         /* the `arrival` of the request whose call runs; 0: none */
-    struct raft_payload body; /* of the plain query that runs; a reference */
-    struct error refusal;     /* of the deploy that is checked in its place */
-    raft_index floor;         /* the next one waits until this entry is applied */
-    uint64_t yield_until_us;   /* and until this time; 0: it need not */
-    bool live_next;           /* a live query goes before a plain one */
+    struct raft_payload body; /* a reference to the body of the running plain query */
+    struct error refusal;     /* why the check of a deploy, which runs like a query, has failed */
+    raft_index floor;         /* the next query waits until this entry is applied */
+    uint64_t yield_until_us;  /* the next query also waits until this time; 0: no delay */
+    bool live_next;           /* a live query runs next, if one is waiting */
 };
 
 struct requests {
@@ -62,7 +62,8 @@ static inline bool machine_saw(const struct host *host, enum machine_seen field)
 }
 
 /* ---- limits.c ---- */
-void limits_poll(struct host *host); /* Records what the calls of this iteration have used. */
+/* Records the peak use of limits by the calls of this iteration. */
+void limits_poll(struct host *host);
 
 /* ---- reads.c ---- */
 void reads_ask(struct host *host); /* Starts the rounds that reads_add has filled. */
@@ -70,24 +71,28 @@ void reads_ready(struct host *host, const struct raft_effect *effect);
 void reads_failed(struct host *host, const struct raft_effect *effect);
 /* Runs a slice of queries. Returns true if more can run. */
 bool reads_run(struct host *host, uint64_t until_us);
-void reads_abandon(struct host *host); /* Rejects all queries in rounds, because this node stops. */
+/* Rejects all queries in rounds, because this node is stopping. */
+void reads_abandon(struct host *host);
 void reads_deinit(struct host *host);
 /* Returns true if the query may run now. Otherwise it has been answered, or waits elsewhere. */
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
-/* Ends a query that the machine has run. Its result is in host->reply. */
+/* Handles the outcome of a query that the machine has run, usually by answering it. Its result is
+ * in host->reply. */
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
 
 /* ---- long.c ---- */
 /* Queues a query for the background, because it has returned TIMEOUT in the foreground. */
 void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms);
-struct waiter *long_running(const struct host *host); /* Returns the request that runs, or null. */
-void long_query_ended(struct host *host);             /* Lets other work go first. */
-/* Returns this query of another node if it is queued or running here, or null. That node repeats it
- * while it waits. */
+/* Returns the request that is running in the background, or null. */
+struct waiter *long_running(const struct host *host);
+/* Records the end of a long query, so that other work runs before the next. */
+void long_query_ended(struct host *host);
+/* Returns the waiter of a query that another node has forwarded, if it is queued or running in the
+ * background here, or null. That node repeats the query while it waits for the answer. */
 struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
                                    uint64_t request_id);
-/* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work
- * left. */
+/* Starts or interrupts a call in the background. `more` is true if short queries or a snapshot have
+ * work left. */
 bool long_poll(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);
 
@@ -95,35 +100,39 @@ uint64_t long_wakes_us(const struct host *host);
 /* Turns a LIVE request into a query with `live` set. */
 void live_admit(struct host *host, struct waiter *waiter);
 void live_route(struct host *host, struct waiter *waiter);
-/* Called where a plain query would run. */
+/* Attaches the request to its live result. This is called at the point where a plain query would
+ * run. */
 void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms);
-/* The request wakes, or is cancelled. */
+/* Handles a live request whose wake_us has come (`answers` is true), or that is cancelled. */
 void live_leave(struct host *host, struct waiter *waiter, bool answers);
 /* On a leader, proposes a clock entry unless the replicated time is recent. */
 void live_propose_clock_entry(struct host *host);
-/* Lets the live results know what a call in the background has changed. */
+/* Marks the live results dirty that a call in the background has affected. */
 void live_catch_up(struct host *host);
 void live_close(struct host *host);
 size_t live_result_count(const struct host *host);
-size_t live_bytes(const struct host *host);     /* Returns the memory of all live results. */
-size_t live_bytes_max(const struct host *host); /* Returns their share of client_memory_max. */
-/* Returns false if no live result waits for the background. */
+size_t live_bytes(const struct host *host); /* Returns the memory of all live results. */
+/* Returns the part of client_memory_max that live results may use. */
+size_t live_bytes_max(const struct host *host);
+/* Starts the next long live query in the background. Returns false if none is waiting. */
 bool live_start_long(struct host *host);
 bool live_long_waits(const struct host *host);
-/* Returns true if a live result runs there, and requests wait for it. */
+/* Returns true if a live query is running in the background, and requests still wait for its
+ * result. */
 bool live_long_wanted(const struct host *host);
 bool live_poll(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
 
 /* ---- submit.c ---- */
-/* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a
+/* Creates a waiter with a copy of the request. `from` is the node that forwarded it, or null for a
  * local client. */
 void submit_admit(struct host *host, uint64_t request_id, const struct request *request,
                   const struct raft_id *from);
 /* Ends the requests whose deadline has passed, and routes the new ones. Then proposes all commands
  * in one batch, and starts one read round for all queries. */
 void submit_route(struct host *host);
-void submit_send_refusals(struct host *host); /* Sends what answer_later has noted. */
+/* Sends the rejections that answer_later has recorded. */
+void submit_send_refusals(struct host *host);
 
 /* ---- forward.c ---- */
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,
@@ -132,14 +141,14 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 void forward_lost(struct host *host, const struct raft_id *id);
 /* Called when that node's process has ended. */
 void forward_gone(struct host *host, const struct raft_id *id);
-/* Notes that the answers of that node may never come. It only sets times, and so may be used within
- * effects. */
+/* Records that the answers of that node may never come. It only sets wake times, so it may be
+ * called within effects. */
 void forward_doubt(struct host *host, const struct raft_id *id);
 /* Notes that a link to or from that node is slow. */
 void forward_slow(struct host *host, const char *id);
-/* Handles a request that wakes without an answer. */
+/* Handles a forwarded request whose wake_us has come without an answer. */
 void forward_overdue(struct host *host, struct waiter *waiter);
-/* Sends again what a previous leader has not answered. */
+/* Sends again the requests that a previous leader has not answered, where that is safe. */
 void forward_reconsider(struct host *host);
 
 #endif

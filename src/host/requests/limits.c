@@ -1,4 +1,4 @@
-/* How much of each limit the host and its machine use (base/limits.h). */
+/* Reports how much of each limit the host and its machine use (base/limits.h). */
 #include "host/requests/internal.h"
 
 #include "host/replica/replica.h"

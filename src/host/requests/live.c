@@ -1,15 +1,14 @@
 /*
  * Live queries (REQUEST_LIVE): a request waits until the result differs from the one that its tag
  * names. A stream is one such request after another. The node that is asked answers from its own
- * state, whatever its role.
- * All requests for the same query and arguments share a `struct live_result`, which has the newest
- * value of the query and the set of keys that it has read. A write to any of those keys makes the
- * live result dirty, and the query runs again when its minimum interval is over. That interval is
- * INTERVAL_US, or longer if live queries take much time: see begin_interval. Live queries run in
- * the time that commands and plain queries leave of an event loop iteration, and at least one runs
- * in each, so
- * neither side can starve the other. A query goes first, and ignores its interval, if a request
- * still has no value after half of its timeout.
+ * state, whatever its role. All requests for the same query and arguments share a `struct
+ * live_result`, which has the newest value of the query and the set of keys that it has read. A
+ * write to any of those keys makes the live result dirty, and the query runs again when its minimum
+ * interval is over. That interval is INTERVAL_US, or longer if live queries take much time: see
+ * begin_interval. Live queries run in the time that is left of an event loop iteration after
+ * commands and plain queries. At least one runs in each iteration, so neither side can starve the
+ * other. A query goes first, and ignores its interval, if a request still has no value after half
+ * of its timeout.
  *
  * A query that has not read ctx.user has the same value for every user. So a shared live result is
  * computed as the user of its first request. If that run reads ctx.user, its value is dropped, and
@@ -17,11 +16,11 @@
  * requests return to the shared one when the query no longer reads ctx.user.
  *
  * A request first takes part in a read round, so its result is not older than any result that a
- * node has given before. Indexes could not promise that: the tag may come from another cluster.
- * Only a tag of this very process saves the round.
- * The live result of a SELECT (sql/selects.c) becomes dirty when an entry that changes one of its
- * SQL tables is applied. If that happens while the SELECT runs, its value is recent enough only for
- * the requests that came before the SELECT began.
+ * node has given before. Comparing indexes could not guarantee that, because the tag may come from
+ * another cluster. The round is skipped only for a tag that this process has issued. The live
+ * result of a SELECT (sql/selects.c) becomes dirty when an entry that changes one of its SQL tables
+ * is applied. If that happens while the SELECT runs, its value is recent enough only for the
+ * requests that came before the SELECT began.
  *
  *
  * The replicated time moves only with entries. While a live result depends on it, this node asks
@@ -40,7 +39,7 @@
 #include <string.h>
 
 #define INTERVAL_US 20000 /* the minimum interval between two runs of a live result */
-#define SLOW_US     1000  /* a run that takes at least so long is slow */
+#define SLOW_US     1000  /* a run that takes at least this long is slow */
 #define LOAD_FACTOR 3     /* see begin_interval */
 #define TICK_US     80000 /* how long the replicated time may stand still after an interval */
 /* A live result outlives its last request by this time, because the next request usually
@@ -53,20 +52,20 @@ enum live_stage {
     STAGE_DUE,           /* dirty, and runs as soon as possible */
     STAGE_INTERVAL,      /* waits for the end of its minimum interval */
     STAGE_SLOW_INTERVAL, /* the same after a slow run; this queue is sorted by interval_ends_us */
-    STAGE_IDLE,          /* not dirty, and requests wait */
-    STAGE_TIMED,         /* not dirty, requests wait, and the result depends on the time */
-    STAGE_UNUSED,        /* no request waits */
-    STAGE_LONG,          /* dirty, and runs in the background, or waits for that (long.c) */
+    STAGE_IDLE,          /* not dirty, and has waiting requests */
+    STAGE_TIMED,         /* like STAGE_IDLE, but the result depends on the time */
+    STAGE_UNUSED,        /* has no waiting requests */
+    STAGE_LONG,          /* dirty, and running in the background or queued for it (long.c) */
     STAGE_SELECTING,     /* dirty, and waits for its SELECT */
     /* dirty, and takes the outcome of its SELECT as soon as the machine is not busy */
     STAGE_SELECTED,
     STAGE_COUNT
 };
 
-/* What a live result knows about its SELECT. */
+/* The state of a live result's SELECT. */
 struct live_select {
     uint64_t token;                /* of its last run */
-    uint64_t index;                /* at which that run began: see shown_index */
+    uint64_t index;                /* the shown_index at which that run began */
     uint64_t written;              /* the set of tables that have changed since then */
     struct select_outcome outcome; /* its body is kept only in STAGE_SELECTED */
 };
@@ -83,32 +82,34 @@ struct live_result {
     uint64_t took_us;           /* the duration of its last run */
     struct live_select *select; /* null: the query is not a SELECT */
     bool dirty, timed;
-    bool prompt;     /* a request has set `prompt`, so there is an interval only after a slow run */
+    /* a request has set `prompt`, so the minimum interval applies only after a slow run */
+    bool prompt;
     bool personal;   /* its user is part of its key */
     bool reads_user; /* its last run has read ctx.user */
     bool needed; /* a request has waited long for its first result, so the interval is ignored */
     enum error_code code;
     struct blob *value; /* null: it has not run yet */
     uint64_t hash;      /* of code and value; 0: none */
-    uint64_t index;     /* at which it ran: see shown_index */
+    uint64_t index;     /* the shown_index at which it ran */
     size_t bytes;       /* its part of live->bytes */
-    struct slice query; /* the body of its first request, after the struct */
+    struct slice query; /* the body of its first request, stored after this struct */
     struct slice key;   /* the part of `query` that its requests have in common */
 };
 
-/* Exists only while there are live results. */
+/* The state of all live queries. It exists only while there are live results. */
 struct live {
     struct state_readers readers;
     struct {
         struct live_result *first, **end;
     } queues[STAGE_COUNT];
-    struct live_result *running; /* in the background; null: none */
-    /* by a command in the background, which owns this list and `readers` until it has ended */
+    struct live_result *running; /* the live result that is running in the background; null: none */
+    /* the live results that a command in the background has touched; that thread owns this list and
+     * `readers` until the command has ended */
     struct live_result *touched;
     size_t count, bytes;
     uint64_t fast_us;    /* the sum of took_us in STAGE_INTERVAL */
-    size_t select_count; /* of the live results that have a `select` */
-    raft_index applied;  /* the applied index and epoch that the live results know */
+    size_t select_count; /* the number of live results that have a `select` */
+    raft_index applied;  /* the applied index and epoch as of the last live_catch_up */
     uint64_t epoch;
     uint64_t ticked_us; /* when this node last asked for a clock entry */
     bool urgent;        /* a first result waits for a clock entry */
@@ -143,7 +144,7 @@ static void move(struct host *host, struct live_result *result, enum live_stage 
     *(result->next != NULL ? &result->next->back : &live->queues[stage].end) = &result->next;
 }
 
-/* Moves the live result to the stage that suits it. */
+/* Moves the live result to the stage that matches its state. */
 static void settle(struct host *host, struct live_result *result)
 {
     if (host->now_us < result->interval_ends_us && !(result->needed && result->dirty)) return;
@@ -163,9 +164,9 @@ static void settle(struct host *host, struct live_result *result)
     if (stage != result->stage) move(host, result, stage);
 }
 
-/* Returns the duration of a slow run, plus that of the other slow runs whose intervals are not
- * over.
- * None counts as longer than this one, so a very slow query does not hold up the others. */
+/* Returns the duration of a slow run, plus the durations of the other slow runs whose intervals are
+ * not over. Each of those is capped at `took_us`, so that a very slow query does not delay the
+ * others. */
 static uint64_t slow_runs_us(const struct live *live, uint64_t took_us)
 {
     uint64_t sum_us = took_us;
@@ -207,7 +208,7 @@ static void touched(void *context, struct state_reader *reader)
 {
     struct host *host = context;
     struct live_result *result = (struct live_result *)reader;
-    if (machine_busy(host)) { /* this is the other thread */
+    if (machine_busy(host)) { /* This call is on the background thread. */
         result->next_touched = host->requests->live->touched;
         host->requests->live->touched = result;
         return;
@@ -231,7 +232,7 @@ static struct live_result **find(struct host *host, struct slice query, bool per
     return at;
 }
 
-/* Finds the live result, or makes it. */
+/* Returns the live result of a query, and creates it if necessary. */
 static struct live_result *result_of(struct host *host, struct slice query, bool personal)
 {
     struct live_result **at = find(host, query, personal);
@@ -335,12 +336,13 @@ void live_close(struct host *host)
 
 /* ---- this node ---- */
 
-static uint64_t cut_off_us(const struct host *host) /* Returns when this node counts as cut off. */
+/* Returns the time at which this node counts as cut off from the leader. */
+static uint64_t cut_off_us(const struct host *host)
 {
     return host->role == RAFT_LEADER ? 0 : host->heard_us + timeouts_us(host, 2);
 }
 
-/* Returns whether this node's state follows the cluster's. */
+/* Returns true if this node's state keeps up with the cluster's. */
 static bool follows(const struct host *host)
 {
     return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) &&
@@ -348,8 +350,8 @@ static bool follows(const struct host *host)
            (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
 }
 
-/* A live result that becomes dirty may move to a stage that is visited later, which does no
- * harm. */
+/* Marks the live results dirty whose SELECT reads one of these SQL tables. A live result may
+ * thereby move to a stage that is visited later, which is harmless. */
 static void touch_tables(struct host *host, uint64_t tables)
 {
     for (int stage = 0; stage < STAGE_COUNT; stage++) {
@@ -411,8 +413,8 @@ static uint64_t tick_us(const struct live *live) /* Returns when to ask for the 
                                                                           : live->ticked_us);
 }
 
-/* As in reads.c, a first result must not be behind the time. Returns true if the live result runs
- * again after the next entry. */
+/* As in reads.c, a first result must not be computed at an outdated replicated time. Returns true
+ * if the live result must run again after the next entry. */
 static bool awaits_time(struct host *host, struct live_result *result, uint64_t min_ms)
 {
     if ((host->system->clock_ms >= min_ms || !result->timed) && host->timers_due_ms > min_ms)
@@ -431,8 +433,8 @@ static uint32_t origin_of(const struct host *host)
     return (uint32_t)(host->boot_id >> 32);
 }
 
-/* The applied index as the app sees it in ctx.index, so that clients can compare it with the app's
- * revisions. */
+/* Returns the applied index as the app sees it in ctx.index, so that clients can compare it with
+ * the app's revisions. */
 static uint64_t shown_index(const struct host *host)
 {
     return host->system->fence_offset + host->applied;
@@ -443,7 +445,8 @@ static void send_result(struct host *host, const struct live_result *result, str
     struct slice value = slice_of(result->value->data, result->value->size);
     if (result->code != ERROR_OK && result->code != ERROR_REJECTED &&
         result->code != ERROR_COMMAND_FAILED) {
-        answer(host, waiter, result->code, value); /* no change of the state would help */
+        /* No change of the state would fix this error. */
+        answer(host, waiter, result->code, value);
         return;
     }
     const struct live_tag tag = {result->dirty ? result->index : shown_index(host), result->hash,
@@ -498,7 +501,8 @@ void live_route(struct host *host, struct waiter *waiter)
     } else if (follows(host)) {
         reads_add(host, waiter);
     } else {
-        /* a repair takes the state back for a moment */
+        /* A repair briefly takes the state back to an earlier index, so the request needs a read
+         * round. */
         waiter->consistency = CONSISTENCY_LINEARIZABLE;
         suspend(host, waiter, retry_at(host));
     }
@@ -535,7 +539,7 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
                                        offsetof(struct live_result, waiters));
     if (!answers) {
         waiter_free(&host->waiters, waiter);
-    } else if (host->now_us < waiter->deadline_us) { /* half of its time is over */
+    } else if (host->now_us < waiter->deadline_us) { /* Half of the request's timeout has passed. */
         result->needed = true;
         set_deadline(host, waiter, waiter->deadline_us);
     } else if (result->value != NULL && waiter->live_hash == result->hash) {
@@ -585,7 +589,8 @@ static void split(struct host *host, struct live_result *shared)
     }
 }
 
-/* Keeps the reply as the new value. Returns false if there is no memory for it. */
+/* Stores the reply as the new value. Returns false, and rejects the requests, if live results would
+ * exceed their memory limit. */
 static bool keep(struct host *host, struct live_result *result, enum error_code code,
                  const struct buffer *reply, bool reads_user)
 {
@@ -603,7 +608,7 @@ static bool keep(struct host *host, struct live_result *result, enum error_code 
     result->value = blob_new(reply->data, reply->size);
     result->reads_user = reads_user;
     struct slice user = {0};
-    /* so that no other user's tag matches */
+    /* The user is part of the hash, so that another user's tag never matches. */
     if (result->reads_user) call_split(result->query, &user);
     result->hash =
         hash_seeded(reply->data, reply->size, result->code ^ access_user_owner(user)) | 1;
@@ -632,7 +637,7 @@ void live_selected(struct host *host, struct live_result *result,
     move(host, result, STAGE_SELECTED);
 }
 
-/* A SELECT that could not run to its end leaves the live result dirty. */
+/* Takes the outcome of a SELECT. If it could not run to completion, the live result stays dirty. */
 static void end_select(struct host *host, struct live_result *result)
 {
     struct select_outcome *outcome = &result->select->outcome;

@@ -1,13 +1,14 @@
 /*
  * Shares the machine between long calls (core/background.c) and all other work.
  *
- * Queries that are too long for the foreground queue here, and run one at a time; plain and live
- * ones take turns. A query is interrupted when its request has ended, by its timeout or because it
- * was cancelled.
+ * Queries that are too long for the foreground are queued here and run one at a time, alternating
+ * between plain and live queries. A query is interrupted when its request has timed out or was
+ * cancelled.
  *
- * If other work has waited for a long query, the next one waits until the entries that were
- * committed by then are applied, and for a quarter of that query's duration. After a long entry,
- * the next entry waits for at most as long, while queries or a snapshot have work.
+ * If other work has waited for a long query, the next long query waits until the entries that were
+ * committed by then are applied, and for a quarter of the previous query's duration. After a long
+ * entry, the next entry waits for up to a quarter of its duration, while queries or a snapshot have
+ * work.
  */
 #include "host/requests/internal.h"
 
@@ -95,7 +96,7 @@ static void check_ended(struct host *host, enum error_code code)
     long_query_ended(host);
 }
 
-/* ---- taking turns ---- */
+/* ---- scheduling ---- */
 
 /* The state may have changed while the query has waited, so it is admitted again. */
 static bool start_plain(struct host *host)

@@ -1,14 +1,13 @@
 /*
- * Queries. All queries of an iteration share one READ of the core and one confirmation by a
- * majority.
- * Each of them runs when the state has applied the index that the core has given. A stale query
- * runs on the state as it is. Queries that accept the lease of the leader have their own round,
- * which needs no messages while the lease holds.
+ * Runs queries. All queries of an iteration share one READ event of the core and one confirmation
+ * by a majority. Each of them runs when this node has applied the index that the core has returned.
+ * A stale query runs on the state as it is. Queries that accept the leader's lease have their own
+ * round, which needs no messages while the lease holds.
  *
  * A round also has the leader's time, taken after its queries arrived. A query waits for a clock
  * entry on the leader if a timer or an expiry was due SLACK_MS before that time, or if the query
- * looks at the time and the state's is that old. Answers show only committed times, so they never
- * go back.
+ * reads the time and the state's time is more than SLACK_MS behind. Answers show only committed
+ * times, so the time that clients see never goes back.
  */
 #include "host/requests/internal.h"
 
@@ -131,16 +130,16 @@ void reads_abandon(struct host *host)
 
 /* ---- running queries ---- */
 
-/* Returns the time that the state must have reached for this round. If that is not known, no time
- * is late enough. */
+/* Returns the time that the state must have reached for this round. If the round's time is not
+ * known, returns a time that is never reached. */
 static uint64_t min_time(const struct host *host, struct round *round)
 {
     if (round->time_ms == 0) round->time_ms = clock_sure_ms(host);
     return round->time_ms > SLACK_MS ? round->time_ms - SLACK_MS : MACHINE_NEVER - 1;
 }
 
-/* The query joins a round that is confirmed already. If the clock entry gets lost, the query is
- * routed again. */
+/* Makes the query wait for a clock entry, in a round that is already confirmed. If the clock entry
+ * is lost, the query is routed again. */
 static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     raft_index index = min_ms <= clock_sure_ms(host) ? propose_time(host, min_ms) : 0;
@@ -170,10 +169,10 @@ bool reads_wait_for_peer(struct host *host, struct waiter *waiter)
 
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
-    /* a backup: this node has applied everything that it must contain */
+    /* This is a backup, and this node has applied everything that it must contain. */
     if (snapshot_is_asked(waiter))
         snapshot_ask(host, waiter);
-    else if (!state_trusted(host)) /* another node may answer it */
+    else if (!state_trusted(host)) /* Another node may be able to answer the query. */
         arrive_again(host, waiter);
     else if (!host->app_loaded)
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
@@ -219,7 +218,7 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
                  host->machine.query(host->machine.context, waiter->body.bytes, reply), min_ms);
 }
 
-/* Runs at least one query, then more until the time is over. Returns true if some are left. */
+/* Runs at least one query, and then more until `until_us`. Returns true if queries are left. */
 static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_ms,
                      uint64_t until_us)
 {
@@ -231,9 +230,9 @@ static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_m
     return list->first != NULL;
 }
 
-/* This node has halted, or its disk accepts nothing, so it will not reach the index of these
- * rounds. In the latter case the leader can answer the queries; but a backup must be of this
- * node. */
+/* Empties the rounds whose index this node will not reach, because it has halted, its disk is
+ * blocked or its state has diverged. A halted node rejects the queries. Otherwise they are routed
+ * again, so that the leader can answer them. A backup stays, because it must be of this node. */
 static void leave_unreachable(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {

@@ -23,7 +23,7 @@
  *     stalled or full                                 commit_unknown
  *
  * An error is about one request only, and says nothing about an earlier request with the same
- * sequence or key. The host itself repeats a command in a session or under a key (forward.c). Once
+ * sequence or key. The host itself repeats a command in a session or with a key (forward.c). Once
  * an attempt may have been applied, only a final reply (reply_is_final) is the outcome, and any
  * other rejection becomes `timeout`.
  */
@@ -47,9 +47,10 @@ size_t host_client_bytes(const struct host *host)
     return host->waiters.bytes + host->waiters.count * sizeof(struct waiter) + live_bytes(host);
 }
 
-/* Returns the limit that the request would exceed, or LIMITS_COUNT. Operators' requests are
- * accepted even when commands fill a limit, because then they are needed most. Live queries wait
- * for minutes, so they leave a part to others. */
+/* Returns the limit that the request would exceed, or LIMITS_COUNT. Admin requests are accepted
+ * even when commands have filled a limit, because that is when operators need them most. Live
+ * queries wait for minutes, so they must leave an eighth of waiting_requests_max to other
+ * requests. */
 static enum limit exceeded_limit(const struct host *host, const struct request *request)
 {
     const struct waiters *waiters = &host->waiters;
@@ -63,9 +64,10 @@ static enum limit exceeded_limit(const struct host *host, const struct request *
     return waiters->count >= count_max ? LIMIT_WAITING_REQUESTS : LIMITS_COUNT;
 }
 
-/* Returns until when a command may be sent again. A key expires, and a later retry would be done
- * again, so half of its minimum is a safe limit, even if that is lowered meanwhile (idempotency.h).
- * Before INIT this node does not know it. */
+/* Returns the time until which a command may be sent again, or 0 if it may not. A retry after its
+ * idempotency key has expired would be executed again. Half of the key's minimum lifetime is a safe
+ * limit, even if that setting is lowered meanwhile (idempotency.h). Before INIT this node does not
+ * know the setting. */
 static uint64_t ask_again_until(const struct host *host, const struct waiter *waiter)
 {
     if (!waiter_is_deduplicated(waiter)) return 0;
@@ -77,7 +79,7 @@ static uint64_t ask_again_until(const struct host *host, const struct waiter *wa
     return kept_us < waiter->deadline_us ? kept_us : waiter->deadline_us;
 }
 
-/* Returns what is wrong with the session and the sequence, or null. */
+/* Returns an error message if the request's session or sequence is invalid, and otherwise null. */
 static const char *malformed(const struct request *request)
 {
     enum session_action action;
@@ -146,8 +148,8 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
 
 /* ---- routing ---- */
 
-/* Returns until when a node with a full disk waits for a leader. After that the others seem to have
- * full disks, too. */
+/* Returns the time until which a node with a full disk waits for a leader. After that, it assumes
+ * that the other nodes' disks are full too. */
 static uint64_t full_until_us(const struct host *host)
 {
     uint64_t since_us = raft_id_none(&host->leader) ? host->monitor.leaderless_us : host->heard_us;
@@ -189,7 +191,8 @@ static void route_leading(struct host *host, struct waiter *waiter)
     }
 }
 
-/* The sender may be a node that wants to join: tells it the address of the leader, if known. */
+/* Answers NOT_LEADER with the leader's address, if known, because the sender may be a node that
+ * wants to join. */
 static void answer_leader_address(struct host *host, struct waiter *waiter)
 {
     const struct member *leader = member_find(host, host->leader.text);
@@ -200,8 +203,8 @@ static void answer_leader_address(struct host *host, struct waiter *waiter)
     answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(&host->scratch));
 }
 
-/* Snapshots, backups and a node's own settings do not go to the leader. Returns false for any other
- * admin request. */
+/* Routes the admin requests that do not go to the leader: snapshots, backups, uploads of SQL tables
+ * and a node's own settings. Returns false for any other admin request. */
 static bool route_local_admin(struct host *host, struct waiter *waiter)
 {
     struct slice arguments;
@@ -214,8 +217,8 @@ static bool route_local_admin(struct host *host, struct waiter *waiter)
     return true;
 }
 
-/* Routes a request while this node does not trust its state. A leader soon transfers leadership or
- * is consistent again. */
+/* Routes a request while this node does not trust its state. A leader in that condition soon
+ * transfers leadership or becomes consistent again. */
 static void route_inconsistent(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
@@ -227,16 +230,18 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
         forward_or_suspend(host, waiter);
 }
 
-/* Every attempt is routed. A command is proposed in that iteration, or waits while this
- * node leads, and is routed again in the first iteration in which it does not. So its entry has the
- * fence's term. */
+/* Returns true if the request has a fence, and this node is not the leader in that term. Every
+ * attempt passes this check. A command is then proposed in the same iteration, or waits while this
+ * node remains the leader and is routed again as soon as it is not. Its entry therefore always has
+ * the fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
     uint64_t fence_term = host->system->fence_offset + host->term;
     return waiter->fence != 0 && (host->role != RAFT_LEADER || waiter->fence != fence_term);
 }
 
-/* An ad hoc SELECT runs on the node that it was sent to, so that a report can spare the leader. */
+/* An ad hoc SELECT runs on the node that it was sent to, so that heavy reports can be kept away
+ * from the leader. */
 static bool follower_may_read(const struct host *host, const struct waiter *waiter)
 {
     struct mp_reader reader = mp_reader_of(waiter->body.bytes);
@@ -260,7 +265,7 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (waiter->live) {
         live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
-        /* no answer to an earlier attempt can reach it any more */
+        /* The outcome of an earlier attempt can no longer be found out. */
         answer_later(host, waiter, ERROR_TIMEOUT, NULL);
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
         route_inconsistent(host, waiter);
@@ -306,7 +311,8 @@ static void send_refusal(struct host *host, struct waiter *waiter)
     answer_error(host, waiter, waiter->code, message);
 }
 
-/* Returns why a request has reached its deadline. Null stands for the help text of TIMEOUT. */
+/* Returns the message that says why a request has reached its deadline, or null for the default
+ * help text of TIMEOUT. */
 static const char *why_late(const struct host *host, const struct waiter *waiter)
 {
     switch (waiter->state) {
@@ -341,7 +347,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
     }
 }
 
-/* Answers a request at its deadline. UNAVAILABLE says that it was certainly not begun. */
+/* Answers a request at its deadline. UNAVAILABLE means that it was certainly not started. */
 static void expire(struct host *host, struct waiter *waiter)
 {
     enum waiter_state state = waiter->state;
@@ -359,7 +365,8 @@ static void expire(struct host *host, struct waiter *waiter)
                      why_late(host, waiter));
 }
 
-/* Handles the requests whose wake_us has come. Before its deadline, a request is tried again. */
+/* Handles the requests whose wake_us has come. A request that has not reached its deadline is
+ * retried. */
 static void wake_due(struct host *host)
 {
     struct waiter *waiter;
