@@ -1,9 +1,9 @@
 /*
  * A backup is a snapshot that operators copy from a node. Any node can take one. For a linearizable
  * backup the node first confirms, like a query, that it has applied everything acknowledged before
- * the request. For a stale backup it first applies everything that it has committed, also before
- * its last start. The answer has all data for the head of the backup file; the bytes are read from
- * the snapshot file by the owner of the host.
+ * the request. For a stale backup it first applies everything that it has committed, including
+ * entries from before its last start. The answer has all data for the header of the backup file.
+ * The owner of the host reads the contents from the snapshot file.
  */
 #include "host/backup/internal.h"
 
@@ -15,7 +15,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define FREEZE_US 4000000 /* another attempt to freeze the SQL tables may take so long */
+#define FREEZE_US 4000000 /* the time that another attempt to freeze the SQL tables may take */
 /* election timeouts that a stale backup waits for a leader, if it needs one */
 #define LEADER_TIMEOUTS 3
 
@@ -40,8 +40,8 @@ static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_ind
     answer_error(host, waiter, host->disk_full ? ERROR_DISK_FULL : ERROR_UNAVAILABLE, text);
 }
 
-/* A node that starts does not know exactly how much of its log it had committed. So all entries
- * that it found must be applied, or replaced by a leader. */
+/* A restarted node does not know exactly how much of its log it had committed. All entries that it
+ * found at the start must therefore be applied, or replaced by a leader. */
 static void route_stale(struct host *host, struct waiter *waiter)
 {
     raft_status(host->raft, &host->status);
@@ -86,7 +86,8 @@ bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
 void backup_answer(struct host *host, struct waiter *waiter)
 {
     const struct snapshots *snapshots = host->snapshots;
-    if (snapshots->index < waiter->min_index) { /* a repair has taken the state back */
+    if (snapshots->index < waiter->min_index) {
+        /* A repair has taken the state back to an earlier index. */
         arrive_again(host, waiter);
         return;
     }

@@ -1,4 +1,5 @@
-/* Backups: backup.c takes one from a snapshot, and restore_log.c restores one through the log. */
+/* Backups. backup.c takes a backup from a snapshot, and restore_log.c restores a backup through the
+ * log. */
 #ifndef MOONCLAVE_HOST_BACKUP_BACKUP_H
 #define MOONCLAVE_HOST_BACKUP_BACKUP_H
 
@@ -19,7 +20,7 @@ void backup_answer(struct host *host, struct waiter *waiter);
 bool restore_is_staged(const struct host *host);
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code apply_restore(struct host *host, const struct raft_entry *entry);
-/* Returns the stamp that ends the restore, or MACHINE_NEVER. */
+/* Returns the timestamp at which the staged restore expires, or MACHINE_NEVER. */
 uint64_t restore_expires_ms(const struct host *host);
 /* Drops the staged restore if it has made no progress for too long. */
 void restore_expire(struct host *host);

@@ -1,5 +1,5 @@
 /*
- * The state of this topic, and the functions that only its own files and the top of the host call.
+ * The state of backup/.
  */
 #ifndef MOONCLAVE_HOST_BACKUP_INTERNAL_H
 #define MOONCLAVE_HOST_BACKUP_INTERNAL_H
@@ -16,7 +16,7 @@ struct staged {
     uint64_t nonce;
     uint64_t active_ms; /* replicated time of its newest entry */
     uint64_t cluster;   /* the cluster that the backup comes from */
-    /* the backup's; its configuration is not kept, and must not be read */
+    /* the backup's meta; its configuration is not kept, and must not be read */
     struct raft_snapshot_meta meta;
     struct settings_change change; /* the replicated settings that the commit changes */
     uint64_t offset;               /* bytes received */

@@ -5,13 +5,13 @@
 
 #define ORIGIN_MS     UINT64_C(1767225600000) /* 1 January 2026, UTC */
 #define FENCES_PER_MS 1000
-/* limits the effect of clocks that are centuries ahead */
+/* This cap limits the effect of clocks that are centuries ahead. */
 #define CLOCK_FENCE_MAX (UINT64_C(1) << 52)
-/* for entries that the time does not account for, if a clock is wrong */
+/* This margin covers entries that the time does not account for, if a clock is wrong. */
 #define MARGIN       (UINT64_C(1) << 32)
 #define SESSION_BITS 50
 
-/* The highest fence that a cluster can have reached at this time, apart from margins. */
+/* Returns the highest fence that a cluster can have reached at this time, apart from margins. */
 static uint64_t clock_fence(uint64_t time_ms)
 {
     uint64_t passed_ms = time_ms > ORIGIN_MS ? time_ms - ORIGIN_MS : 0;

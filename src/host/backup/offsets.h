@@ -25,7 +25,7 @@
 
 #include "raft/types.h"
 
-/* The last entry that is known of a history which may have gone on: that of a backup, or of a
+/* The last known entry of a history that may have continued elsewhere: the end of a backup, or of a
  * recovered log. */
 struct history_end {
     uint64_t fence_offset;
@@ -34,10 +34,11 @@ struct history_end {
     uint64_t time_ms; /* replicated */
 };
 
-/* The fence offset for a cluster that continues that history at the replicated time `now_ms`. */
+/* Returns the fence offset for a cluster that continues that history at the replicated time
+ * `now_ms`. */
 uint64_t fence_offset_after(const struct history_end *end, uint64_t now_ms);
 
-/* The session offset for the random `seed` of an entry; less than 2^50. */
+/* Returns the session offset for the random `seed` of an entry. It is less than 2^50. */
 uint64_t session_offset_of(uint64_t seed);
 
 #endif

@@ -18,12 +18,13 @@
  * nodes.
  *
  * The commit replaces the app's state, the app with its config, and the idempotency keys with their
- * replies: a request under a key that was done before the backup gets its old reply, because its
+ * replies: a request whose key was used before the backup gets its old reply, because its
  * effect is in the state. All sessions end. Their replies would say nothing about the new state, so
- * a command sent again is rejected (session_expired) instead of being done twice. The log with its
- * index and chain, the members and the settings that "begin" does not name stay. A cluster without
- * an app takes all settings of the backup. The replicated time becomes the later of both. Fences go
- * on above those of both histories (offsets.h).
+ * a command sent again is rejected (session_expired) instead of being executed twice. The log with
+ * its index and chain, the members and the settings that "begin" does not name stay. A cluster
+ * without
+ * an app takes all settings of the backup. The replicated time becomes the later of both. Fences
+ * continue above those of both histories (offsets.h).
  */
 #include "host/backup/internal.h"
 
@@ -100,7 +101,7 @@ static void write_payload(const struct payload *payload, struct buffer *out)
     if (payload->change.count > 0) settings_payload_encode(&payload->change, out);
 }
 
-/* The arguments of the action become the payload, after a check. */
+/* Checks the arguments of the action, and proposes them as the payload. */
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct payload payload;
@@ -112,7 +113,8 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
                          "a restore is asked for as [\"begin\", nonce, cluster, meta, replicated "
                          "settings or nothing], "
                          "[\"chunk\", id, offset, bytes], [\"commit\", id] or [\"abort\", id]");
-    } else if (payload.step == STEP_BEGIN) { /* nothing may enter the log that nodes cannot apply */
+    } else if (payload.step == STEP_BEGIN) {
+        /* An entry that nodes cannot apply must not enter the log. */
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
         if (code == ERROR_OK && host->staged->nonce != payload.id)
@@ -148,10 +150,10 @@ void restore_drop(struct host *host)
     *staged = (struct staged){.sweeps = staged->sweeps};
 }
 
-/* The data is damaged or does not fit: deletes all of it. */
+/* Abandons the restore and deletes its data, because the data is damaged or does not fit. */
 static enum error_code give_up(struct host *host, const struct error *why)
 {
-    /* else the backup is damaged */
+    /* Any other error means that the backup is damaged. */
     bool ours = why->code == ERROR_SCRIPT || why->code == ERROR_STATE_FULL;
     enum error_code code = ours ? why->code : ERROR_BAD_REQUEST;
     host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s",
@@ -218,7 +220,7 @@ static enum error_code feed(struct host *host, struct slice bytes, struct error 
 
 /* ---- commit ---- */
 
-/* Returns the stamps of the commit, with the time and the fence offset that hold from there on. */
+/* Returns the stamps of the commit, with the time and the fence offset that apply from there on. */
 static struct machine_entry commit_stamps(const struct host *host, const struct raft_entry *entry)
 {
     const struct staged *staged = host->staged;
@@ -275,7 +277,7 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     if (system->initialised &&
         settings_check_change(&host->settings, &settings, true, &error) != ERROR_OK)
         return give_up(host, &error);
-    snapshot_abandon(host); /* its state is about to be replaced */
+    snapshot_abandon(host); /* The snapshot's state is about to be replaced. */
     const struct machine_entry stamps = commit_stamps(host, entry);
     enum error_code code = host->machine.stage_take(
         host->machine.context, &settings, &staged->intake.restored.init,
@@ -304,7 +306,8 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
             " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
             staged->id, staged->offset, staged->meta.size);
     enum error_code code = raft_snapshot_meta_decode(payload->bytes, &meta, &error);
-    if (code == ERROR_VERSION) { /* the leader that proposed it knew the format */
+    if (code == ERROR_VERSION) {
+        /* The leader that proposed the entry knew this format, so this node must not reject it. */
         host_fatal(host, &error);
         return code;
     }
@@ -330,7 +333,7 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
     return apply_done(host, "id", staged->id);
 }
 
-/* Of a repeated or overlapping chunk only the new bytes count. */
+/* If a chunk is repeated or overlaps the previous one, only its new bytes are used. */
 static enum error_code apply_chunk(struct host *host, const struct payload *payload)
 {
     struct staged *staged = host->staged;
@@ -350,7 +353,8 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
         code = error_set(&error, ERROR_CORRUPT, "there are bytes after its end");
     if (code == ERROR_OK) code = feed(host, bytes, &error);
     if (code == ERROR_INTERNAL) machine_failed(host, host->applied + 1);
-    if (code == ERROR_VERSION) host_fatal(host, &error); /* other nodes may know the format */
+    /* Other nodes may know the format, so this node must not reject the chunk. */
+    if (code == ERROR_VERSION) host_fatal(host, &error);
     if (host->dead) return code;
     if (code != ERROR_OK) return give_up(host, &error);
     staged->offset += bytes.size;

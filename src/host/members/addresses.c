@@ -1,16 +1,16 @@
 /*
- * The addresses of the members. The configuration has them, and each node states its own in its
- * hello, which proves its identity: from then on it is reached there. The leader updates the
- * configuration, one member at a time. If all members have moved, nobody can send a hello to
- * anybody; then the addresses of --peers or --join are tried.
+ * The addresses of the members. The configuration has them, but each node also states its own
+ * address in its hello. The hello proves the node's identity, so from then on the node is reached
+ * at that address. The leader updates the configuration, one member at a time. If all members have
+ * moved, no node can send a hello to any other, and the addresses of --peers or --join are tried.
  *
- * Two processes may use the same id, because somebody has started a copy of a data folder. Each
- * process has drawn a random number, so the others can tell them apart. A process at another
- * address than the last one is accepted only after that one is gone: its connection has broken, or
- * it does not answer a request to say hello. While it does, the new process is rejected and stops.
+ * Two processes may use the same id if a copy of a data folder was started. Each process has a
+ * random boot id, so the others can tell them apart. A process at a new address is accepted only
+ * after the previous process is gone, which means that its connection has broken or that it does
+ * not answer a request for a hello. If it does answer, the new process is rejected and stops.
+ *
  * A process at the same address is normally a restart and is accepted at once. Only if two
- * processes
- * keep alternating there is the later one rejected.
+ * processes keep alternating at that address is the later one rejected.
  */
 #include "host/members/internal.h"
 
@@ -25,8 +25,8 @@
 #define DUPLICATE_US  60000000
 #define MOVE_TIMEOUTS 30 /* election timeouts that a member has to move to its new address */
 
-/* Writes the address as the configuration does, because "127.0.0.1:05001" would otherwise always
- * differ. */
+/* Addresses are compared as text, so without this "127.0.0.1:05001" would never match the
+ * configuration. */
 void address_normalize(const char *address, char *out)
 {
     char host[ADDRESS_MAX + 1];
@@ -55,7 +55,7 @@ void address_begin(struct host *host, struct member *member, const struct contac
     struct roster *roster = host->roster;
     bool own = is_self(host, member->id.text);
     if (contact != NULL) member->boot_id = contact->boot_id;
-    /* else the configuration is newer than its hello */
+    /* If the contact is gone, the configuration is newer than its hello. */
     bool greeted = contact != NULL && !is_gone(host, member);
     member->greeted = greeted || own;
     if (member->greeted) address_normalize(own ? host->address : contact->address, member->at);
@@ -69,11 +69,12 @@ void address_begin(struct host *host, struct member *member, const struct contac
     roster->previous_until_us = host->now_us + PREVIOUS_US;
 }
 
-/* A newer configuration has another address for the member. If an operator changed it, the member
- * is about to move, and is reached at its old address until then. But the leader may also have
- * heard of an address that was left since, or a newer configuration may have been rolled back. So
- * if the member does not move for long, the configuration is changed back. While a node starts, the
- * configurations in its log are old. */
+/* Called when a newer configuration has another address for the member. If an operator changed it,
+ * the member is about to move, and is reached at its old address until then. But the leader may
+ * also have recorded an address that the member has since left, or a newer configuration may have
+ * been rolled back. If the member does not move within MOVE_TIMEOUTS, the configuration is
+ * therefore changed back. A node that is still starting does not wait, because the configurations
+ * in its log are old. */
 void address_changed(struct host *host, struct member *member)
 {
     uint64_t patience = timeouts_us(host, MOVE_TIMEOUTS);
@@ -120,7 +121,8 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     char stated[ADDRESS_MAX + 1];
     address_normalize(hello->address, stated);
     bool news = strcmp(member->at, stated) != 0;
-    bool taken = address_is_taken(host, member); /* then the transport does not know this member */
+    /* If the address is taken, the transport does not know this member. */
+    bool taken = address_is_taken(host, member);
     bool moves = strcmp(member_address(member), stated) != 0;
     if (hello->boot_id == member->boot_id) member->answered = true;
     if (hello->boot_id != member->boot_id) member->probed_us = member->leaving_until_us = 0;
@@ -136,7 +138,7 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     }
     if (!news) return;
     for (size_t i = 0; i < host->member_count; i++) {
-        /* another member at this address has left it */
+        /* Any other member that was at this address has left it. */
         struct member *other = &host->members[i];
         bool own = is_self(host, other->id.text);
         if (!own && strcmp(other->at, stated) == 0) other->at[0] = 0;
@@ -194,7 +196,8 @@ enum error_code address_check_hello(struct host *host, struct member *member,
     if (!asked || there) {
         member->probed_us = now_us;
         member->answered = false;
-        members_update_peers(host); /* sends a hello on open connections, which is answered */
+        /* This sends a hello on open connections, which the peer answers. */
+        members_update_peers(host);
     }
     if (there) return refuse_copy(host, member, hello, error);
     return error_set(error, ERROR_UNAVAILABLE,
@@ -202,8 +205,8 @@ enum error_code address_check_hello(struct host *host, struct member *member,
                      member->at);
 }
 
-/* Another process has the id of this node. With the same data it is a copy, which asks if it is
- * alone. */
+/* Rejects a hello that has this node's own id. If the sender also has the same incarnation, it is a
+ * copy of this node that is checking for duplicates. */
 enum error_code address_check_own_id(struct host *host, const struct hello *hello,
                                      struct error *error)
 {
@@ -220,8 +223,8 @@ enum error_code address_check_own_id(struct host *host, const struct hello *hell
                      host->identity.id, host->address);
 }
 
-/* This process stops, unless it leads others or hears a leader: then the rejecting node is out of
- * date. */
+/* This process stops, unless it is the leader of other members or hears from a leader. In those
+ * cases the rejecting node is out of date. */
 void address_on_conflict(struct host *host, const char *text)
 {
     bool heard = host->heard_us != 0 &&

@@ -4,9 +4,9 @@
  *
  * A change of membership edits a copy of the effective configuration and passes it to the core with
  * the index of the original. It is answered when its entry is applied, like a command. A new server
- * starts as a learner. If it is to vote, it has the label WANTS, and the leader at the time it has
- * caught up makes it a voter. The membership policy (policy.c), if there is one, is asked before a
- * server joins, and decides when servers that join by themselves vote.
+ * starts as a learner. If it is to vote, it has the label WANTS, and whichever node is the leader
+ * when it has caught up promotes it. The membership policy (policy.c), if there is one, is asked
+ * before a server joins, and decides when servers that join by themselves vote.
  */
 #include "host/members/internal.h"
 
@@ -64,8 +64,8 @@ static bool read_address(struct task *task)
     return false;
 }
 
-/* An operator may not give a server the address of another. A node's own word counts, so nodes can
- * swap addresses. */
+/* An operator may not give a server the address of another server. This check does not apply to the
+ * address that a node itself reports, so nodes can swap addresses. */
 static enum error_code check_address_unused(struct task *task)
 {
     char wanted[ADDRESS_MAX + 1], its[ADDRESS_MAX + 1];
@@ -159,7 +159,7 @@ static enum error_code edit_add(struct task *task)
 }
 
 /* A node that was added and removed before it stored anything cannot know that, and asks again.
- * Only the applied configurations tell. */
+ * Only the learners recorded from applied configurations reveal it. */
 static enum error_code check_never_removed(struct task *task, uint64_t incarnation)
 {
     const struct host *host = task->host;
@@ -172,7 +172,7 @@ static enum error_code check_never_removed(struct task *task, uint64_t incarnati
         task->id);
 }
 
-/* A node asks to be added. */
+/* Handles a node's own request to be added. */
 static enum error_code edit_join(struct task *task)
 {
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
@@ -271,7 +271,7 @@ static enum error_code edit_set(struct task *task)
         raft_configuration_set_label(task->wanted, text, WANTS, NULL, NULL);
     }
     for (size_t i = task->wanted->server_count; i > 0; i--) {
-        /* learners stay, other voters are removed */
+        /* Learners that were not named stay, and voters that were not named are removed. */
         struct raft_server *server = &task->wanted->servers[i - 1];
         if (server->role != RAFT_LEAVING) continue;
         const struct raft_server *before =
@@ -323,7 +323,7 @@ static void run_transfer(struct task *task)
     }
 }
 
-/* Skips an entry that has killed this leader (skip.c). */
+/* Skips an entry that has crashed this leader (replica/skip.c). */
 static void run_skip(struct task *task)
 {
     raft_index index = argument_u64(task, "index", 0);
@@ -345,10 +345,11 @@ static const struct {
     const char *name;
     enum error_code (*edit)(struct task *task); /* a change of the configuration */
     void (*run)(struct task *task);
-    /* another type of entry */
+    /* proposes an entry of another type */
     void (*propose)(struct host *host, struct waiter *waiter, struct slice arguments);
-    bool names_server;     /* needs the argument `id` */
-    const char *arguments; /* beside `id` and `expected`; null: it checks them itself */
+    bool names_server; /* needs the argument `id` */
+    /* the names allowed besides `id` and `expected`; null: the action checks them itself */
+    const char *arguments;
 } actions[] = {
     {"add", edit_add, NULL, NULL, true, "address, force, incarnation, labels, learner"},
     {"join", edit_join, NULL, NULL, true, NULL}, /* sent by a node, perhaps of a newer program */
@@ -369,8 +370,8 @@ static const struct {
     {"deploy", NULL, NULL, deploy_propose, false, NULL},
 };
 
-/* Reads the id and checks the types of arguments, so that an unreadable one does not count as
- * missing. Returns the error text, or null. */
+/* Reads the id and checks the types of the arguments, so that an argument of the wrong type does
+ * not count as missing. Returns the error text, or null. */
 static const char *wrong_argument(struct task *task, bool names_server)
 {
     static const struct {
@@ -416,8 +417,9 @@ static const char *unknown_argument(struct task *task, const char *known)
     return NULL;
 }
 
-/* A change that takes votes away must leave a majority that answers. A silent server may have just
- * started, or this leader may be new, so there is an election timeout to wait for answers. */
+/* A change that removes voters must leave a majority that is responding. A silent server may have
+ * just started, or this leader may be new, so the request waits an election timeout for responses
+ * before it is rejected. */
 static enum error_code check_majority(struct task *task)
 {
     const struct host *host = task->host;
@@ -481,7 +483,8 @@ static void configure(struct task *task, raft_index expected)
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
-    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) { /* and no change is in progress */
+    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) {
+        /* The core reports this only if no other change is in progress. */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {
         suspend(host, task->waiter, retry_at(host));

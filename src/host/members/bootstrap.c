@@ -1,9 +1,10 @@
 /*
- * How a cluster begins. An uninitialized node connects to every address of --peers and waits until
- * all have said hello, uninitialized and with the same list. Then each of them stores the same
- * sorted configuration with all incarnations at index 0. Its hash is the id of the cluster.
+ * Founding and joining a cluster. An uninitialized node connects to every address of --peers and
+ * waits until all have said hello, uninitialized and with the same list. Then each of them stores
+ * the same sorted configuration with all incarnations at index 0. Its hash is the id of the
+ * cluster.
  *
- * After a crash: the hello of a node that has stored the configuration contains it. An
+ * This survives crashes, because a node that has stored the configuration sends it in its hello. An
  * uninitialized node that finds itself there with its own incarnation stores the same
  * configuration, because the others had finished before it. With another incarnation it has lost
  * its data since, and must be removed and join again. Until a node has stored a configuration, the
@@ -19,8 +20,9 @@
  * not founded. From then on it behaves as with --join, and its hello has no list, so that the
  * others cannot found a cluster with it either. A node that is not in the list joins from the
  * start, and so does one that was removed. Founding always needs every node of the list,
- * uninitialized. All of them may have lost their data while later members live. So --join may name
- * such members in addition, and they get some time to answer before a cluster is founded.
+ * uninitialized. All of them may have lost their data while later members are still running. So
+ * --join may name such members in addition, and they get some time to answer before a cluster is
+ * founded.
  */
 #include "host/members/internal.h"
 
@@ -56,7 +58,7 @@ static enum error_code parse_peer(const char *flag, struct candidate *candidate,
     const char *address = strchr(text, '=') != NULL ? strchr(text, '=') + 1 : text;
     if (!address_valid(address))
         return error_set(error, ERROR_USAGE, "%s: '%s' is not host:port", flag, address);
-    /* at most ADDRESS_MAX, else it would not be valid */
+    /* A valid address has at most ADDRESS_MAX bytes. */
     memcpy(candidate->address, address, strlen(address));
     if (address == text) return ERROR_OK;
     char id[ID_MAX + 1] = "";
@@ -173,7 +175,7 @@ void bootstrap_deinit(struct host *host)
 
 static void store(struct host *host)
 {
-    assert(host->identity.cluster == 0); /* a node joins one cluster in its life */
+    assert(host->identity.cluster == 0); /* a node only ever joins one cluster */
     host->bootstrap->stage = BOOTSTRAP_STORING;
     host->bootstrap->cluster = host_cluster_of(buffer_slice(&host->first_configuration));
     host->ports.bootstrap(host->ports.context, buffer_slice(&host->first_configuration),
@@ -202,15 +204,15 @@ void core_start(struct host *host, const struct raft_durable *durable)
     members_remember(host, durable);
     replica_start(host, durable);
     host_step(host, &event);
-    /* the core has reported the configuration */
+    /* The core has reported the configuration during that step. */
     assert(host->dead || host->member_count > 0);
 }
 
 /* ---- members without a leader ---- */
 
 /* This node and the leader may both have moved, so that only other members know their addresses. A
- * member that does not lead answers any admin request with the leader's address. The leader rejects
- * this request, and learns this node's address from its hello. */
+ * member that is not the leader answers any admin request with the leader's address. The leader
+ * rejects this request, and learns this node's address from its hello. */
 void bootstrap_ask_leader(struct host *host)
 {
     mp_write_array(scratch_clear(host), 2);
@@ -290,8 +292,8 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
                          ", another one of --join to %016" PRIx64,
                          hello->identity.id, hello->identity.cluster, bootstrap->cluster);
     stop_gathering(host, hello->identity.id);
-    /* Another cluster with the same secret may call, because one of its members had this IP address
-     * before. */
+    /* A node of another cluster with the same secret may connect, because one of its members had
+     * this IP address before. */
     if (bootstrap->cluster == 0 && bootstrap->founder_count > 0 && !listed)
         return error_set(error, ERROR_ID_MISMATCH,
                          "the cluster of %s is not the cluster of --peers: to join it, add that "
@@ -300,8 +302,8 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
     bootstrap->cluster = hello->identity.cluster;
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
-    /* The sender may be the leader, which connects because it was asked about this node. It says
-     * hello only once. */
+    /* The sender may be the leader, which connects because it was asked about this node. It sends
+     * its hello only once, so it is recorded as a candidate now. */
     struct candidate *candidate = find_candidate(bootstrap, hello->address);
     if (candidate == NULL && (candidate = add_candidate(bootstrap, hello->address)) != NULL)
         members_update_peers(host);
@@ -318,9 +320,9 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
         bootstrap->ask_us = host_now(host);
     } else if (bootstrap->request_id != 0 && !bootstrap->asked_again &&
                raft_id_equal(&bootstrap->target, &from)) {
-        /* The member answers on its own connection, which may exist only now. Ask again only once:
-         * a member that does not know yet that this node's id was freed reconnects repeatedly and
-         * never answers. */
+        /* The member answers on its own connection, which may only now have been opened. The
+         * request is repeated only once, because a member that does not yet know that this node's
+         * id was freed reconnects repeatedly and never answers. */
         uint64_t soon_us = host_now(host) + host->settings.heartbeat_ms * 1000;
         bootstrap->ask_again = true;
         if (soon_us < bootstrap->ask_us) bootstrap->ask_us = soon_us;
@@ -380,8 +382,8 @@ uint64_t bootstrap_wakes_us(const struct host *host)
                : 0;
 }
 
-/* Turns to the leader that the asked member named. Returns false if it named none, or the leader
- * has sent no hello. */
+/* Redirects the request to the leader that the asked member named. Returns false if it named none,
+ * or if that leader is a known candidate that has sent no hello yet. */
 static bool follow_leader(struct host *host, struct slice body)
 {
     struct bootstrap *bootstrap = host->bootstrap;
@@ -444,9 +446,9 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     bootstrap->ask_us = retry_at(host);
     bool redirected = follow_leader(host, reply->body);
     bool leads = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
-    /* this member may have lost contact for good */
+    /* The asked member may have lost contact with the cluster permanently. */
     if (!redirected && !leads) try_another(bootstrap);
-    /* the normal way to find the leader, not a rejection */
+    /* A redirection is the normal way to find the leader, so it is not logged as a warning. */
     if (redirected && reply->code == ERROR_NOT_LEADER)
         host_log(host, LOG_LEVEL_INFO,
                  "the member that was asked does not lead: asking the leader");
@@ -538,14 +540,15 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
                   find_candidate(host->bootstrap, at) != NULL;
     }
     raft_configuration_deinit(&first);
-    /* the leader knows the present members */
+    /* Only the leader knows the current members, so the node asks to join. */
     if (joins && !same) return meet_member(host, hello, listed, error);
     if (!member)
         return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", id,
                          hello->identity.id);
     if (!same) {
+        /* The code is not WIPED, which would mean that the other node has lost its data. */
         host_lost_its_data(host, hello->identity.id);
-        return error_set(error, ERROR_ID_MISMATCH, /* WIPED would mean the other node */
+        return error_set(error, ERROR_ID_MISMATCH,
                          "%s lost its data: remove it from the cluster and let it join again", id);
     }
     bool uninitialized = host->bootstrap->stage == BOOTSTRAP_GATHERING ||
@@ -609,8 +612,8 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
     if (hello->identity.cluster != 0) return adopt(host, hello, error);
     if (bootstrap->joining && bootstrap->peers_hash != 0 && hello->joining &&
         hello->peers_hash == 0) {
-        /* The sender only joins, so an earlier hello of it no longer counts. It will say hello
-         * again. */
+        /* The sender now only joins, so its earlier hello no longer counts. It will send another
+         * hello. */
         struct candidate *candidate = find_candidate(bootstrap, hello->address);
         if (candidate != NULL) candidate->id = raft_id_of("");
         return error_set(error, ERROR_UNAVAILABLE, "%s is not a member of a cluster yet",
@@ -623,10 +626,10 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 /* ---- the app ---- */
 
 /* Chooses the defaults of idempotency_bytes_max and state_bytes_max for a new cluster. Every node
- * has everything in memory, so the smallest node decides. The keys get at most a sixteenth of its
- * memory. The state gets two fifths of what is left after the replies kept for sessions and keys. A
- * backup that is being restored may take another two fifths, and the last fifth is for everything
- * else. */
+ * holds all data in memory, so the node with the least memory decides. The idempotency keys get at
+ * most a sixteenth of its memory. The state gets two fifths of what is left after the replies kept
+ * for sessions and keys. A backup that is being restored may take another two fifths, and the last
+ * fifth is for everything else. */
 static void choose_limits(const struct host *host, struct settings *settings)
 {
     uint64_t smallest = host->memory_bytes;

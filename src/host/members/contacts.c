@@ -2,11 +2,11 @@
  * Contacts are nodes outside the effective configuration that this node communicates with:
  *
  * - An uninitialized node that asks to join is answered over a connection that this node opens.
- * - A node that has just joined knows only the first members of its cluster, and learns the present
+ * - A node that has just joined knows only the first members of its cluster, and learns the current
  *   ones from their hellos.
  * - A new server may connect before the entry that adds it has arrived here, even under the id of a
  *   removed server.
- * - A removed server has to be told.
+ * - A removed server must be told of its removal.
  *
  * Contacts that are silent for long are forgotten.
  */
@@ -18,7 +18,8 @@
 #include <string.h>
 
 #define JOINING_MAX 16 /* contacts that ask to join */
-/* all others: a new member may not know any member of a large cluster yet */
+/* The limit for all other contacts. It is high because a new member may not yet know any member of
+ * a large cluster. */
 #define CONTACTS_MAX 512
 #define CONTACT_US   UINT64_C(60000000) /* a contact is forgotten after this time of silence */
 
@@ -31,7 +32,7 @@ struct contact *contact_find(struct host *host, const char *id)
 }
 
 /* At the limit, replaces the contact that has been silent longest. Nodes that ask to join are
- * counted separately, so that strangers cannot displace members that a new node does not know
+ * counted separately, so that unknown nodes cannot displace members that a new node does not know
  * yet. */
 static struct contact *add_contact(struct host *host, const char *id, bool joining)
 {
@@ -53,9 +54,9 @@ static struct contact *add_contact(struct host *host, const char *id, bool joini
     return silent;
 }
 
-/* Notes the accepted hello of a node that is not a known member. An uninitialized node notes them,
- * too: they will not say hello again once it has stored the first configuration, which may have
- * other nodes under their ids. */
+/* Records the accepted hello of a node that is not a known member. An uninitialized node records
+ * hellos too, because the senders will not repeat them once it has stored the first configuration,
+ * which may have other nodes under their ids. */
 void contact_note(struct host *host, const struct hello *hello)
 {
     struct contact *contact = contact_find(host, hello->identity.id);
@@ -84,9 +85,9 @@ void contact_prove_lead(struct host *host, const struct hello *hello)
     if (!host_runs(host) || host->role != RAFT_LEADER ||
         contact_find(host, id)->proof_term == host->term)
         return;
-    /* the node will say hello again */
+    /* If the proposal fails, the node's next hello causes another attempt. */
     if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return;
-    /* the core's step may have changed the contacts */
+    /* The contact is looked up again, because the core's step may have changed the contacts. */
     struct contact *contact = contact_find(host, id);
     if (contact == NULL) return;
     raft_status(host->raft, &host->status);
@@ -101,8 +102,8 @@ bool contact_lead_is_proven(struct host *host, const struct identity *to)
            contact->proof_term == host->term && contact->proof <= host->committed;
 }
 
-/* Expects a node that an operator wants to add: connects to the address, and its hello says who it
- * is. */
+/* Connects to the address of a node that an operator wants to add, so that the node identifies
+ * itself in its hello. */
 void contact_expect(struct host *host, const char *id, const char *address)
 {
     struct contact *contact = contact_find(host, id);
@@ -113,8 +114,9 @@ void contact_expect(struct host *host, const char *id, const char *address)
     contact_note(host, &hello);
 }
 
-/* Keeps a removed server as a contact, so that the leader can tell it. A contact that already has
- * the id of a member is its successor (contacts_prune), and stays. */
+/* Keeps a removed server as a contact, so that the leader can tell it of its removal. If a contact
+ * already has the same id, that contact is the server's successor (contacts_prune), and is kept
+ * instead. */
 void contact_keep(struct host *host, const struct member *left)
 {
     if (member_address(left)[0] == 0 || is_self(host, left->id.text)) return;

@@ -1,5 +1,5 @@
 /*
- * The state of this topic, and the functions that only its own files and the top of the host call.
+ * The state of members/, and the functions that only its own files and the top of the host call.
  */
 #ifndef MOONCLAVE_HOST_MEMBERS_INTERNAL_H
 #define MOONCLAVE_HOST_MEMBERS_INTERNAL_H
@@ -11,7 +11,7 @@
 struct leaving {
     uint64_t next_us; /* when to send the next notes; 0: no stop was announced */
     uint64_t ask_us;  /* the end of stop_delay_ms */
-    uint64_t warn_us; /* when to log that the node still waits; 0: that was logged */
+    uint64_t warn_us; /* when to log that the node is still waiting; 0: already logged */
     bool may_stop;
 };
 
@@ -20,22 +20,25 @@ struct roster {
     size_t learner_count;
     struct contact *contacts;
     size_t contact_count, contact_capacity;
-    /* where this node was before it moved; "": no need to check there */
+    /* this node's address before it moved, where a copy of it may still run; "": no need to
+     * check */
     char previous_address[ADDRESS_MAX + 1];
     uint64_t previous_until_us;
-    size_t hints;            /* the number of addresses without an id that the transport tries */
-    bool addresses_differ;   /* a member has another address than in the configuration */
+    size_t hints; /* the number of addresses without an id that the transport tries */
+    /* a member's actual address differs from its address in the configuration */
+    bool addresses_differ;
     bool is_member;          /* this node is in the effective configuration */
     raft_index member_until; /* index of the newest configuration with this node, + 1; 0: none */
-    /* this node started with a log and has not led, so it may not know its newest membership */
+    /* this node started with a log and has not been the leader since, so it may not know its newest
+     * membership */
     bool resumed;
     bool asked_if_member;
     uint64_t hello_again_us; /* when to repeat the hellos if no leader is heard */
     uint64_t silence_check_us;
-    /* of the last node that was rejected because it is of another cluster */
+    /* the address of the last node that was rejected for belonging to another cluster */
     char foreign_address[ADDRESS_MAX + 1];
-    uint64_t foreign_us; /* when that was */
-    bool removed;        /* this node stops because it was removed */
+    uint64_t foreign_us; /* when that node was rejected */
+    bool removed;        /* this node is stopping because it was removed */
     struct leaving leaving;
 };
 
@@ -49,15 +52,16 @@ uint64_t members_wakes_us(const struct host *host);
  * read. */
 uint64_t cluster_recovered_from(struct slice first_configuration);
 bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type);
-/* Returns OK if the hello may be accepted, and otherwise the reason for its sender. */
+/* Returns OK if the hello may be accepted, and otherwise an error to send to its sender. */
 enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error);
 /* Keeps the peer_info of an accepted hello. */
 void members_store_info(struct host *host, const struct hello *hello);
-/* These two take this node out of the cluster. `by` names the source of the news, for the log. */
+/* These two take this node out of the cluster. `by` names the source of the information, for the
+ * log. */
 void host_lost_its_data(struct host *host, const char *by);
 void host_removed(struct host *host, const char *by);
-/* These two raise member_until: from the log at the start, and by a configuration that contains
- * this node. */
+/* These two raise member_until: at the start from the log, and later for each configuration that
+ * contains this node. */
 void members_remember(struct host *host, const struct raft_durable *durable);
 void members_note_self_at(struct host *host, raft_index index);
 
@@ -67,7 +71,7 @@ struct contact {
     struct raft_id id;
     uint64_t incarnation, boot_id;
     char address[ADDRESS_MAX + 1];
-    uint64_t until_us;    /* when it is forgotten */
+    uint64_t until_us;    /* when the contact is forgotten */
     bool joining;         /* it is uninitialized and asks to join */
     bool left;            /* it was a member, and has sent no hello since */
     raft_index proof;     /* the entry that this node proposed after the contact's hello */
@@ -78,22 +82,23 @@ struct contact {
 /* Returns null if there is no such contact. */
 struct contact *contact_find(struct host *host, const char *id);
 void contact_note(struct host *host, const struct hello *hello);
-/* Requires contact_note before it. */
+/* Proposes an entry to prove that this node is still the leader after the hello. Call contact_note
+ * first. */
 void contact_prove_lead(struct host *host, const struct hello *hello);
 bool contact_lead_is_proven(struct host *host, const struct identity *to);
 void contact_keep(struct host *host, const struct member *left);
 void contact_heard(struct host *host, const char *id);
 bool contacts_prune(struct host *host);
 void contact_expect(struct host *host, const char *id, const char *address);
-/* An uninitialized node may only ask to join, as a contact or as a member that does not know yet
- * that it was added. */
+/* Returns true if an uninitialized node may send this request. It may only ask to join, as a
+ * contact or as a member that does not yet know that it was added. */
 bool contact_may_ask(struct host *host, const struct identity *from, const struct request *request);
 
 /* ---- addresses.c ---- */
 void address_begin(struct host *host, struct member *member, const struct contact *contact);
 void address_changed(struct host *host, struct member *member);
 void addresses_compare(struct host *host); /* Sets roster->addresses_differ. */
-/* Writes the address as the configuration does, into ADDRESS_MAX + 1 bytes. */
+/* Writes the address in the form that the configuration uses, into ADDRESS_MAX + 1 bytes. */
 void address_normalize(const char *address, char *out);
 bool address_is_taken(const struct host *host, const struct member *member);
 /* These two reject a second process with the id of a member, or with the id of this node. */
@@ -103,7 +108,7 @@ enum error_code address_check_own_id(struct host *host, const struct hello *hell
                                      struct error *error);
 void address_on_hello(struct host *host, struct member *member, const struct hello *hello);
 void address_on_disconnect(struct host *host, struct member *member);
-/* A peer knows another process with this node's id. */
+/* Called when a peer reports another process with this node's id. */
 void address_on_conflict(struct host *host, const char *text);
 /* Appends addresses where missing members may be. Returns the new number of peers. */
 size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count);
@@ -116,10 +121,10 @@ bool member_is_leaving(const struct host *host, const struct member *member);
 
 /* ---- loss.c ---- */
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable);
-/* Adds what this node knows of its log. */
+/* Adds this node's term, commit index and end of log to its hello. */
 void loss_fill_hello(struct host *host, struct hello *hello);
 void loss_on_hello(struct host *host, struct member *member, const struct hello *hello);
-/* A leader compares its log with the member's. */
+/* On a leader, checks that its log has the entries that the member has committed. */
 void loss_check(struct host *host, struct member *member);
 
 /* ---- bootstrap.c ---- */
@@ -138,7 +143,8 @@ struct candidate {
     struct raft_id id;       /* from its hello; "": none yet */
     uint64_t incarnation;
     uint64_t warned; /* hash of the last warning about it, which is not repeated */
-    bool leads;      /* another member has named it as the leader: ask it after its hello */
+    /* another member has named it as the leader, so it is asked once its hello arrives */
+    bool leads;
     struct peer_info info;
 };
 
@@ -147,9 +153,10 @@ struct bootstrap {
     struct candidate *candidates; /* sorted by address at the start */
     size_t count;
     size_t founder_count; /* the first candidates are those of --peers */
-    /* no cluster is founded before then, so that the nodes of --join can answer; 0: no wait */
+    /* no cluster is founded before this time, so that the nodes of --join can answer; 0: no wait */
     uint64_t found_us;
-    uint64_t peers_hash; /* 0: this node does not found a cluster, or no longer */
+    /* the hash of --peers; 0: this node does not, or does not any longer, found a cluster */
+    uint64_t peers_hash;
     uint64_t retry_us;
     uint64_t cluster;      /* id of the cluster of host->first_configuration, until it is stored */
     uint64_t warned;       /* hash of the last warning about a node that is not a candidate */
@@ -169,25 +176,26 @@ void bootstrap_init(struct host *host, const struct host_options *options);
 void bootstrap_deinit(struct host *host);
 void bootstrap_begin(struct host *host);
 enum error_code bootstrap_hello(struct host *host, const struct hello *hello, struct error *error);
-/* A member knows another server under this node's id. */
+/* Called when a member reports that another incarnation has this node's id. */
 void bootstrap_on_wiped(struct host *host, const char *by);
 void bootstrap_stored(struct host *host);
 void core_start(struct host *host, const struct raft_durable *durable);
-void bootstrap_app(struct host *host); /* The leader of a new cluster proposes INIT. */
+void bootstrap_app(struct host *host); /* Proposes INIT on the leader of a new cluster. */
 void bootstrap_timer(struct host *host);
 /* Returns when bootstrap needs its next iteration. */
 uint64_t bootstrap_wakes_us(const struct host *host);
 void bootstrap_poll(struct host *host);       /* Asks to join when it is time. */
 void bootstrap_ask_leader(struct host *host); /* Asks all members for the address of the leader. */
-/* Takes the reply to a request of this file. Returns false if the reply is for another request. */
+/* Takes the reply to a request that bootstrap.c has sent. Returns false if the reply is for another
+ * request. */
 bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id,
                         const struct reply *reply);
 
 /* ---- admin.c ---- */
 void admin_promote(struct host *host);
 /* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and
- * returns whether no other change or transfer is in progress. Then admin_edit proposes what `edit`
- * makes of the configuration. */
+ * returns whether no other change or transfer is in progress. Then admin_edit proposes the
+ * configuration as modified by `edit`. */
 typedef enum error_code configuration_edit(struct raft_configuration *wanted, const char *id,
                                            const char *value);
 bool admin_may_edit(struct host *host);
@@ -218,27 +226,28 @@ struct admission {
 };
 
 struct policy {
-    bool leads;           /* this node leads, and the next two times are valid */
+    bool leads;           /* this node is the leader, and the next two times are valid */
     uint64_t review_us;   /* when to ask about all servers next */
-    uint64_t transfer_us; /* the policy may not transfer leadership before then */
+    uint64_t transfer_us; /* the policy may not transfer leadership before this time */
     uint64_t last_request_id;
-    uint64_t request_id, asked_us; /* the pending question about all servers; 0: none */
+    uint64_t request_id, asked_us; /* the pending request about all servers; 0: none */
     struct admission admissions[ADMISSIONS_MAX];
     uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
     size_t logged_at;
     struct error problem; /* why the policy failed last time; code OK: it did not */
     struct error refusal; /* the last rejected action and the reason */
-    struct error done;    /* the last action done */
+    struct error done;    /* the last action that was carried out */
 };
 
-bool policy_runs(const struct host *host); /* There is a policy, which decides who votes. */
+bool policy_runs(const struct host *host); /* Returns true if a policy decides who votes. */
 void policy_poll(struct host *host);
 void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
                       const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);
-/* Asks whether a new server may join. Requires a fresh host->status. OK: it joins as a learner;
- * with *votes it becomes a voter once it has caught up. UNAVAILABLE: there is no answer yet, or
- * (*failed) the policy has failed. REFUSED. */
+/* Asks the policy whether a new server may join. Requires a fresh host->status. On OK the server
+ * joins as a learner, and if *votes is set it becomes a voter once it has caught up. UNAVAILABLE
+ * means that there is no answer yet or, if *failed is set, that the policy has failed.
+ * MEMBERSHIP_DENIED means that the policy rejects the server. */
 enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes,
                              bool *failed, struct error *error);
 
@@ -247,17 +256,19 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
  * null. */
 void policy_write_view(const struct host *host, const struct raft_server *candidate,
                        struct buffer *out);
-/* Leaves out the reserved labels. */
+/* Writes the server's labels as a map, without the reserved labels. */
 void policy_write_labels(const struct raft_server *server, struct buffer *out);
 void policy_write_status(const struct host *host, struct buffer *out);
-bool label_is_own(const struct raft_label *label); /* The label is reserved for the program. */
-/* The server is this leader, or has answered it lately. */
+/* Returns true for a label that is reserved for the program. */
+bool label_is_own(const struct raft_label *label);
+/* Returns true if the server is this leader, or has answered it within an election timeout. */
 bool policy_heard(const struct host *host, const char *id);
-/* A node without data has taken the server's place. */
+/* Returns true if a node without data has taken the server's place. */
 bool policy_wiped(const struct host *host, const char *id);
 /* Returns whether the peer is connected, and has answered within an election timeout. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
-/* Returns the number of voters other than `without`, and in *heard how many of them are heard. */
+/* Returns the number of voters other than `without`, and sets *heard to the number of them for
+ * which policy_heard is true. */
 size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);
 /* Returns the status of that peer, which is all zero if the server is not a peer. */
 const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id);

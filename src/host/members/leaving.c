@@ -1,12 +1,13 @@
 /*
- * A node that is told to stop, and has a stop_delay_ms, is *leaving*: it works as before, and tells
- * the members so every heartbeat. During the delay, load balancers turn away from it, it hands over
- * its leadership, and the membership policy may take its vote. After the delay it asks the leader,
- * which lets it stop only if a majority remains.
+ * A node that is told to stop, and has a stop_delay_ms, is *leaving*: it works as before, and
+ * announces the stop to the members every heartbeat. During the delay, load balancers stop sending
+ * requests to it, it transfers its leadership, and the membership policy may demote it. After the
+ * delay it asks the leader, which lets it stop only if a majority remains.
  *
- * Nothing is stored, so a new leader needs no history: of several nodes that are leaving, the
- * highest id goes first. A node that may stop says so until it has stopped, because it still
- * answers for a while. A node that has no majority to protect stops without asking.
+ * Nothing is stored, so a new leader needs no history: if several nodes are leaving, the node with
+ * the highest id stops first. A node that is allowed to stop announces that until it has stopped,
+ * because it still responds for a while. A node that has no majority to protect stops without
+ * asking.
  */
 #include "host/members/internal.h"
 
@@ -30,7 +31,8 @@ static bool keeps_up(const struct host *host, const struct member *member)
     return is_self(host, member->id.text) || (policy_answers(host, peer) && peer->caught_up);
 }
 
-/* Returns whether a majority remains without this member, and without those that go before it. */
+/* Returns whether a majority remains without this member, and without the members that stop before
+ * it. */
 static bool can_spare(struct host *host, const struct member *leaving)
 {
     size_t voters = 0, left = 0;
@@ -87,8 +89,9 @@ void leaving_on_note(struct host *host, struct member *member, struct slice note
 
 /* ---- on the node that is leaving ---- */
 
-/* No majority is left to protect if there is no leader for long, or if the whole cluster is being
- * stopped. Broken connections alone prove neither, because they may be back in a moment. */
+/* Returns true if no majority is left to protect, because there has been no leader for a long time
+ * or the whole cluster is being stopped. Broken connections alone prove neither, because they may
+ * be back in a moment. */
 static bool is_needless(const struct host *host)
 {
     uint64_t since_us = host->monitor.leaderless_us;

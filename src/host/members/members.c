@@ -1,6 +1,6 @@
 /*
  * The servers of the effective configuration, and which hellos are accepted. A server that returns
- * with another incarnation has lost its disk and the promises on it, so its votes and
+ * with another incarnation has lost its disk and the votes and entries on it, so its votes and
  * acknowledgements must not count.
  */
 #include "host/members/internal.h"
@@ -105,7 +105,7 @@ void members_update_peers(struct host *host)
         snprintf(peers[count].address, sizeof peers[count].address, "%s", address);
         count++;
     }
-    /* then all addresses come from addresses_add_hints */
+    /* On an uninitialized node, all addresses come from addresses_add_hints. */
     bool uninitialized = host->identity.cluster == 0;
     for (size_t i = 0; i < roster->contact_count && !uninitialized; i++, count++) {
         peers[count].id = roster->contacts[i].id;
@@ -145,8 +145,8 @@ void members_remember(struct host *host, const struct raft_durable *durable)
 
 /* Stops this node if it was a member and a later configuration without it is committed and applied.
  * An earlier configuration proves nothing: the entry that added this node may not be committed yet.
- * A node that was added again and restarts while it reads old entries cannot tell, so it says
- * hello, and the others know. */
+ * A node that was added again and restarts while it reads old entries cannot tell, so it sends a
+ * hello and lets the other nodes decide. */
 static void check_own_removal(struct host *host)
 {
     struct roster *roster = host->roster;
@@ -158,8 +158,9 @@ static void check_own_removal(struct host *host)
     roster->asked_if_member = gone;
 }
 
-/* A node that hears no leader for long may have been removed while it was cut off. Nobody tells it
- * over an old connection, and a learner does not even start elections; but a hello is answered. */
+/* A node that has not heard from a leader for a long time may have been removed while it was cut
+ * off. It is not told over an old connection, and a learner does not even start elections. A hello
+ * is always answered, so the node repeats its hello. */
 static void repeat_hello(struct host *host)
 {
     struct roster *roster = host->roster;
@@ -201,9 +202,9 @@ bool host_votes(const struct host *host)
 }
 
 /*
- * A node may have replaced a server of the configuration here under the same id. The core accepts
- * requests and appends from any node, so these are accepted. Its answers would count as those of
- * the previous server, so they are not.
+ * A new node may have replaced a server of this node's configuration under the same id. The core
+ * accepts requests and appends from any node, so those are accepted from it. Its responses would
+ * count as those of the previous server, so they are dropped.
  */
 bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type)
 {
@@ -214,8 +215,8 @@ bool member_may_send(struct host *host, const struct identity *from, enum raft_m
            contact->incarnation == from->incarnation;
 }
 
-/* A server that is not in the configuration here yet may send messages, too: the core knows which
- * ones count. */
+/* A server that is not yet in this node's configuration may send messages too, because the core
+ * decides which of them count. */
 bool member_is_accepted(struct host *host, const struct identity *from)
 {
     if (host->identity.cluster == 0 || from->cluster != host->identity.cluster) return false;
@@ -319,9 +320,9 @@ const char *host_foreign_address(const struct host *host)
     return lately ? roster->foreign_address : NULL;
 }
 
-/* Returns whether the node was added again under the id of a removed server. Then it finds itself
- * in a configuration that is not known to be committed here. It may even be the leader, the only
- * source from which this node can learn that. */
+/* Returns true if the sender was added under the id of a removed server. In that case it is a
+ * member of a configuration that this node does not know to be committed. The sender may even be
+ * the leader, which is the only node from which this node can learn that. */
 static bool succeeds(struct host *host, const struct hello *hello)
 {
     if (hello->identity.cluster != host->identity.cluster) return false;
@@ -329,11 +330,13 @@ static bool succeeds(struct host *host, const struct hello *hello)
     return hello->member_until > host->status.commit_index + 1;
 }
 
-/* The node was removed if a configuration without it is committed here and newer than the last one
- * that it finds itself in. A configuration from before it was added is older. A node that was
- * removed before it read any configuration with it finds itself in none. It has heard the leader
- * that added it, or a later one, so a leader of its term or later has that in its log, and can
- * tell. */
+/* The sender was removed if a configuration without it is committed here, and that configuration is
+ * newer than the last one in which the sender finds itself. A configuration from before it was
+ * added is older.
+ *
+ * A node that was removed before it read any configuration that contains it finds itself in none.
+ * But it has heard from the leader that added it, or from a later leader. A leader of its term or a
+ * later term therefore has that addition in its log, and can decide. */
 static enum error_code check_removed(struct host *host, const struct hello *hello,
                                      struct error *error)
 {

@@ -1,6 +1,6 @@
 /*
- * Who takes part in the cluster: hellos and addresses, founding and joining, changes of membership,
- * the membership policy, and what the members say about their clocks and logs.
+ * The cluster's membership: hellos and addresses, founding and joining, changes of membership,
+ * the membership policy, and the members' reports about their clocks and logs.
  *
  * A hello is the first message on every connection between two nodes. An incarnation is a random
  * number that identifies a data folder, and a boot id identifies one run of a process
@@ -15,23 +15,23 @@
 /* ---- members.c ---- */
 /* A member's wall clock, relative to this node's monotonic clock (clocks.c). */
 struct clock_reading {
-    bool heard; /* a reading has arrived since this node leads */
+    bool heard; /* a reading has arrived since this node became the leader */
     int64_t ahead_us;
     int64_t next_us; /* the best reading of the period that ends at until_us */
     uint64_t until_us;
 };
 
-/* What a node's last hello says about its machine. All zero before a hello has arrived. */
+/* The machine of a node, as described in its last hello. All zero before a hello has arrived. */
 struct peer_info {
     uint64_t memory_bytes; /* 0: not known */
     struct platform platform;
 };
 
-/* What a member says about its state (divergence/compare.c). */
+/* A member's reports about its state (divergence/compare.c). */
 struct comparison {
     uint64_t heard_us; /* when its last note arrived; 0: none has */
     bool diverged;
-    uint64_t round, hash; /* its question: its hash at `index`; round 0: none */
+    uint64_t round, hash; /* its question, which is its hash at `index`; round 0: none */
     raft_index index;
     uint64_t answered; /* the last round of this node that it has answered */
     bool knows;        /* that answer has a hash, which is `answer` */
@@ -47,24 +47,26 @@ struct member {
     uint64_t incarnation;
     char address[ADDRESS_MAX + 1]; /* as in the configuration */
     bool votes;                    /* in the newest configuration, not only in the outgoing one */
-    uint64_t since_us;             /* since when it is known as a member */
-    /* its connection broke: nothing is forwarded until then or its next hello */
+    uint64_t since_us;             /* when this node first knew it as a member */
+    /* its connection broke: nothing is forwarded to it until this time or its next hello */
     uint64_t lost_until_us;
-    /* until then, requests and replies may still be on a slow link to or from it */
+    /* until this time, requests and replies may still be on a slow link to or from it */
     uint64_t slow_until_us;
     /* its last hello asked to join, because it has not heard yet that it is a member */
     bool joining;
-    uint64_t leaving_until_us; /* it has announced a stop, and the announcement counts until then */
-    bool spared;               /* it has been allowed to stop, so the majority cannot count on it */
+    /* it has announced a stop, and the announcement is valid until this time */
+    uint64_t leaving_until_us;
+    bool spared; /* it has been allowed to stop, so the majority cannot count on it */
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */
     struct comparison comparison;
 
     /* Only a leader uses these. */
-    uint64_t contact_us; /* its last answer, or else when the leader began to wait for one */
+    /* when it last answered, or else when the leader began to wait for an answer */
+    uint64_t contact_us;
     bool silent;         /* its silence was reported */
     bool wiped;          /* a node without data, at its address, asks to join under its id */
-    uint64_t healthy_us; /* since when it is healthy, for the policy; 0: it is not */
+    uint64_t healthy_us; /* when it became healthy, for the policy; 0: it is not healthy */
     struct clock_reading clock;
 
     /* loss.c takes these from its last hello. */
@@ -82,10 +84,10 @@ struct member {
     uint64_t move_until_us;
     /* when it was asked for a hello because another process used its id; 0: not asked */
     uint64_t probed_us;
-    bool answered;                           /* it has sent a hello since then */
+    bool answered;                           /* it has sent a hello since probed_us */
     uint64_t last_boot_id, previous_boot_id; /* the last two processes that sent a hello */
     uint64_t newest_boot_id;                 /* the one of the two that appeared later */
-    unsigned alternations;                   /* how often the two have taken turns */
+    unsigned alternations; /* how often the hellos have alternated between the two */
     /* the address of another process with its id that was rejected */
     char duplicate[ADDRESS_MAX + 1];
     uint64_t duplicate_us; /* when that process was last rejected */
@@ -93,7 +95,7 @@ struct member {
 
 /* Returns null if there is no such member. */
 struct member *member_find(const struct host *host, const char *id);
-/* The node may send messages of any kind. */
+/* Returns true if the node may send messages of any kind. */
 bool member_is_accepted(struct host *host, const struct identity *from);
 
 /* ---- addresses.c ---- */

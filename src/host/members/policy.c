@@ -4,15 +4,15 @@
  * that wants to join.
  *
  * The answer is not trusted, because the view may be out of date. Every action is checked against
- * the present configuration and peers. The first safe action is done, as an ordinary change of
- * membership or transfer of leadership; the rest is left to the next view. Rejected actions are
+ * the current configuration and peers. The first safe action is carried out, as an ordinary change
+ * of membership or transfer of leadership; the rest is left to the next view. Rejected actions are
  * logged once with the reason. A policy that fails, or whose answer is malformed, changes nothing.
  *
  * An action that takes a vote away is safe if policy_voters_min voters remain, a majority of them
- * has answered within an election timeout, and the server does not lead. If an answer would take
- * votes from more than a minority, none of these actions is done. A new voter must have joined by
- * the policy and have caught up, and with it a majority must answer. A server that has lost its
- * data has lost its vote too, so policy_voters_min does not keep it from being replaced.
+ * has answered within an election timeout, and the server is not the leader. If an answer would
+ * take votes from more than a minority, none of these actions is carried out. A new voter must have
+ * joined by the policy and have caught up, and with it a majority must answer. A server that has
+ * lost its data has lost its vote too, so policy_voters_min does not keep it from being replaced.
  *
  * An answer is an array of [verb, text]. For a server that asks to join, it is one ["admit",
  * "learner" or "voter"] or ["refuse", reason]. Otherwise the verbs are promote, evict, replace,
@@ -30,7 +30,7 @@
 #include <string.h>
 
 #define PATIENCE_TIMEOUTS 4 /* election timeouts until a missing answer is asked for again */
-/* election timeouts that a leader leads before the policy may replace it */
+/* election timeouts after an election until the policy may replace the leader */
 #define SETTLE_TIMEOUTS 4
 #define MOVED_TIMEOUTS  16 /* election timeouts between two transfers by the policy */
 #define ACTIONS_MAX     1024
@@ -111,7 +111,7 @@ uint64_t policy_wakes_us(const struct host *host)
 
 /* ---- a server that asks to join ---- */
 
-/* Identifies a server with everything that the policy is told about it. */
+/* Returns a hash of everything that the policy is told about a server. */
 static uint64_t hash_of(const struct raft_server *server)
 {
     char address[ADDRESS_MAX + 1] = "";
@@ -136,7 +136,7 @@ static struct admission *admission_of(struct host *host, const struct raft_serve
     struct admission *free = NULL;
     for (size_t i = 0; i < ADMISSIONS_MAX; i++) {
         struct admission *one = &policy->admissions[i];
-        /* Removes questions without an answer, and answers that nobody has used. */
+        /* Requests without an answer, and answers that were never used, expire. */
         if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS))
             one->request_id = 0;
         if (one->request_id != 0 && one->hash == hash) return one;
@@ -177,7 +177,7 @@ static bool policy_read_action(struct mp_reader *reader, struct slice *verb, str
            mp_read_string(reader, text);
 }
 
-/* Logs a text unless it was logged lately, because a policy repeats itself with every view. */
+/* Logs a text unless it was logged recently, because a policy repeats itself with every view. */
 static void log_once(struct host *host, enum log_level level, const char *what, const char *text)
 {
     struct policy *policy = host->policy;
@@ -194,8 +194,8 @@ struct action {
     struct host *host;
     const struct raft_server *server; /* in host->status; null: unknown id */
     struct raft_id id;                /* the id of that server */
-    char why[ERROR_TEXT_MAX];         /* the reason against it; "": it is safe */
-    bool postponed;                   /* not possible now; not worth a message */
+    char why[ERROR_TEXT_MAX];         /* why the action is unsafe; "": it is safe */
+    bool postponed; /* the action is not possible now, which is not worth logging */
 };
 
 #define UNSAFE(action, ...) snprintf((action)->why, sizeof(action)->why, __VA_ARGS__)
@@ -314,7 +314,7 @@ static bool takes_vote(struct slice actions, const char *id)
 static const struct {
     const char *verb;
     const char *does, *more; /* log text before and after the id */
-    bool takes_vote;         /* a usable one, if the server is a voter */
+    bool takes_vote;         /* the action removes a usable vote, if the server is a voter */
     void (*check)(struct action *action);
     configuration_edit *edit; /* null: a transfer of leadership */
 } verbs[] = {
@@ -399,7 +399,7 @@ static bool policy_takes_too_many(const struct host *host, struct slice actions)
 
 /* ---- answers ---- */
 
-/* Every action must be two texts, the first one a known verb. */
+/* Every action must be a pair of strings, of which the first is a known verb. */
 static bool is_well_formed(struct slice actions, uint32_t *count)
 {
     static const struct mp_limits limits = {
@@ -426,7 +426,7 @@ static void fail(struct host *host, const char *text)
              text);
 }
 
-/* Does the first safe action; its effect is part of the next view. */
+/* Carries out the first safe action. The next view shows its effect. */
 static void on_review(struct host *host, struct slice actions, const struct error *problem)
 {
     uint32_t count = 0;
@@ -435,7 +435,7 @@ static void on_review(struct host *host, struct slice actions, const struct erro
         return;
     }
     host->policy->problem.code = ERROR_OK;
-    /* something has changed since the view: wait for the next one */
+    /* If another change or a transfer has begun since the view, the answer is out of date. */
     if (!admin_may_edit(host)) return;
     bool too_many = policy_takes_too_many(host, actions);
     struct mp_reader reader = mp_reader_of(actions);

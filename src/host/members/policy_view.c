@@ -101,7 +101,8 @@ bool policy_heard(const struct host *host, const char *id)
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
 }
 
-/* A new leader may not have heard the server yet, although it lives. */
+/* The server must also have been silent for an election timeout, because a new leader may not have
+ * heard from a running server yet. */
 bool policy_wiped(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
@@ -140,7 +141,7 @@ bool label_is_own(const struct raft_label *label)
     return strncmp(label->name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0;
 }
 
-/* Writes what became of the policy's answers. Keys must be sorted. */
+/* Writes the outcomes of the policy's answers. Keys must be sorted. */
 void policy_write_status(const struct host *host, struct buffer *out)
 {
     const struct policy *policy = host->policy;

@@ -24,8 +24,8 @@
 
 #define BLOCK_BYTES 16384 /* a block is full with the record that reaches this size */
 #define BLOCK_HEAD  8
-#define GAP_PARTS   16 /* a gap between entries ages keys by at most this part of the minimum */
-#define USER_PARTS  16 /* a user may take this part of the free room */
+#define GAP_PARTS   16 /* a gap between entries ages keys by at most the minimum divided by this */
+#define USER_PARTS  16 /* a user may take the free capacity divided by this */
 
 #define AGE_AT      16
 #define AGE_MASK    ((UINT64_C(1) << 40) - 1)
@@ -201,7 +201,8 @@ uint64_t idempotency_reach_ms(const struct idempotency_keys *keys)
     return record_at(keys, &block, keys->first.position).age_ms;
 }
 
-/* Bisects to the last block that begins with an older key, and walks on from there. */
+/* Bisects to the last block that begins with a key older than the minimum, and scans the records
+ * from there. */
 uint64_t idempotency_promised_bytes(const struct idempotency_keys *keys)
 {
     struct key_mark mark = keys->first;
@@ -274,7 +275,7 @@ uint64_t idempotency_entry_due_ms(const struct idempotency_keys *keys,
                : KEYS_NEVER;
 }
 
-/* Returns the bytes of the record. */
+/* Forgets the oldest key, and returns the size of its record. */
 static size_t forget_oldest(struct idempotency_keys *keys)
 {
     struct block block = block_at(keys, keys->first.position);
@@ -420,8 +421,8 @@ void idempotency_write_head(const struct idempotency_keys *keys, struct buffer *
     buffer_append_slice(out, buffer_slice(&keys->newest));
 }
 
-/* The blocks must follow each other up to the newest one, and the first of all blocks must have the
- * oldest key. */
+/* Returns true if the blocks are contiguous up to the newest block, and the first block contains
+ * the oldest key. */
 static bool blocks_fit(const struct idempotency_keys *keys)
 {
     struct state_cursor cursor;
@@ -459,7 +460,7 @@ bool idempotency_restored(struct idempotency_keys *keys, struct slice head,
     keys->indexed = keys->first.position;
     if (!blocks_fit(keys)) return false;
     if (newest.size == 0) return true;
-    /* more records will follow these */
+    /* The records of the newest block are checked, because more will be appended to them. */
     const struct block block = block_of(newest_position(keys), newest);
     uint64_t position =
         keys->first.position > block.start.position ? keys->first.position : block.start.position;

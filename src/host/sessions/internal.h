@@ -1,4 +1,4 @@
-/* What sessions.c shares with saved.c. */
+/* The functions that sessions.c shares with saved.c. */
 #ifndef MOONCLAVE_HOST_SESSIONS_INTERNAL_H
 #define MOONCLAVE_HOST_SESSIONS_INTERNAL_H
 
@@ -8,7 +8,8 @@
 void sessions_put(struct sessions *sessions, struct state_table *table, struct state_key key,
                   struct state_value value);
 
-/* Takes a slot for a session whose table is in the tree, as the one that was used last. */
+/* Allocates a slot for a session whose table is in the tree, and makes it the most recently used
+ * session. */
 void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table);
 
 /* Reads a reply that is kept in a session, and borrows its bytes. Returns false if they are

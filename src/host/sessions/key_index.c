@@ -1,5 +1,5 @@
-/* See key_index.h. A slot has 24 bits of the hash, its tag, above the position. The tag alone
- * decides where probing begins, so a shard is rebuilt without reading any key. */
+/* See key_index.h. A slot holds 24 bits of the hash, called the tag, above the position. The tag
+ * alone decides where probing begins, so a shard is rebuilt without reading any key. */
 #include "host/sessions/key_index.h"
 
 #include "base/memory.h"
@@ -12,7 +12,7 @@
 #define OFFSET_MAX  ((UINT64_C(1) << OFFSET_BITS) - 1)
 #define SLOTS_MIN   8
 
-/* A shard is rebuilt when it is so full, and is then filled so far. */
+/* A shard is rebuilt when it is FULL_PERCENT full, and is then REBUILT_PERCENT full. */
 #define FULL_PERCENT    80
 #define REBUILT_PERCENT 55
 
@@ -91,8 +91,8 @@ void key_index_add(struct key_index *index, uint64_t hash, uint64_t position, ui
     insert(shard, tag_of(hash), position);
 }
 
-/* Rebuilt shards have less than two slots per key beyond their minimum, so one round at most ends
- * the shrinking. */
+/* Rebuilt shards have fewer than two slots per key beyond their minimum, so shrinking ends after at
+ * most one pass over the shards. */
 bool key_index_shrink(struct key_index *index, uint64_t count, uint64_t first)
 {
     if (index->capacity <= 2 * count + 2 * SHARDS * SLOTS_MIN) return false;

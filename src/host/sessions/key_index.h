@@ -14,7 +14,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Zero-initialise it. */
+/* Initialize this struct with zeros. */
 struct key_index {
     struct key_shard *shards; /* null before the first key */
     size_t capacity;          /* the slots of all shards, of 8 bytes each */

@@ -43,7 +43,7 @@ static enum error_code corrupt(struct sessions *sessions, struct error *error)
                      "the sessions are not readable: their bytes are damaged");
 }
 
-/* Reads the root, which then has only its tables. */
+/* Reads the fields of the root, and removes all of them except the tables. */
 static bool take_root(struct sessions *sessions)
 {
     struct state_table *root = state_root(sessions->tree);

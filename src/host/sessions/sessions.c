@@ -1,5 +1,5 @@
-/* The rules of sessions and keys: see sessions.h. The sessions are listed by their last use, so the
- * first one is the next to expire or to be evicted. */
+/* The rules of sessions and idempotency keys (see sessions.h). The sessions are listed by their
+ * last use, so the first one is the next to expire or to be evicted. */
 #include "host/sessions/internal.h"
 
 #include "base/hash.h"
@@ -257,8 +257,8 @@ static void raise_floor(struct sessions *sessions, struct session *session, uint
 
 /* ---- ending sessions ---- */
 
-/* Closes the least recently used session if it has been idle for so long. Returns whether it
- * did. */
+/* Closes the least recently used session if it has been idle for at least `idle_ms_min`. Returns
+ * whether it did. */
 static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
 {
     if (sessions->oldest == 0) return false;
@@ -268,7 +268,8 @@ static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
     return true;
 }
 
-/* Evicts idle sessions until less than `bytes_max` is kept. Returns false if that is not enough. */
+/* Evicts idle sessions until they hold less than `bytes_max`. Returns false if too few sessions are
+ * idle. */
 static bool make_room(struct sessions *sessions, uint64_t bytes_max)
 {
     while (sessions->bytes >= bytes_max) {
@@ -302,7 +303,8 @@ static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
     put_u64(name + 8, entry->sequence);
 }
 
-/* Of a user only the id counts, because a retry may come with renewed credentials. */
+/* Only the id of the command's user is hashed, because a retry may come with renewed
+ * credentials. */
 static uint64_t command_hash(const struct raft_entry *entry)
 {
     struct slice user, call = call_split(entry->payload.bytes, &user);
@@ -337,7 +339,8 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code,
                   entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
 }
 
-/* The sequence or key has a kept reply: a retry gets it, and any other command is rejected. */
+/* Answers a command whose sequence or key has a kept reply. A retry gets that reply, and any other
+ * command is rejected. */
 static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code,
                    struct buffer *reply)
 {
@@ -488,7 +491,8 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
     }
     if (!make_room(sessions, settings->session_bytes_max))
         return refuse_bytes(settings, code, reply);
-    /* a session from before a recovery has another offset */
+    /* A session from before a recovery was opened with another offset, so it may already have this
+     * id. */
     while (find(sessions, id) != NULL)
         id++;
     state_begin(sessions->tree);

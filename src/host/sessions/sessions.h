@@ -7,16 +7,16 @@
  * cluster (offsets.h). A command with (session, sequence) is run once: the same sequence again gets
  * the first reply and code. The replies of the newest `session_window` sequences are kept, so a
  * client may have that many commands in flight, in any order. An older sequence is rejected
- * (SEQUENCE_TOO_OLD), because nobody knows whether it was done. A session that is not used for
+ * (SEQUENCE_TOO_OLD), because nobody knows whether it was executed. A session that is not used for
  * session_timeout_ms of the replicated time expires. Its id is never used again, so later commands
  * with it are rejected (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
  * expires.
  *
- * Sessions and keys belong to the owner in the entry's provenance (raft/provenance.h). For
- * any other owner a session does not exist, and an equal key is another key.
+ * Sessions and keys belong to the owner in the entry's provenance (raft/provenance.h). For any
+ * other owner a session does not exist, and an equal key counts as a different key.
  *
  * Only final replies are kept (reply_is_final). After a rejection that means "try again", the
- * sequence or key is as free as before.
+ * sequence or key can be used again.
  *
  * A command gets a kept reply if it comes from the same request, and either has the same bytes or
  * was made by a handler from the same inputs (script/api/retries.c). Any other command is rejected
@@ -68,7 +68,7 @@ struct sessions {
     struct state_table *open;
     struct idempotency_keys keys;
     uint64_t clock_ms; /* of the last entry */
-    /* the replicated time is so far behind clock_ms; set by the owner, and not saved */
+    /* how far the replicated time is behind clock_ms; set by the owner, and not saved */
     uint64_t rewind_ms;
 
     struct session *slots; /* the tag of a session's table is its slot + 1 */
@@ -92,16 +92,17 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
                    const struct raft_entry *entry, enum error_code code, struct slice reply);
 
-/* Applies a SESSION entry: opens, renews or closes (protocol/request.h), and appends the answer.
- * VERSION: an action of a newer program; nothing was done. */
+/* Applies a SESSION entry, which opens, renews or closes a session (protocol/request.h), and
+ * appends the answer. Returns VERSION, and changes nothing, for an action that only a newer program
+ * knows. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
                                const struct raft_entry *entry, uint64_t id_offset,
                                struct buffer *reply);
 
-/* Closes all sessions; keys stay. */
+/* Closes all sessions. Idempotency keys are kept. */
 void sessions_end_all(struct sessions *sessions);
 
-/* Hashes everything replicated, cheaply. */
+/* Returns a hash of all replicated data here. This is cheap. */
 uint64_t sessions_hash(const struct sessions *sessions);
 
 /* Begins a snapshot of all sessions and keys, which state_snapshot_step writes while entries are

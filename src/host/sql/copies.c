@@ -1,14 +1,14 @@
 /*
- * Copies of the SQL tables, from one member to another.
+ * Copies the file of the SQL tables from one member to another. A node fetches a copy if its file
+ * lacks rows that its state has, or before it accepts a snapshot that the leader offers.
  *
- * A node fetches one if its file lacks rows that its state has, or before it takes a snapshot that
- * the leader offers. It asks in notes, a window of pieces at a time: {copy, min_index, offset,
- * round, tables}. The source freezes its file, and answers {bytes, copy, end, index, offset, round,
- * size, tables}, or only {round, tables} if it has given that copy up. `round` names the attempt. A
- * lost note is repeated, so a copy goes on after a broken connection.
+ * The node sends notes that ask for a window of pieces at a time: {copy, min_index, offset, round,
+ * tables}. The source freezes its file, and answers {bytes, copy, end, index, offset, round, size,
+ * tables}, or only {round, tables} if it has abandoned that copy. `round` identifies the attempt. A
+ * lost note is repeated, so a copy resumes after a broken connection.
  *
- * Meanwhile it sends the leader {hold, tables}. The leader then keeps offering the same snapshot,
- * and keeps the log after it. Otherwise each newer snapshot would need a newer copy.
+ * Meanwhile the node sends {hold, tables} to the leader. The leader then keeps offering the same
+ * snapshot, and keeps the log after it. Otherwise each newer snapshot would need a newer copy.
  */
 #include "host/sql/internal.h"
 
@@ -20,7 +20,7 @@
 #include <inttypes.h>
 
 #define PIECE_BYTES_MIN 4096
-#define COPY_TIMEOUTS   10 /* election timeouts of silence after which both nodes give up a copy */
+#define COPY_TIMEOUTS   10 /* election timeouts of silence after which both nodes abandon a copy */
 #define FIRST_TIMEOUTS  4  /* election timeouts that a source has for its first answer */
 
 /* ---- the source ---- */
@@ -50,8 +50,8 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
     }
 }
 
-/* Like a snapshot, a copy leaves only when the states have been compared. Its receiver checks the
- * hash, too. */
+/* Like a snapshot, a copy is sent only after the states have been compared. Its receiver also
+ * checks the hash. */
 static void serve(struct host *host, const struct raft_id *to, struct slice note)
 {
     struct frozen *frozen = &host->sql->frozen;
@@ -94,8 +94,8 @@ static void send_piece(struct host *host, const struct sql_job *job,
 
 /* ---- the node that fetches ---- */
 
-/* A node that installs a snapshot gives up its log. With the rows first, it never holds less than
- * it has acknowledged. The leader repeats its offer meanwhile. */
+/* A node that installs a snapshot discards its log. It fetches the rows first, so that it never
+ * holds less than it has acknowledged. The leader repeats its offer meanwhile. */
 bool copies_admit(struct host *host, const struct raft_message *message)
 {
     struct sql *tables = host->sql;
@@ -106,7 +106,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
     if (message->term < host->term || meta->index <= host->committed ||
         tables->synced >= meta->index)
         return true;
-    /* the node keeps its log */
+    /* If the log has the snapshot's last entry, the node keeps its log. */
     if (raft_log_term(host->raft, meta->index) == meta->term) return true;
     tables->active = true;
     tables->fetch.offered = meta->index;
@@ -114,7 +114,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
     return false;
 }
 
-/* Returns the least index of a copy that this node has use for, or 0 if it needs none. */
+/* Returns the lowest index of a copy that this node could use, or 0 if it needs none. */
 static raft_index needed(const struct host *host)
 {
     const struct sql *tables = host->sql;
@@ -126,7 +126,7 @@ static raft_index needed(const struct host *host)
     return offered ? fetch->offered : tables->file.index < tables->base ? own : 0;
 }
 
-/* The leader is asked every other time, because it is the most likely to have the rows. */
+/* Every second attempt asks the leader, because it is the most likely to have the rows. */
 static void begin(struct host *host)
 {
     struct fetch *fetch = &host->sql->fetch;
@@ -156,9 +156,9 @@ static bool takes_window(const struct host *host)
            host->sql->fetch.writing <= host->settings.snapshot_window;
 }
 
-/* A node that can take no more pieces asks at the end of the copy. That keeps the source from
- * giving up the copy. After the last piece the source does give it up, so that its WAL stops
- * growing while the copy is checked. */
+/* A node that can take no more pieces for now asks for the offset at the end of the copy. That
+ * request returns no data, but keeps the source from abandoning the copy. After the last piece the
+ * node stops asking, so that the source's WAL stops growing while the copy is checked. */
 static void ask(struct host *host, raft_index min)
 {
     struct fetch *fetch = &host->sql->fetch;
@@ -191,8 +191,8 @@ void copies_arriving(struct host *host, const char *from)
         fetch->again_us = retry_at(host);
 }
 
-/* A copy must leave room for the log and the next snapshot. A member has the rows, so a damaged
- * file makes way. */
+/* A copy must leave free space for the log and the next snapshot. Another member evidently has the
+ * rows, so a damaged file that was set aside is deleted. */
 static bool accept_copy(struct host *host, struct slice note)
 {
     struct fetch *fetch = &host->sql->fetch;
@@ -239,7 +239,8 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
                &(struct sql_job){.kind = SQL_CHECK, .file = SQL_INCOMING, .token = fetch->round});
 }
 
-/* A node that is far behind may know its leader only in an earlier incarnation. */
+/* Pieces are accepted from any node of the cluster, because a node that is far behind may know only
+ * an earlier incarnation of its leader. */
 void copies_on_note(struct host *host, const struct identity *from, struct slice note)
 {
     const struct raft_id id = raft_id_of(from->id);

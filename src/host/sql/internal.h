@@ -1,5 +1,5 @@
 /*
- * The state of this topic, and the functions that only its own files and the top of the host call.
+ * The state of sql/, and the functions that only its own files and the top of the host call.
  */
 #ifndef MOONCLAVE_HOST_SQL_INTERNAL_H
 #define MOONCLAVE_HOST_SQL_INTERNAL_H
@@ -7,7 +7,7 @@
 #include "host/sql/sql.h"
 
 struct selects {
-    struct select *first, **end; /* those that wait or run, in the order of their tokens */
+    struct select *first, **end; /* the waiting and running SELECTs, in the order of their tokens */
     uint64_t token;              /* the last one used */
 };
 
@@ -18,32 +18,32 @@ struct sql {
     /* The file. At most one job that changes it is pending. */
     bool open, busy;
     bool verified; /* the state has passed the file's position, with the same hash */
-    bool discards; /* the file is wrong, and is set aside next */
+    bool discards; /* the file is wrong, and the next job sets it aside */
     struct sql_position file;
     raft_index synced;
-    uint64_t unused_bytes; /* within the file */
-    /* no write that can wait begins before the first, and no job before the second */
+    uint64_t unused_bytes; /* free pages within the file */
+    /* writes that can wait do not begin before next_write_us, and no job begins before again_us */
     uint64_t next_write_us, again_us;
     uint64_t generation;
-    /* this other file may exist, and is deleted when it is no longer used */
+    /* for each of the other files: it may exist, and must be deleted when it is no longer used */
     bool exists[SQL_FILES];
 
     /* The file must have the entries up to `base`. The changes of those applied since are, oldest
      * first, in `batch`, in the queue on the disk, and in `pending`. */
     raft_index base;
-    struct buffer batch; /* is being written, or must be written again */
+    struct buffer batch; /* changes that are being written, or must be written again */
     struct sql_position batch_position;
-    struct buffer queue; /* an array of the WRITE jobs that take their changes from there */
-    uint64_t queue_end;  /* the size of its file */
-    bool queuing;        /* a job appends the first bytes of `pending` to it */
+    struct buffer queue; /* an array of the WRITE jobs whose changes are in the queue file */
+    uint64_t queue_end;  /* the size of the queue file */
+    bool queuing;        /* a job is appending the first bytes of `pending` to that file */
     bool queue_is_stale; /* those bytes were dropped meanwhile */
     struct buffer pending;
-    uint64_t counted;           /* bytes before `pending` that hold up commands */
-    uint64_t long_us;           /* when the pending write counts as long; 0: there is none */
-    unsigned long_writes;       /* since the writer has last kept up */
-    raft_index first;           /* no earlier entry has unwritten changes; 0: none has */
-    raft_index wanted, to_sync; /* a reader waits for this index; a snapshot waits for that one */
-    raft_index to_freeze;       /* another node has asked for a copy that has this index; 0: none */
+    uint64_t counted; /* unwritten bytes before `pending` that count towards delaying commands */
+    uint64_t long_us; /* when the pending write counts as long; 0: there is none */
+    unsigned long_writes;       /* long writes since the writer last kept up */
+    raft_index first;           /* no earlier entry has unwritten changes; 0: no entry has any */
+    raft_index wanted, to_sync; /* the indexes that a reader and a snapshot are waiting for */
+    raft_index to_freeze; /* another node has asked for a copy that includes this index; 0: none */
 
     uint64_t hold_until_us; /* a follower has asked this node to keep offering the same snapshot */
 
@@ -54,12 +54,12 @@ struct sql {
     /* the change that creates the app's tables, in case the backup has no file */
     struct buffer schema;
 
-    /* The copy that this node gives out. */
+    /* The copy that this node serves to other nodes and to backups. */
     struct frozen {
         uint64_t copy; /* its number; 0: none */
         raft_index index;
         uint64_t size;     /* 0: the file is being frozen */
-        uint64_t asked_us; /* when another node has last asked for it */
+        uint64_t asked_us; /* when another node last asked for it */
         uint64_t until_us;
         uint64_t reading; /* the round whose pieces are being read; 0: none */
         unsigned backups; /* the number of backups that are reading it */
@@ -76,7 +76,7 @@ struct sql {
         raft_index index;
         unsigned writing; /* pending jobs */
         uint64_t again_us, moved_us;
-        raft_index offered; /* the snapshot that the leader has last offered, and when */
+        raft_index offered; /* the snapshot that the leader last offered, at offered_us */
         uint64_t offered_us;
     } fetch;
 
@@ -85,21 +85,22 @@ struct sql {
         uint64_t id, size;
         uint64_t active_us; /* the last request; 0: none since the start */
         bool busy;
-        struct sql_position checked; /* index 0: not yet */
+        struct sql_position checked; /* index 0: the file has not been checked yet */
         struct error error;
     } upload;
 };
 
 /* ---- copies.c ---- */
-/* Returns false if the rows must come first. */
+/* Returns false if the message must be dropped, because it offers a snapshot and the SQL rows must
+ * be fetched first. */
 bool copies_admit(struct host *host, const struct raft_message *message);
-/* A slow link is delivering data from that node. */
+/* Called while a slow link is delivering data from that node. */
 void copies_arriving(struct host *host, const char *from);
 void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void copies_poll(struct host *host);
 
 /* ---- selects.c ---- */
-/* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
+/* If the request is a SELECT, in any state, shortens its deadline to a second and returns true. */
 bool selects_end_soon(struct host *host, struct waiter *waiter);
 void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
 bool selects_poll(struct host *host);
@@ -111,11 +112,12 @@ uint64_t sql_wakes_us(const struct host *host);
 void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void sql_free_changes(struct sql *tables);
-/* Deletes a file once it is not used. */
+/* Records whether a file is in use, and deletes it once it no longer is. */
 void sql_tidy(struct host *host, enum sql_file file, bool is_used);
 void sql_submit(struct host *host, const struct sql_job *job);
-/* Returns the index of the copy that this node could give out now, or 0. It may be ahead of the
- * state: a leader that has restarted may commit nothing until a follower has that copy. */
+/* Returns the index of the copy that this node could serve now, or 0. It may be ahead of the state,
+ * because a leader that has restarted may be unable to commit anything until a follower has that
+ * copy. */
 raft_index sql_offer(const struct host *host);
 
 /* ---- upload.c ---- */

@@ -1,8 +1,7 @@
 /*
- * Work on the file of the app's SQL tables: what the host asks for, and what the store reports.
- * Jobs are done one at a time, in the order given, except that those on SQL_QUEUE have an order
- * of their own and wait for no others. host/sql/tables.c has the rules, and store/sql/ the
- * files.
+ * Jobs on the file of the app's SQL tables: the host's requests and the store's reports. Jobs run
+ * one at a time, in the order given, except that those on SQL_QUEUE have an order of their own and
+ * wait for no others. host/sql/tables.c has the rules, and store/sql/ the files.
  */
 #ifndef MOONCLAVE_HOST_SQL_JOBS_H
 #define MOONCLAVE_HOST_SQL_JOBS_H
@@ -11,15 +10,15 @@
 #include "base/hash.h"
 #include "raft/identity.h"
 
-/* The file has the rows of all entries up to `index`. `hash` is the state's after that entry. Index
- * 0: no rows. */
+/* The file has the rows of all entries up to `index`, and `hash` is the state's hash after that
+ * entry. Index 0 means no rows. */
 struct sql_position {
     uint64_t index, hash;
 };
 
 enum sql_file {
     SQL_OWN,
-    SQL_ASIDE,     /* the node's last file, which was damaged or wrong */
+    SQL_ASIDE,     /* the node's previous file, which was damaged or wrong */
     SQL_INCOMING,  /* another node's copy */
     SQL_OF_BACKUP, /* the file of a backup, before its restore */
     SQL_QUEUE,     /* changes that wait for a long write to end */
@@ -37,7 +36,7 @@ enum sql_kind {
     /* replaces it by the backup's file at `from`, or by a new one with `bytes`; sets `position` */
     SQL_RESTORE,
 
-    /* These give out the file as it was frozen by a WRITE. Later writes go on meanwhile. */
+    /* These serve the file as it was frozen by a WRITE. Later writes continue meanwhile. */
     SQL_READ, /* reads `size` bytes at `offset`, or fewer at the end */
     SQL_THAW,
 
@@ -51,7 +50,8 @@ struct sql_job {
     enum sql_kind kind;
     struct sql_position position, from;
     struct slice bytes;
-    /* WRITE: with a size, the changes are there in the queue, with this hash */
+    /* WRITE: if `size` is not 0, the changes are at `offset` in the queue, and have this
+     * checksum */
     uint64_t offset, size, checksum;
     bool sync; /* WRITE: make the file durable */
     /* WRITE: sync, and freeze the file under this number; 0: do not. READ: that number */
@@ -61,21 +61,21 @@ struct sql_job {
     char peer[ID_MAX + 1]; /* for the caller */
 };
 
-/* DISK_FULL and UNAVAILABLE mean that the job was not done, and may be repeated. After that, only a
- * WRITE leaves the file open. CORRUPT: the job's file is damaged or missing. Any other error ends
- * the node. */
+/* DISK_FULL and UNAVAILABLE mean that the job had no effect, and may be repeated. After those
+ * errors, only a WRITE leaves the file open. CORRUPT means that the job's file is damaged or
+ * missing. Any other error stops the node. */
 struct sql_report {
     struct error error;
     struct sql_position position;
-    /* WRITE: bytes of the frozen file; 0: it was not frozen, because a reader was in the way */
+    /* WRITE: the size of the frozen file; 0: it was not frozen, because a reader blocked that */
     uint64_t size;
-    bool thawed; /* WRITE: the frozen file was given up, for lack of disk space */
-    /* with the node's position: the pages of its file that deleted rows have left */
+    bool thawed; /* WRITE: the frozen copy was abandoned for lack of disk space */
+    /* reported with the node's position: the size of the free pages that deleted rows have left */
     uint64_t unused_bytes;
     struct buffer bytes; /* READ */
 };
 
-/* Sets of tables are 64 bits. Tables may share a bit. */
+/* Returns the bit of an SQL table in a 64-bit set of tables. Several tables may share a bit. */
 static inline uint64_t sql_bit(struct slice name)
 {
     return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;

@@ -33,9 +33,9 @@
 #define ROWS_NAME_MAX    64  /* bytes of a name, with the final zero */
 
 enum rows_change {
-    /* [kind, schema]: the tables are these from now on. Tables, columns and indexes that it does
-     * not name are dropped. New columns are optional, and other columns may become optional. A key
-     * or a type never changes. The first change of an app is such a one. */
+    /* [kind, schema]: replaces the schema. Tables, columns and indexes that it does not name are
+     * dropped. New columns are optional, and other columns may become optional. A key or a type
+     * never changes. The first change of an app is always of this kind. */
     ROWS_SCHEMA = 0,
     /* [kind, table, _index, _number, value ...]: inserts a row, or replaces the row that has its
      * key. There is a value for each column, in the schema's order. `_index` is ctx.index, which

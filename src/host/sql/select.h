@@ -20,7 +20,7 @@
 #define SELECT_NAME "$sql"
 
 #define SELECT_ROWS_MAX 100000
-#define SELECT_MS_MAX   60000 /* also if its request has a longer timeout */
+#define SELECT_MS_MAX   60000 /* applies even if the request has a longer timeout */
 
 /* A query that is a SELECT. The slices are borrowed from the query's body and from the app. */
 struct select_query {
@@ -41,7 +41,7 @@ struct select_outcome {
     enum error_code code;
     struct buffer body; /* the result, or the body of an error reply */
     uint64_t tables;    /* the sql_bit of each table that the statement may read */
-    uint64_t took_us;   /* without the time that it has waited */
+    uint64_t took_us;   /* without the time that it spent waiting */
 };
 
 #endif

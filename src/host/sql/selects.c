@@ -3,13 +3,12 @@
  * script. Only arguments whose types the app has declared go to the machine first, which has the
  * one implementation of those checks.
  *
- * After the read round, the state has all that the result must show. But the tables' file is
- * written
- * in the background. So the SELECT waits here until the file has the rows of all entries that were
- * applied by then, and only then goes to ports.select.
+ * After the read round, the state has everything that the result must show. But the tables' file is
+ * written in the background. So the SELECT waits here until the file has the rows of all entries
+ * that were applied by then, and only then goes to ports.select.
  *
- * The file may have moved on when the SELECT runs. It has only committed rows, so every later read
- * sees them too.
+ * The file may have advanced further when the SELECT runs. It has only committed rows, so every
+ * later read sees them too.
  */
 #include "host/sql/internal.h"
 
@@ -19,17 +18,18 @@
 
 #include <assert.h>
 
-/* TCP does not tell a client that has left from one that has only stopped sending */
+/* A SELECT continues for this long after its client's end of input, because TCP cannot distinguish
+ * a client that has disconnected from a client that has only stopped sending. */
 #define CLIENT_LEFT_US 1000000
 
 struct select {
     struct select *next, **back;
     struct host_select job; /* its bytes follow the struct */
-    raft_index index;       /* that the file must reach */
-    uint64_t epoch;         /* of the app that has written the statement */
-    uint64_t generation;    /* of the file that it has started on */
+    raft_index index;       /* the index that the file must reach */
+    uint64_t epoch;         /* host->epoch when the statement was taken from the app */
+    uint64_t generation;    /* the generation of the file on which it started */
     uint64_t started_us;
-    /* the live query that waits for it. Null: a waiter does, with the token as its number */
+    /* the live result that waits for it; null: a waiter does, whose number is the token */
     struct live_result *result;
     bool started;
 };
@@ -40,7 +40,8 @@ bool select_find(const struct host *host, struct slice body, struct select_query
            host->machine.find_select(host->machine.context, body, query);
 }
 
-/* This also matches in comments and strings. Users then merely do not share a live query. */
+/* This also matches ":user" in comments and strings. The only consequence is that users do not
+ * share that live result. */
 bool select_has_user(const struct select_query *query)
 {
     struct slice text = query->sql.size > 0 ? query->sql : query->arguments;
@@ -113,7 +114,8 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
     select->back = selects->first != NULL ? selects->end : &selects->first;
     *select->back = select;
     selects->end = &select->next;
-    if (!query->declared) count(host, select, NULL); /* else the machine has counted the call */
+    /* If the arguments are declared, the machine has already counted the call. */
+    if (!query->declared) count(host, select, NULL);
     return select->job.token;
 }
 
@@ -135,7 +137,7 @@ void selects_queue(struct host *host, struct waiter *waiter, const struct select
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
 }
 
-/* SELECTs mostly end in their order, so the search is short. */
+/* SELECTs usually end in the order in which they began, so the search is short. */
 static struct select *find(const struct host *host, uint64_t token)
 {
     struct select *select = host->sql->selects.first;
@@ -165,8 +167,8 @@ void selects_cancel(struct host *host, uint64_t token)
     select_free(host, select);
 }
 
-/* Returns why the request has reached its deadline. `select` is null if the request has not come so
- * far. */
+/* Returns the message that says why the request has reached its deadline. `select` is null if the
+ * request has no SELECT on this node. */
 static const char *why_late(const struct host *host, const struct waiter *waiter,
                             const struct select *select)
 {
@@ -204,7 +206,8 @@ void selects_deinit(struct host *host)
         select_free(host, host->sql->selects.first);
 }
 
-/* A copy of the tables may take minutes. Meanwhile the leader can answer. */
+/* Forwards or rejects a SELECT while this node lacks rows. Fetching a copy of the tables may take
+ * minutes, and the leader can answer meanwhile. */
 static void send_elsewhere(struct host *host, struct select *select)
 {
     struct waiter *waiter = waiter_of(host, select);

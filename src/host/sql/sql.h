@@ -16,35 +16,39 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
 /* ---- selects.c ---- */
 /* Returns whether the query with this body is a SELECT, and if so describes it. */
 bool select_find(const struct host *host, struct slice body, struct select_query *query);
-bool select_has_user(const struct select_query *query); /* The result may depend on the user. */
+/* Returns true if the result may depend on the user. */
+bool select_has_user(const struct select_query *query);
 /* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
  * them. selects_start returns a token, and later calls live_selected. */
 void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
 uint64_t selects_start(struct host *host, const struct select_query *query,
                        struct live_result *result);
-void selects_cancel(struct host *host, uint64_t token);        /* An unknown token is ignored. */
-void selects_expire(struct host *host, struct waiter *waiter); /* Answers it at its deadline. */
+void selects_cancel(struct host *host, uint64_t token); /* An unknown token is ignored. */
+/* Answers a request for a SELECT at its deadline. */
+void selects_expire(struct host *host, struct waiter *waiter);
 
 /* ---- tables.c ---- */
-void sql_applied(struct host *host, raft_index index); /* Takes that entry's changes. */
-/* That snapshot is restored next. */
+/* Collects the changes of rows that the applied entry has made. */
+void sql_applied(struct host *host, raft_index index);
+/* Called before that snapshot is restored. */
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
-/* A restore is committed. */
+/* Called when the restore of a backup is committed. */
 void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
 void sql_discard(struct host *host, const char *why);
 /* Returns the index at which a restore has last replaced the file, or 0. */
 raft_index sql_restored_index(const struct host *host);
-/* Returns the size of the pages in the file that deleted rows have left. */
+/* Returns the size of the free pages that deleted rows have left in the file. */
 uint64_t sql_unused_bytes(const struct host *host);
 /* These two return false while the file is wrong, or too far behind the state. */
 bool sql_let_apply(const struct host *host);
 bool sql_let_propose(const struct host *host);
-/* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is
- * synced soon. */
+/* Returns true if the file durably has the entries up to `index`, or if this node needs no file.
+ * Otherwise it schedules a sync. */
 bool sql_sync(struct host *host, raft_index index);
 /* Returns whether the file can be frozen now at the applied index. */
 bool sql_may_back_up(const struct host *host);
-/* Returns the number of the copy that is frozen at exactly this index, and its size; 0: none. */
+/* Returns the number of the copy that is frozen at exactly this index, or 0 if there is none. Sets
+ * *size to its size. */
 uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size);
 /* Freezes the file at the index of sql_offer, unless it is busy or another copy is in use. */
 void sql_freeze(struct host *host);

@@ -5,33 +5,27 @@
  * through ports.tables. Each batch also records the file's position: the applied index, and the
  * state's hash at that index. A node has no file until its app has tables.
  *
- * Durability. A batch is not synced, because the log has its rows. A snapshot lets the log go, so
- * it
- * is finished only when the file is synced up to its index. For the same reason, a follower fetches
- * a
- * copy of the file before it installs a snapshot (copies.c). So a majority always has each row, in
- * its file or in its log.
+ * Durability. A batch is not synced, because the log has its rows. A snapshot allows the log to be
+ * deleted, so it is finished only when the file is synced up to its index. For the same reason, a
+ * follower fetches a copy of the file before it installs a snapshot (copies.c). So a majority
+ * always has each row, in its file or in its log.
  *
  * Wrong files. After a start, the file may be ahead of the state, and is not read. When the state
  * reaches the file's position, the hashes must be equal. A file that is damaged or of another
- * history
- * is set aside. It may be the last one with some rows, so it is deleted only when a copy begins to
- * arrive. A node whose file lacks rows applies nothing, forwards queries and gives up leadership,
- * but
- * still stores entries and votes.
+ * history is set aside. It may be the only remaining copy of some rows, so it is deleted only when
+ * a copy begins to arrive. A node whose file lacks rows applies nothing, forwards queries and gives
+ * up leadership, but still stores entries and votes.
  *
  * Slow writes. With BEHIND_BYTES of unwritten changes a leader proposes nothing, and with four
- * times
- * as many a node applies nothing, so memory is bounded. Once a write has taken half an election
- * timeout, as for a new index, later changes go to a queue on the disk and do not count as
- * unwritten.
- * While that queue is written, commands may add half as many bytes as leave it, so it becomes empty
- * under any load.
+ * times as many a node applies nothing, so memory is bounded. Once a write has taken half an
+ * election timeout, as for a new index, later changes go to a queue on the disk and do not count as
+ * unwritten. While that queue is written, commands may add half as many bytes as leave it, so it
+ * becomes empty under any load.
  *
  * Copies. A copy is the file frozen at one index, which costs nothing except that the WAL grows
- * meanwhile. There is one at a time, and nodes and backups share it. It is given up when the pages
+ * meanwhile. There is one at a time, and nodes and backups share it. It is abandoned when the pages
  * added since would take half of the free disk space. A backup freezes the file when its snapshot
- * begins, so that the state and the rows are of one index.
+ * begins, so that the state and the rows have the same index.
  */
 #include "host/sql/internal.h"
 
@@ -42,12 +36,12 @@
 #include <assert.h>
 #include <inttypes.h>
 
-/* between two writes that nobody waits for, so that batches are large */
+/* the time between two writes that no request waits for, so that batches are large */
 #define WRITE_INTERVAL_US 20000
-/* with so many bytes of changes unwritten, a leader proposes nothing */
+/* A leader proposes nothing while this many bytes of changes are unwritten. */
 #define BEHIND_BYTES   (4u << 20)
-#define BEHIND_SHARE   16 /* or with this share of uncommitted_bytes_max, if that is less */
-#define STALL_FACTOR   4  /* with so many times BEHIND_BYTES unwritten, a node applies nothing */
+#define BEHIND_SHARE   16 /* that limit is at most uncommitted_bytes_max divided by this */
+#define STALL_FACTOR   4  /* a node applies nothing at this multiple of that limit */
 #define LONG_DOUBLINGS 16 /* the most times that the limit for a long write is doubled */
 /* election timeouts without a request before a newer copy may replace one */
 #define SHARED_TIMEOUTS 2
@@ -55,7 +49,7 @@
 
 void sql_submit(struct host *host, const struct sql_job *job)
 {
-    /* one job at a time changes the file */
+    /* Only one job at a time may change the file. */
     assert(job->kind > SQL_RESTORE || !host->sql->busy);
     host->sql->busy |= job->kind <= SQL_RESTORE;
     host->sql->open &= job->kind > SQL_RESTORE || job->kind == SQL_WRITE;
@@ -105,9 +99,9 @@ void sql_discard(struct host *host, const char *why)
 
 /* ---- following the state ---- */
 
-/* A file that is ahead of the state may be of another history: its node has diverged, or has
- * applied an entry that the cluster then skipped. The hash of the state covers all changes of rows.
- * A diverged state proves nothing. */
+/* A file that is ahead of the state may belong to another history, because its node has diverged,
+ * or has applied an entry that the cluster then skipped. The hash of the state covers all changes
+ * of rows. A diverged state proves nothing. */
 static void verify(struct host *host)
 {
     struct sql *tables = host->sql;
@@ -225,7 +219,8 @@ static bool write_is_long(const struct host *host)
     return host->sql->long_us != 0 && host->now_us >= host->sql->long_us;
 }
 
-/* A file that is ahead of the state stays where it is. */
+/* Returns the position of the file after the next write. A file that is ahead of the state keeps
+ * its position. */
 static struct sql_position next_position(const struct host *host)
 {
     struct host_applied applied = host_applied(host);
@@ -240,8 +235,8 @@ raft_index sql_offer(const struct host *host)
     return offers ? next_position(host).index : 0;
 }
 
-/* The limit for a long write doubles with each one, so a writer that is merely slow does hold up
- * commands. */
+/* The time after which a write counts as long doubles with each long write, so a writer that is
+ * consistently slow does eventually delay commands. */
 static void write_next(struct host *host, uint64_t copy)
 {
     struct sql *tables = host->sql;
@@ -264,8 +259,8 @@ static void write_next(struct host *host, uint64_t copy)
     sql_submit(host, &job);
 }
 
-/* SQLite has one writer, and builds an index or deletes a range in one statement. Meanwhile changes
- * go to the disk. */
+/* SQLite has one writer, and builds an index or deletes a range in one statement. During such a
+ * long write, new changes go to the queue on the disk. */
 static void queue_pending(struct host *host)
 {
     struct sql *tables = host->sql;
@@ -345,7 +340,7 @@ bool sql_poll(struct host *host)
     bool waited = !sql_let_apply(host), refused = !sql_let_propose(host);
     if (tables->restores && tables->open && !tables->discards &&
         tables->file.index >= tables->restored.index)
-        tables->restores = false; /* an earlier process has done it */
+        tables->restores = false; /* An earlier process has already replaced the file. */
     verify(host);
     if (tables->frozen.size > 0 && host->now_us >= tables->frozen.until_us && !backups_read(host)) {
         tables->frozen = (struct frozen){0};
@@ -402,8 +397,8 @@ static void written(struct host *host, const struct sql_job *job, const struct s
     tables->frozen.until_us = host->now_us + timeouts_us(host, SHARED_TIMEOUTS);
 }
 
-/* No entry begins while the file is closed. So the file has all unwritten changes or none, or
- * another history. */
+/* No entry is applied while the file is closed. The opened file therefore has either all unwritten
+ * changes, or none of them, or another history. */
 static void opened(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     struct sql *tables = host->sql;

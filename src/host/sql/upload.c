@@ -4,7 +4,7 @@
  * a new file, and a piece without bytes ends it. The commit of the restore makes that file the
  * node's. A node that lacks it fetches a copy from the others.
  *
- * A request is suspended while the disk works, and is then routed again. So a repeated piece is
+ * A request is suspended while its piece is written, and is then routed again. A repeated piece is
  * harmless.
  */
 #include "host/sql/internal.h"
@@ -69,7 +69,8 @@ void upload_reported(struct host *host, const struct sql_job *job, const struct 
     if (upload->error.code != ERROR_OK) sql_tidy(host, SQL_OF_BACKUP, false);
 }
 
-/* A node that is behind may still find in the log the restore that needs the file. */
+/* A node that is behind keeps the file, because its log may still hold the restore that needs
+ * it. */
 void upload_expire(struct host *host)
 {
     struct upload *upload = &host->sql->upload;
