@@ -14,7 +14,7 @@
  * - the log after such a snapshot, until its receiver has caught up by appends or is gone.
  *   Otherwise the receiver would need the next snapshot too.
  *
- * A disk that is short of space cannot afford these exceptions (enum raft_keep).
+ * A disk that is short of space cannot afford these exceptions (raft_settings.keeps_nothing).
  */
 #include "raft/core.h"
 #include "raft/snapshot_meta.h"
