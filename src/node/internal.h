@@ -55,7 +55,7 @@ struct node {
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
     uint64_t armed_us;    /* when the timer will fire; 0: not running */
     uv_timer_t stop_timer, trim_timer;
-    /* when malloc was last trimmed; all input until the last check */
+    /* when malloc was last trimmed, and the total bytes read at the last check */
     uint64_t trimmed_ms, trim_read_bytes;
     uv_signal_t signals[2];
     uv_pipe_t standard_input; /* not read if its `loop` is null */
@@ -73,7 +73,7 @@ struct node {
     uint64_t started_ms;
     struct divergence_dump *dump; /* being written, or the last one; null: none */
     LIST_HEAD(, backup) backups;  /* in progress */
-    uint64_t backup_token;        /* the last one given out */
+    uint64_t backup_token;        /* the last token used for a backup's read */
     struct {
         raft_index index;  /* the last archived entry; 0: no archiver has reported */
         uint64_t age_ms;   /* the age of the archive when the archiver last reported */
@@ -97,7 +97,7 @@ _Noreturn void node_fatal(void *node, const struct error *error);
 /* ---- ports.c ---- */
 struct host_ports ports_for_host(struct node *node);
 struct server_ports ports_for_server(struct node *node);
-/* starts the threads for the log, snapshots and long calls */
+/* Starts the threads for the log, snapshots and long calls. */
 void ports_start_threads(struct node *node);
 void ports_stopped(void *node); /* ends the event loop after this iteration */
 
@@ -122,7 +122,7 @@ void sql_thread_close(struct node *node);
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);
 /* See host_ports.check_selects. `fsm` gives the settings. An app that does not load passes, because
- * all nodes refuse it alike. */
+ * all nodes reject it in the same way. */
 enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, struct error *error);
 void app_load(struct node *node); /* loads the app that host_ports.loaded has announced */
 void app_close(struct node *node);
@@ -130,11 +130,12 @@ void app_close(struct node *node);
 void policy_ask(void *node, uint64_t request_id, struct slice view);
 
 /* ---- disk/crash_marker.c: identifies an entry that crashes the process ---- */
-/* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the
- * error, and the node runs without the page. */
+/* Opens or creates the crash marker's page, and returns the entry on which earlier processes
+ * crashed. On failure it logs the error, and the node runs without the page. */
 struct host_crash_marker crash_marker_open(struct node *node);
 void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
-/* After a graceful stop the next process may once more try an entry that this one has halted at. */
+/* After a graceful stop, the next process may try once more the entry at which this process has
+ * halted. */
 void crash_marker_close(struct node *node);
 
 /* ---- disk/divergence_dump.c ---- */
@@ -142,7 +143,7 @@ enum host_consistency divergence_marker_read(const struct node *node);
 /* host_ports.store_consistency */
 void divergence_marker_write(void *node, enum host_consistency consistency);
 void divergence_dump_begin(void *node, const struct host_divergence_dump *dump);
-void divergence_dump_wait(struct node *node); /* until the files are written */
+void divergence_dump_wait(struct node *node); /* Blocks until the files are written. */
 
 /* ---- peer/listener.c: all listening sockets ---- */
 enum error_code listener_open(struct node *node, struct error *error);
@@ -155,12 +156,13 @@ struct backup *backup_begin(void *node, const struct request *options, backup_an
                             void *context, struct error *error);
 struct backup *backup_log(void *node, raft_index first, backup_answer *answer, void *context);
 void backup_archived(void *node, raft_index index, uint64_t age_ms);
-bool backup_is_busy(const struct backup *backup); /* an answer is still to come; null is allowed */
-void backup_next(struct backup *backup);          /* not while it is busy */
-void backup_end(struct backup *backup);           /* null is allowed */
-/* Backups of older snapshots fail once those are deleted. */
+/* true while an answer is pending; accepts null */
+bool backup_is_busy(const struct backup *backup);
+void backup_next(struct backup *backup); /* requires that the backup is not busy */
+void backup_end(struct backup *backup);  /* null is allowed */
+/* Unpins the snapshots before this index. Backups of them fail once they are deleted. */
 void backups_unpin(struct node *node, raft_index before);
-/* is this the token of a read for a backup? Then backups_read takes the report */
+/* Returns true for the token of a read for a backup, whose report must go to backups_read. */
 bool backups_own(uint64_t token);
 void backups_read(struct node *node, const struct host_snapshot_report *report);
 void backups_read_tables(struct node *node, uint64_t token, const struct sql_report *report);
@@ -180,7 +182,8 @@ void peers_send_state_note(void *node, const struct raft_id *to, struct slice no
 /* Queues a frame for another node. Returns false if the frame was certainly not sent. */
 bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_frame *frame);
 bool peers_is_behind(void *node, const struct raft_id *id); /* for host_ports.peer_is_behind */
-bool peers_connected(void *node, const struct raft_id *id); /* can frames be sent to that node? */
+/* Returns true if frames can be sent to that node. */
+bool peers_connected(void *node, const struct raft_id *id);
 void peers_trim(struct node *node); /* frees the empty buffers of the connections to other nodes */
 void peers_resend_hello(struct node *node); /* this node's hello has changed */
 /* After the secrets have changed: reconnects with the first secret, and uses the old connections

@@ -1,9 +1,9 @@
 /*
- * The machine's memory, or the lowest limit of the process's control group and all groups above it.
- * /proc/self/cgroup names the group, in one line per hierarchy: "0::/path" is version 2, with the
- * limit in memory.max; "4:memory:/path" is version 1, with the limit in memory.limit_in_bytes. In a
- * container the path may be the host's, which does not exist there: then the root of the mount is
- * the container's own group. A limit that cannot be read is ignored.
+ * Finds the machine's memory, or the lowest limit of the process's control group and all groups
+ * above it. /proc/self/cgroup names the group, in one line per hierarchy: "0::/path" is version 2,
+ * with the limit in memory.max; "4:memory:/path" is version 1, with the limit in
+ * memory.limit_in_bytes. In a container the path may be the host's, which does not exist there:
+ * then the root of the mount is the container's own group. A limit that cannot be read is ignored.
  */
 #include "node/memory_limit.h"
 
@@ -27,7 +27,7 @@ static uint64_t read_limit(const char *path)
     return text[0] >= '1' && text[0] <= '9' ? strtoull(text, NULL, 10) : UINT64_MAX;
 }
 
-/* The lowest limit of the group and all groups above it. Shortens `group`. */
+/* Returns the lowest limit of the group and all groups above it. Modifies `group`. */
 static uint64_t lowest_limit(const char *mount, char *group, const char *file)
 {
     char path[3 * GROUP_PATH_MAX];

@@ -4,9 +4,9 @@
 
 #include <stdint.h>
 
-/* The machine's memory, or the limit of a control group (a container, a systemd unit with
- * MemoryMax) if that is lower. In bytes; 0: unknown. `root` is put before the paths of /proc and
- * /sys: "" except in specs. */
+/* Returns the machine's memory in bytes, or the limit of a control group (a container, or a systemd
+ * unit with MemoryMax) if that is lower. Returns 0 if it is not known. `root` is a prefix for the
+ * paths of /proc and /sys, and is "" except in specs. */
 uint64_t memory_limit_bytes(const char *root);
 
 #endif

@@ -64,8 +64,8 @@ struct aside {
     char from[PATH_MAX], to[PATH_MAX + sizeof ASIDE];
 };
 
-/* Finds where `folder` really is, so that a symbolic link to it stays, and where it is set
- * aside. */
+/* Computes the real path of `folder`, so that a symbolic link to it is not moved, and the path to
+ * which it is set aside. */
 static bool find_aside(const char *folder, struct aside *aside)
 {
     if (realpath(folder, aside->from) == NULL) return false;
@@ -85,9 +85,9 @@ static int remove_entry(const char *path, const struct stat *status, int type, s
     return position->level > 0 ? remove(path) : 0;
 }
 
-/* Renames the data folder to FOLDER.removed in one step, and makes an empty one. What an earlier
- * removal has left there is deleted, or else a node that is removed again and again would fill its
- * disk. */
+/* Renames the data folder to FOLDER.removed in one step, and creates an empty data folder. An
+ * earlier FOLDER.removed is deleted first, because otherwise a node that is removed repeatedly
+ * would fill its disk. */
 static enum error_code set_aside(const char *folder, struct error *error)
 {
     struct aside aside;

@@ -34,7 +34,7 @@ struct node_options {
     struct node_list peers; /* the members of a new cluster, including this node */
     struct node_list join;  /* members of the existing cluster that a new node asks to join */
     bool auto_join; /* with peers: joins a cluster that exists, and joins again after a removal */
-    /* the module of the library that stands in for the default policy, or null */
+    /* the library module that replaces the default policy, or null */
     const char *policy;
     struct slice labels;     /* with join: one msgpack map; empty: none */
     const char *http;        /* host:port; null: no HTTP */

@@ -1,8 +1,8 @@
 /*
  * Returns freed memory to the system, every few seconds: Lua's garbage, the empty slabs of the
  * state, the empty buffers for other nodes, and the free pages of malloc. Slabs are released in
- * short steps. Malloc cannot be trimmed in steps, so that is done often, while little has gathered,
- * and less often if it takes long.
+ * short steps. Malloc cannot be trimmed in steps, so it is trimmed often, before much has
+ * accumulated, and less often if it takes long.
  */
 #include "node/internal.h"
 
@@ -14,7 +14,7 @@
 #define BUSY_PAUSE_MS 100
 #define PAUSE_MIN_MS  2000
 #define PAUSE_MAX_MS  20000
-#define FLOW_BYTES    (8 << 20) /* of input between two checks: more postpones trimming */
+#define FLOW_BYTES    (8 << 20) /* more input than this between two checks postpones trimming */
 /* the pause after trimming malloc, as a multiple of the processor time that it took */
 #define PAUSE_FACTOR 100
 

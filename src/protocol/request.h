@@ -38,36 +38,37 @@ struct request {
     uint64_t sequence; /* from 1 to INT64_MAX in a session: repeating it returns the first reply */
     uint32_t timeout_ms; /* 0: the setting request_timeout_ms */
     struct slice body;
-    /* a fence: only this node may do the request, if this is its host_fence_term. 0: any leader
-     * may */
+    /* a fence: only this node may execute the request, and only if this is its host_fence_term; 0:
+     * any leader may */
     uint64_t term;
     struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
     bool prompt;                  /* LIVE: its minimum interval applies only after a slow run */
 };
 
-/* Makes the body [name, arguments] in the buffer the call of this user. Does nothing if `user` is
- * empty. */
+/* Appends `user` to the body [name, arguments] in the buffer, which makes it that user's call. Does
+ * nothing if `user` is empty. */
 void call_add_user(struct buffer *body, struct slice user);
 /* Returns the bytes of a body's name and arguments. *user is its user, or empty. */
 struct slice call_split(struct slice body, struct slice *user);
 
-/* `code` OK: body is the result, one msgpack value. Otherwise body is a msgpack map with at least
- * "code" and "message"; for REJECTED, "code" is the app's own. Borrowed for the call. */
+/* If `code` is OK, `body` is the result as one msgpack value. Otherwise it is a msgpack map with at
+ * least "code" and "message", and for REJECTED its "code" is the app's own. Borrowed for the
+ * call. */
 struct reply {
     enum error_code code;
     struct slice body;
 };
 
-/* An app's own error may set its HTTP status: `status`, an integer from 400 to 599. */
+/* Returns true if an app's own error may use this HTTP `status`, which must be from 400 to 599. */
 bool request_is_error_status(int64_t status);
-/* The HTTP status for an app's own code: 409, or that of our code of that name, if below 500:
- * "bad_request" is 400. */
+/* Returns the HTTP status for an app's own error code. That is 409, unless a built-in code has the
+ * same name and a status below 500: "bad_request" gives 400. */
 int request_rejection_status(struct slice code);
 int reply_http_status(const struct reply *reply);
 /* Writes the body of an error reply: {"code": ..., "message": ...}. The code is the one for clients
  * (error_for_client). A null message means the default message of `code`. */
 void reply_write_error(struct buffer *out, enum error_code code, const char *message);
-/* The same with the `id` of a line in the node's log, unless that is empty. */
+/* Like reply_write_error, but adds the `id` of a line in the node's log, unless that is empty. */
 void reply_write_logged(struct buffer *out, enum error_code code, const char *id,
                         const char *message);
 
@@ -75,16 +76,16 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
 
 #define REQUEST_KEY_MAX 255 /* bytes of an idempotency key */
 
-/* Does an app's rejection with this HTTP status mean "try again"? 408, 429 and every status above
- * 500 do. */
+/* Returns true if an app's rejection with this HTTP status means "try again". That is true of 408,
+ * 429 and every status above 500. */
 bool request_is_retry_status(int status);
-/* Is this reply to a command the answer to every attempt with its sequence or key? Only such
- * replies are kept. They are the app's results, failures and rejections, except for rejections that
- * mean "try again". */
+/* Returns true if this reply to a command is the answer to every attempt with the same sequence or
+ * key. Only such replies are kept. They are the app's results, failures and rejections, except for
+ * rejections that mean "try again". */
 bool reply_is_final(const struct reply *reply);
 
-/* Makes a command KEYED. `nth` distinguishes several commands with one key: 0 is the first.
- * BAD_REQUEST: the key is empty, or longer than REQUEST_KEY_MAX. */
+/* Makes a command KEYED. `nth` distinguishes several commands with one key, and counts from 0.
+ * Fails with BAD_REQUEST if the key is empty, or longer than REQUEST_KEY_MAX. */
 enum error_code request_key(struct request *request, struct slice key, uint64_t nth,
                             struct error *error);
 
@@ -94,7 +95,7 @@ enum session_action { SESSION_OPEN, SESSION_RENEW, SESSION_CLOSE };
  * acknowledged] or ["close"]. The client has received the replies up to sequence `acknowledged`,
  * and will not ask for them again. */
 void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged);
-/* Parses such a body. false: it is not valid. */
+/* Parses such a body. Returns false if it is not valid. */
 bool session_body_read(struct slice body, enum session_action *action, uint64_t *acknowledged);
 
 /* ---- live queries ---- */
@@ -110,12 +111,13 @@ struct live_tag {
     uint32_t origin; /* the process that made the tag */
 };
 void live_tag_write(struct buffer *out, const struct live_tag *tag); /* as a msgpack string */
-/* returns what is wrong, or null; empty: no tag */
+/* Parses a tag, where empty text means no tag. Returns an error message, or null. */
 const char *live_tag_read(struct slice text, struct live_tag *tag);
-/* Appends to the body of a query what makes it the body of a LIVE request. */
+/* Appends the tag and the wait to the body of a query, which makes it the body of a LIVE
+ * request. */
 void live_body_end(struct buffer *body, struct slice tag, uint64_t wait_ms);
-/* Splits the body of a LIVE request; *body becomes that of the query. Returns what is wrong, or
- * null. */
+/* Splits the body of a LIVE request, and sets *body to the body of its query. Returns an error
+ * message, or null. */
 const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *wait_ms);
 
 /* An HTTP exchange, as scripts see it. All borrowed for the call. */
@@ -135,18 +137,19 @@ struct http_request {
     const struct access *access; /* who the client is, and its role; null: not known */
 };
 
-/* Is the header valid? A name is a token, and a value has no control characters, so it cannot start
- * another header. */
+/* Returns true if the header's name is a token and its value has no control characters, which could
+ * start another header. */
 bool http_header_is_valid(const struct http_header *header);
-/* The value of a header (name in lower case), without surrounding spaces. OK with size 0: there is
- * none. BAD_REQUEST: there are several, or it is empty. */
+/* Gets the value of a header, without surrounding spaces. `name` must be in lower case. The value
+ * is empty if there is no such header. Fails with BAD_REQUEST if there are several, or if the
+ * header is empty. */
 enum error_code http_single_header(const struct http_request *request, const char *name,
                                    struct slice *value, struct error *error);
-/* JSON is UTF-8. BAD_REQUEST: the content type names another charset. An empty content type is
- * allowed. */
+/* Fails with BAD_REQUEST if the content type names a charset other than UTF-8, which JSON requires.
+ * An empty content type is allowed. */
 enum error_code http_check_charset(struct slice content_type, struct error *error);
-/* The value of Idempotency-Key, without quotes. Size 0: none. BAD_REQUEST: several, or a wrong
- * size. */
+/* Gets the value of Idempotency-Key, without quotes. The key is empty if there is no such header.
+ * Fails with BAD_REQUEST if there are several, or if its size is not allowed. */
 enum error_code http_idempotency_key(const struct http_request *request, struct slice *key,
                                      struct error *error);
 

@@ -1,16 +1,17 @@
 /*
  * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshot thread reads
- * it piece by piece, whenever the client asks for the next one. What the client gets are a backup's
- * bytes (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup. If the
- * app has SQL tables, the host has frozen their file at the same index, and its bytes follow.
+ * it piece by piece, whenever the client asks for the next piece. The client receives the bytes in
+ * the format of a backup (store/snapshot/backup.h). Commands and later snapshots do not wait for a
+ * backup. If the app has SQL tables, the host has frozen their file at the same index, and its
+ * bytes follow.
  *
  * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up
  * to the last one applied. It takes no snapshot and pins nothing, so a slow client cannot make the
  * log grow.
  *
  * An archiver (`moonclave backup --follow`) reads committed entries, one piece for each request,
- * and tells all nodes how far it has come. While it makes progress they keep the entries that it
- * still needs, if their disks have the space.
+ * and tells all nodes how far it has archived. While it makes progress they keep the entries that
+ * it still needs, if their disks have the space.
  */
 #include "node/internal.h"
 
@@ -21,12 +22,13 @@
 
 #include <assert.h>
 
-#define BACKUPS_MAX 2                  /* open at once; each pins a snapshot */
+#define BACKUPS_MAX 2 /* the most backups that are open at once; each pins a snapshot */
 #define PIECE_BYTES (4 * BACKUP_BLOCK) /* of one read */
 #define LOG_BYTES   (1u << 20)         /* of one read for an archive */
 #define HOLD_MS     60000 /* how long entries are kept for an archiver that has stopped */
 #define IDLE_MS     60000 /* a backup that is not read for this long may be closed for another */
-/* marks reads for backups; the host uses bit 63, the core neither */
+/* This bit marks the tokens of reads for backups. The host uses bit 63, and the core uses
+ * neither. */
 #define OWN_TOKEN (UINT64_C(1) << 62)
 
 enum stage { WAITING, READY, READING, DONE, FAILED };
@@ -40,12 +42,13 @@ struct backup {
     enum stage stage;
     bool pinned, history, log;
     raft_index index;
-    /* of a history: the entries still to be read; entry 0: the base is not known yet */
+    /* for a history: the range of entries still to be read; entry 0: the base is not known yet */
     raft_index entry, last;
-    uint64_t token; /* of the read under way */
+    uint64_t token; /* of the pending read */
     uint64_t idle_since_ms;
     struct backup_writer writer;
-    uint64_t copy; /* of the SQL tables, while the host keeps it for this backup; 0: none */
+    /* the frozen copy of the SQL tables that the host keeps for this backup; 0: none */
+    uint64_t copy;
     struct backup_writer tables;
     struct buffer sql_head;
     struct buffer bytes; /* not yet sent to the client; begins with the head */
@@ -184,7 +187,8 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
 
 /* ---- the pieces after the head ---- */
 
-/* Answers with all bytes that are written, or with an error where `failure` is not null. */
+/* Answers with the bytes that have been collected so far, or with the error `failure` unless `code`
+ * is OK. */
 static void answer_bytes(struct backup *backup, enum stage next, enum error_code code,
                          const char *failure)
 {

@@ -1,5 +1,6 @@
 /*
- * What a node keeps in its data folder about a state that differed (host/divergence/divergence.h):
+ * The files that a node keeps in its data folder about a state that differed
+ * (host/divergence/divergence.h):
  *
  *   disputed, diverged             an empty marker file, so that the next process knows the state's
  *                                  consistency

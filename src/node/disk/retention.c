@@ -1,9 +1,9 @@
-/* Which snapshots and entries stay as the history. See retention.h. */
+/* Decides which snapshots and entries are kept as the history. See retention.h. */
 #include "node/disk/retention.h"
 
-/* twice what the journal leaves free, so that the history goes first */
+/* This is twice the space that the journal leaves free, so that the history is deleted first. */
 #define FREE_BYTES (512u << 20)
-/* with larger snapshots, the log between three would outgrow the journal */
+/* With larger snapshots, the log between three of them would outgrow the journal. */
 #define SNAPSHOT_BYTES (256u << 20)
 
 void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
@@ -36,7 +36,8 @@ raft_index history_cut(struct history *history, raft_index released)
     return history->cut;
 }
 
-/* While the log is whole, the base is the empty state, which needs no file. */
+/* While the log is complete from its first entry, the base is the empty state, which needs no
+ * file. */
 size_t history_kept(const struct history *history, raft_index *indexes)
 {
     size_t count = 0, max = history->has_space ? HISTORY_KEPT - (history->cut == 0) : 0;

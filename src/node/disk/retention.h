@@ -16,15 +16,16 @@ struct history {
     const char *folder;  /* null: no history is kept */
     raft_index released; /* Raft needs no entry up to here */
     raft_index cut;      /* the history has no entry up to here */
-    uint64_t refusals;   /* the count at the last check */
-    bool has_space;      /* for the history */
+    uint64_t refusals;   /* the number of writes that a full disk had rejected at the last check */
+    bool has_space;      /* there is enough disk space for the history */
     bool may_hold; /* there is space for the entries that an archive lacks, also before the cut */
 };
 
-/* Updates `has_space` and `may_hold`. `refusals` counts all writes that a full disk has refused. */
+/* Updates `has_space` and `may_hold`. `refusals` counts all writes that a full disk has
+ * rejected. */
 void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
                          uint64_t free_bytes);
-/* Gives up the entries that Raft has released, and their snapshots. */
+/* Drops from the history the entries that Raft has released, and their snapshots. */
 void history_shorten(struct history *history);
 /* Notes that Raft no longer needs the log up to `released`. Returns the last index to delete. */
 raft_index history_cut(struct history *history, raft_index released);

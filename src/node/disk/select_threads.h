@@ -20,7 +20,8 @@ void select_threads_exclude(struct select_threads *threads, bool excluded);
 bool select_threads_make_way(struct select_threads *threads);
 
 void select_threads_submit(struct select_threads *threads, const struct host_select *select);
-void select_threads_cancel(struct select_threads *threads, uint64_t token); /* 0: all that wait */
+/* token 0: all SELECTs that are waiting */
+void select_threads_cancel(struct select_threads *threads, uint64_t token);
 /* Reports the SELECTs that have ended to the host. */
 void select_threads_collect(struct select_threads *threads, struct host *host);
 

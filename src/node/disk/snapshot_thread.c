@@ -265,7 +265,7 @@ static enum error_code compact(struct store *store, struct work *work)
     return store_compact(store, work->job.up_to, &work->error);
 }
 
-/* Runs also after a full disk has refused the compaction, because deleting snapshots frees
+/* This runs even after a full disk has rejected the compaction, because deleting snapshots frees
  * space. */
 static enum error_code delete_older(struct snapshot_thread *thread, struct work *work)
 {

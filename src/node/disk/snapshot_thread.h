@@ -51,24 +51,24 @@ void snapshot_thread_free(struct snapshot_thread *thread);
 /* Copies the job, and takes a reference to its bytes. */
 void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job);
 
-/* Deletes what `release` names, except that the caller must unpin the snapshots of backups. Then
- * measures the disk. snapshot_thread_report calls `measured` with the context of the events;
- * `free_bytes` is UINT64_MAX if the disk cannot be measured. */
+/* Deletes the files and entries that `release` names, except that the caller must unpin the
+ * snapshots of backups. Then measures the disk. snapshot_thread_report calls `measured` with the
+ * context of the events; `free_bytes` is UINT64_MAX if the disk cannot be measured. */
 typedef void snapshot_thread_measured(void *context, uint64_t free_bytes);
 void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
                              snapshot_thread_measured *measured);
 
 /* These two are reported like a READ. The first gives the encoded meta of the history's base, or no
  * bytes if the log begins at entry 1. The second gives encoded entries, and in `offset` the index
- * after them; UNAVAILABLE: gone. */
+ * after them. UNAVAILABLE means that the data has been deleted. */
 void snapshot_thread_read_base(struct snapshot_thread *thread, uint64_t token);
 void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first,
                               raft_index last, size_t max_bytes);
 
-/* Keeps the snapshot at this index readable, however many newer ones are taken, until it is
- * unpinned as often; the next measurement then deletes it. At most SNAPSHOT_PINS_MAX at once. Call
- * it on the loop's thread, for a snapshot that exists: jobs that could delete it were given
- * before. */
+/* Keeps the snapshot at this index readable, however many newer ones are taken, until every pin has
+ * been removed. The next measurement then deletes it. At most SNAPSHOT_PINS_MAX pins may exist at
+ * once. Call it on the loop's thread, and only for a snapshot that no job submitted so far can
+ * delete. */
 #define SNAPSHOT_PINS_MAX 4
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
 void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);

@@ -38,7 +38,8 @@ static bool can_queue(struct outgoing *peer)
     return false;
 }
 
-/* Results take only a part of the queue, so that they never make it drop the messages of Raft. */
+/* Query results may take only an eighth of the queue, so that they never cause Raft's messages to
+ * be dropped. */
 bool peers_is_behind(void *context, const struct raft_id *id)
 {
     const struct node *node = context;
@@ -117,8 +118,8 @@ void peers_resend_hello(struct node *node)
 {
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
-        /* A peer that has not answered the first hello yet gets the new one too: the first is out
-         * of date. */
+        /* A peer that has not answered the first hello yet also gets the new hello, because the
+         * first is out of date. */
         struct outgoing *peer = peers->outgoing[i];
         if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
     }

@@ -36,8 +36,8 @@
 /* The state of reading frames from one connection. Initially zero. */
 struct frames {
     bool magic_seen;
-    struct blob *partial; /* has the size of the frame that is arriving; null: none is */
-    size_t arrived;       /* bytes of that frame */
+    struct blob *partial; /* a blob with the full size of the frame that is arriving; null: none */
+    size_t arrived;       /* the bytes of that frame that have arrived */
 };
 
 struct outgoing {

@@ -1,6 +1,6 @@
 /*
- * HTTP/1.1: bytes to requests, responses to bytes. Keep-alive, pipelining, chunked request bodies.
- * No sockets. URLs are decoded by base/uri.h.
+ * HTTP/1.1: parses requests and formats responses, with keep-alive, pipelining and chunked request
+ * bodies. It does no I/O. URLs are decoded by base/uri.h.
  */
 #ifndef MOONCLAVE_PROTOCOL_HTTP_HTTP_H
 #define MOONCLAVE_PROTOCOL_HTTP_HTTP_H
@@ -20,18 +20,21 @@ struct http_connection *http_connection_new(const struct http_parser_limits *lim
 void http_connection_free(struct http_connection *connection);
 
 /*
- * Takes received bytes, up to the end of the next complete request; *consumed says how many. OK
- * with *request null: more bytes are needed. OK with *request: valid until the next call, which
- * follows when that request is answered (so pipelined requests keep their order). A body is already
- * decompressed.
+ * Parses received bytes, up to the end of the next complete request, and sets *consumed to their
+ * number.
  *
- * BAD_REQUEST (415 for a body compressed other than with gzip), TOO_LARGE (413 for the body, 431
- * for the head: see http_error_status), with a text: answer with the status and close the
- * connection.
+ * On OK, *request is null if more bytes are needed. Otherwise it is the request, with its body
+ * already decompressed, and is valid until the next call. Make that call only when the request has
+ * been answered, so that pipelined requests keep their order.
+ *
+ * Fails with BAD_REQUEST or TOO_LARGE, and a text. The caller must then answer with the status from
+ * http_error_status and close the connection. That status is 415 for a body compressed other than
+ * with gzip, 413 for a body that is too large, and 431 for a head that is too large.
  */
 enum error_code http_feed(struct http_connection *connection, struct slice bytes, size_t *consumed,
                           const struct http_request **request, struct error *error);
-/* May the connection stay open after the last request? Was that request a HEAD? */
+/* These return whether the connection may stay open after the last request, and whether that
+ * request was a HEAD. */
 bool http_keep_alive(const struct http_connection *connection);
 bool http_head_only(const struct http_connection *connection);
 /* Returns the head of a request whose body is still incomplete, or null. */
@@ -41,17 +44,18 @@ size_t http_head_bytes(const struct http_connection *connection);
 size_t http_body_bytes(const struct http_connection *connection);
 /* Frees the large buffers of the last complete request, which is no longer valid then. */
 void http_release_request(struct http_connection *connection);
-/* Has the last feed completed a head that waits for HTTP_CONTINUE? Write it now. */
+/* Returns true if the last feed has completed a head whose client waits for HTTP_CONTINUE. The
+ * caller must then write it. */
 bool http_expects_continue(const struct http_connection *connection);
 /* Returns the status for an error of http_feed. */
 int http_error_status(const struct http_connection *connection, enum error_code code);
 
 #define HTTP_CONTINUE "HTTP/1.1 100 Continue\r\n\r\n"
 
-/* Appends the whole response. A VALUE body becomes JSON; content-type is added unless given
- * (application/json for values; for bytes text/plain or application/octet-stream, by their
- * content), content-length always, connection: close when !keep_alive. Header values with control
- * characters are dropped with the header. */
+/* Appends the whole response. A VALUE body becomes JSON. It always adds content-length, and adds
+ * "connection: close" unless `keep_alive` is set. If the response has no content-type, it adds
+ * application/json for a value, and text/plain or application/octet-stream for bytes, depending on
+ * their content. Headers whose values have control characters are dropped. */
 void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive,
                          bool head_only);
 /* Appends only the head of such a response, whose encoded body has `body_bytes`. Returns whether

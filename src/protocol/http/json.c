@@ -39,9 +39,10 @@ static size_t string_end(struct slice json, size_t start)
     }
 }
 
-/* Makes 10000000000000000000 "10000000000000000e3 ": 17 digits are enough for any float, and with
- * the exponent never longer than the integer, so that everything else keeps its line and column.
- * Numbers that begin with 0 are left for jansson to reject. */
+/* Rewrites integers that overflow 64 bits as floats, in place: 10000000000000000000 becomes
+ * "10000000000000000e3 ". 17 digits are enough for any float, and with the exponent they are never
+ * longer than the integer, so everything else keeps its line and column. Numbers that begin with 0
+ * are left for jansson to reject. */
 static void shorten_integers(uint8_t *json, size_t size)
 {
     for (size_t i = 0; i < size; i++) {
@@ -64,9 +65,9 @@ static void shorten_integers(uint8_t *json, size_t size)
     }
 }
 
-/* An integer of more than 64 bits is a float: JavaScript writes 1e19 with all its digits. jansson
- * rejects such an integer, so it is written as a float and read again; other integers stay
- * exact. */
+/* Parses JSON, and treats an integer of more than 64 bits as a float, because JavaScript writes
+ * 1e19 with all its digits. jansson rejects such an integer, so it is rewritten as a float and the
+ * text is parsed again. Other integers stay exact. */
 static json_t *load(struct slice json, json_error_t *failure)
 {
     const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES;
@@ -74,7 +75,7 @@ static json_t *load(struct slice json, json_error_t *failure)
     if (tree || json_error_code(failure) != json_error_numeric_overflow) return tree;
     struct buffer copy = {0};
     buffer_append_slice(&copy, json);
-    buffer_append_byte(&copy, 0); /* where strtod ends */
+    buffer_append_byte(&copy, 0); /* The zero byte stops strtod. */
     shorten_integers(copy.data, json.size);
     tree = json_loadb((const char *)copy.data, json.size, flags, failure);
     buffer_deinit(&copy);
@@ -111,8 +112,8 @@ static enum error_code check_shape(struct slice json, struct error *error)
 
 struct json_cost json_decoding_cost(struct slice json)
 {
-    /* What jansson allocates for a value, for the key of an object, and for an empty array or
-     * object. */
+    /* The bytes that jansson allocates for a value, for the key of an object, and for an empty
+     * array or object. */
     static const uint8_t costs[256] = {[','] = 48, [':'] = 128, ['['] = 128, ['{'] = 240};
     struct json_cost cost = {.values = 1};
     for (size_t i = 0; i < json.size; i++) {
@@ -123,8 +124,8 @@ struct json_cost json_decoding_cost(struct slice json)
     return cost;
 }
 
-/* jansson quotes the text at the error (" near 'abc'"), which may be any bytes: line and column are
- * enough. */
+/* jansson quotes the text at the error (" near 'abc'"), which may contain any bytes. The quotation
+ * is removed, because the line and column are enough. */
 static enum error_code parse_error(const json_error_t *failure, struct error *error)
 {
     const char *quote = strstr(failure->text, " near ");

@@ -42,7 +42,7 @@ typedef llhttp_settings_t http_parser_settings;
 #define HEADER_COST      4            /* ": " and the line end */
 #define BODY_RESERVE_MAX (256 * 1024) /* the most memory that a Content-Length can reserve */
 #define KEEP_BYTES_MAX   (16 * 1024)  /* larger buffers are not kept for the next request */
-/* of a request, in a row, that are not body; white space counts too */
+/* The most consecutive bytes of a request that are not body, including white space. */
 #define GAP_BYTES_MAX (4 * 1024 * 1024)
 #define GZIP_PIECE    (64 * 1024)
 #define GZIP_WINDOW   (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
@@ -58,10 +58,10 @@ struct http_connection {
     http_parser parser;
     struct http_parser_limits limits;
     enum progress progress;
-    bool in_value; /* the header being read: its name is complete */
+    bool in_value; /* the name of the current header is complete */
     bool keep_alive, head_only, expects_continue;
     bool gzipped;         /* the body is gzip */
-    int status;           /* of the failure, where it is not that of its code; else 0 */
+    int status;           /* the HTTP status of the failure; 0: the usual status of its code */
     struct error failure; /* the first error, which is final; its code is OK until then */
 
     struct buffer head; /* target, then name and value of each header */
@@ -99,7 +99,8 @@ static bool fill_target(struct http_connection *connection)
     return true;
 }
 
-/* Returns what is wrong with the headers or the target, or null. */
+/* Fills in the request's headers. Returns an error message if a header or the target is invalid,
+ * and otherwise null. */
 static const char *fill_headers(struct http_connection *connection)
 {
     uint8_t *head = connection->head.data;
@@ -123,7 +124,8 @@ static const char *fill_headers(struct http_connection *connection)
     return fill_target(connection) ? NULL : "the request's target is malformed";
 }
 
-/* Returns what is wrong with a content encoding, or null. "identity" means none. */
+/* Returns an error message if the content encoding is not supported, and otherwise null. "identity"
+ * means no encoding. */
 static const char *check_encoding(struct http_connection *connection, struct slice encoding)
 {
     if (slice_is_word(encoding, "identity")) return NULL;
@@ -173,7 +175,7 @@ static const char *check_head(struct http_connection *connection)
 
 /* ---- what the library reports ---- */
 
-#define STOP (-1) /* 1 would not do: from on_head it means that the request has no body */
+#define STOP (-1) /* not 1, which from on_head would mean that the request has no body */
 
 static int refuse(struct http_connection *connection, const char *why)
 {
@@ -300,8 +302,8 @@ static int on_body(http_parser *parser, const char *at, size_t size)
 }
 
 /* Appends at most bytes_max bytes to the empty `out`. The limit is checked after every piece,
- * because a kilobyte can expand to a megabyte. TOO_LARGE: there would be more. BAD_REQUEST: the
- * bytes are not gzip, or are incomplete. */
+ * because a kilobyte can expand to a megabyte. Fails with TOO_LARGE if there would be more, and
+ * with BAD_REQUEST if the bytes are not gzip, or are incomplete. */
 static enum error_code gunzip(const struct buffer *compressed, size_t bytes_max, struct buffer *out)
 {
     z_stream stream = {.next_in = compressed->data, .avail_in = (uInt)compressed->size};

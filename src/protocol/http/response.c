@@ -94,7 +94,7 @@ static void write_headers(struct buffer *out, const struct http_response *respon
         const struct http_header *header = &response->headers[i];
         if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
         has_type = has_type || slice_is_word(header->name, "content-type");
-        /* two are not valid */
+        /* A second access-control-allow-origin header would make the response invalid. */
         adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin");
         is_private = is_private && !slice_is_word(header->name, "cache-control");
         buffer_append_slice(out, header->name);

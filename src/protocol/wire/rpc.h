@@ -28,19 +28,19 @@ struct rpc_message {
     struct slice result; /* response: nil where it failed */
 };
 
-/* Zero-initialise. Stores how much of an incomplete message was scanned, so that no byte is scanned
- * twice. */
+/* Records how much of an incomplete message was scanned, so that no byte is scanned twice.
+ * Initialize it with zeros. */
 struct rpc_parser {
     struct mp_scan scan;
 };
 
-/* The limits for messages from outside, of at most this many bytes. */
+/* Returns the limits for untrusted messages of at most `bytes_max` bytes. */
 struct mp_limits rpc_limits(size_t bytes_max);
 
-/* Reads the message at the start of `bytes`, which must be all unconsumed bytes of the stream. OK
- * with *size: a message, and how many bytes to consume; OK with *size 0: more bytes are needed.
- * BAD_REQUEST, TOO_LARGE: not msgpack-RPC, or above the limits: log the text and close the
- * connection. */
+/* Reads the message at the start of `bytes`, which must be all unconsumed bytes of the stream. On
+ * OK, *size is the number of bytes to consume, or 0 if more bytes are needed. Fails with
+ * BAD_REQUEST if the bytes are not msgpack-RPC, and with TOO_LARGE if they exceed the limits. The
+ * caller must then log the text and close the connection. */
 enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
                          const struct mp_limits *limits, struct rpc_message *message, size_t *size,
                          struct error *error);

@@ -206,7 +206,7 @@ static void normalize_code(enum error_code *code)
     if (!error_from_number((unsigned)*code, code)) *code = ERROR_INTERNAL;
 }
 
-/* Checks what the rows cannot express. */
+/* Checks the conditions that the table of fields cannot express. */
 static bool check_fields(struct wire_frame *frame)
 {
     struct reply *reply = &frame->forward_reply.reply;
@@ -223,9 +223,9 @@ static bool check_fields(struct wire_frame *frame)
     }
 }
 
-/* `frame` is zero except for its type. false: element `*element`, counted from 1, is missing or
- * invalid. The caller reads an APPEND's entries, and a snapshot's meta, whose bytes are in
- * meta.configuration. */
+/* `frame` is zero except for its type. Returns false if element `*element`, counted from 1, is
+ * missing or invalid. The caller reads an APPEND's entries, and a snapshot's meta, whose bytes are
+ * in meta.configuration. */
 static bool body_read(struct slice body, struct wire_frame *frame, unsigned *element)
 {
     struct mp_reader reader = mp_reader_of(body);
@@ -249,8 +249,8 @@ static bool body_read(struct slice body, struct wire_frame *frame, unsigned *ele
 
 /* ---- encoding a frame ---- */
 
-/* Returns the size of the array before the entries. Reserves once: a large append must not be
- * moved. */
+/* Appends the entries, and returns the size of the array before them. The space is reserved at
+ * once, so that a large append is not moved in memory. */
 static size_t write_entries(const struct raft_append *append, size_t start, struct buffer *out)
 {
     size_t covered = out->size - start - WIRE_HEADER_SIZE;

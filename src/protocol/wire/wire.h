@@ -97,11 +97,13 @@ struct wire_frame {
             /* the sequence of the frame before it; 0: the list begins again, empty */
             uint64_t previous;
             uint64_t sequence;
-            /* msgpack; for each change: was it added?, is it a pattern?, the name */
+            /* msgpack; each change has whether it is an addition, whether it is a pattern, and the
+             * name */
             struct slice changes;
         } subscriptions;
         struct {
-            /* of the last frame that was applied; 0: one is missing, send the whole list */
+            /* the last frame that was applied; 0: a frame is missing, so the whole list must be
+             * sent */
             uint64_t sequence;
         } subscriptions_ack;
         /* Compares or repairs the states of two nodes (host/divergence/divergence.h). */
@@ -115,8 +117,8 @@ struct wire_frame {
         } overview_reply;
         /* A third node that is connected to the sender (node/peer/peers.h). */
         struct {
-            char address[ADDRESS_MAX + 1]; /* that it advertises */
-            char ip[ADDRESS_MAX + 1];      /* that it has connected from */
+            char address[ADDRESS_MAX + 1]; /* the address that it advertises */
+            char ip[ADDRESS_MAX + 1];      /* the address that it has connected from */
         } seen;
         struct raft_message message; /* the types of RAFT_MESSAGE_TABLE; decoding sets its type */
     };
@@ -124,22 +126,22 @@ struct wire_frame {
 
 const char *wire_type_name(unsigned type); /* "append"; "?" if unknown */
 bool wire_is_message(unsigned type);       /* one of RAFT_MESSAGE_TABLE */
-/* A frame's fields, in the order of its array. Offsets count from the union in struct wire_frame.
- * Null if unknown. */
+/* Returns a frame's fields in the order of its array, or null if the type is unknown. Offsets count
+ * from the union in struct wire_frame. */
 const struct field *wire_fields(unsigned type);
 
 /* Appends the whole frame. For a Raft message `type` and message.type must be equal. Copies the
  * entries once. */
 void wire_encode(const struct wire_frame *frame, struct buffer *out);
 
-/* The size of the frame that begins here. OK with *size, including the header; OK with *size 0: the
- * header is incomplete. TOO_LARGE: above frame_bytes_max; VERSION: an unknown type. After an error
- * close the connection. */
+/* Sets *size to the size of the frame at the start of `bytes`, including its header, or to 0 if the
+ * header is incomplete. Fails with TOO_LARGE above frame_bytes_max, and with VERSION for an unknown
+ * type. After an error the caller must close the connection. */
 enum error_code wire_frame_size(struct slice bytes, size_t frame_bytes_max, size_t *size,
                                 struct error *error);
 
-/* Memory for decoded entries, reused for every frame: zero-initialise, pass to every decode, deinit
- * at the end. */
+/* Memory for decoded entries, which is reused for every frame. Initialize it with zeros, pass it to
+ * every wire_decode, and finally call wire_entries_deinit. */
 struct wire_entries {
     struct raft_entry *entries;
     size_t capacity;
@@ -153,9 +155,9 @@ void wire_entries_deinit(struct wire_entries *entries);
  * kept longer (raft_entry_take). With a null blob payloads are only borrowed. A payload without
  * bytes never points to a blob.
  *
- * OK; CORRUPT: a checksum does not match; VERSION: an entry's version or type is not known;
- * BAD_REQUEST: malformed, or a field is out of its range. The text names the frame. Allocates only
- * *entries, limited by the bytes received.
+ * Fails with CORRUPT if a checksum does not match, with VERSION if an entry's version or type is
+ * not known, and with BAD_REQUEST if the frame is malformed or a field is out of range. The text
+ * names the frame. Allocates only *entries, limited by the bytes received.
  */
 enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_entries *entries,
                             struct wire_frame *frame, struct error *error);

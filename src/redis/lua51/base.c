@@ -41,7 +41,7 @@ static int call_protected(lua_State *L, int handler)
     if (handler == 0) budget_forgive_overflow(budget_of(L));
     budget_rethrow(L, status);
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    /* an error's text is slow to make */
+    /* An error costs more steps, because building its text is slow. */
     budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400);
     lua_pushboolean(L, status == LUA_OK);
     lua_replace(L, 1);
@@ -118,7 +118,7 @@ static bool to_number_in_base(lua_State *L, int64_t base, double *number)
     luaL_argcheck(L, base >= 2 && base <= 36, 2, "base out of range");
     budget_charge(L, lua_rawlen(L, 1));
     *number = (double)strtoull(text, &end, (int)base);
-    /* only some C libraries take 0b */
+    /* The prefix 0b is rejected, because only some C libraries accept it. */
     if (end == text || (base == 2 && strpbrk(text, "bB"))) return false;
     while (isspace((uint8_t)*end))
         end++;

@@ -27,7 +27,7 @@ static bool push_strings(lua_State *L, int first, int last)
         bytes += type == LUA_TSTRING ? lua_rawlen(L, i) : 64;
         lua_rawseti(L, -2, i - first + 1);
     }
-    /* prepays the app's work on the arguments */
+    /* This charge also covers the app's later work on the arguments. */
     budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP);
     return i > last;
 }
@@ -48,8 +48,8 @@ static int push_field(lua_State *L, int at, int field)
     return lua_rawget(L, at);
 }
 
-/* Pushes the `run` of the row for the command's name at 1, if the row takes so many words. May push
- * other values first. */
+/* Pushes the `run` of the row for the command's name at 1, if the row accepts this number of words.
+ * May push other values first. */
 static bool push_command(lua_State *L, int run, int words)
 {
     push_field(L, run, CHECKED);

@@ -214,7 +214,7 @@ static int module_globals(lua_State *L)
     return 1;
 }
 
-/* The environment shows the value on top from now on. Pops it, and allocates nothing. */
+/* Pops a table, and makes it the source of the environment's globals. Allocates nothing. */
 static void show_globals(lua_State *L)
 {
     lua51_get(L, SLOT_ENVIRONMENT);
@@ -250,8 +250,8 @@ static void push_globals(lua_State *L, int run)
 
 /* ---- the module's functions ---- */
 
-/* A text that is in the state stays there: a copy for each call would cost more than most scripts
- * do. */
+/* A text that is in the state is used in place, because copying it for each call would cost more
+ * than most scripts do. */
 static struct slice check_text(lua_State *L, int at)
 {
     if (lua_type(L, at) == LUA_TSTRING) return value_text(L, at);
