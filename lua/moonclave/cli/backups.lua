@@ -1,5 +1,5 @@
--- Backups for the program's commands: fetched from a running node, or read from a file. Everything
--- is checked while it is read (archive/reader.lua).
+-- Reads backups for the program's commands, from a running node or from a file. All data is
+-- verified while it is read (archive/reader.lua).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -28,9 +28,9 @@ end
 
 function M.items(about) return ("%d item%s"):format(about.items, about.items == 1 and "" or "s") end
 
--- Returns a progress bar, which is shown through cluster:wait_text. Call it with the number of
--- bytes that are done. Closing it clears its line. For another unit than bytes, `format` turns an
--- amount into a text.
+-- Returns a progress bar, which is shown through cluster:wait_text. Call the bar with the number of
+-- bytes processed so far. Closing it clears its line. For a unit other than bytes, `format`
+-- converts an amount to a string.
 function M.progress(cluster, what, total, format)
   format = format or M.bytes
   local began, drawn = channel.clock(), -math.huge
@@ -57,8 +57,8 @@ function M.progress(cluster, what, total, format)
   })
 end
 
--- Returns the path that a finished file is renamed to. A rename would replace a link, a device or a
--- pipe itself.
+-- Returns the path to which a finished file is renamed. Links are resolved, and devices and pipes
+-- are rejected, because a rename would replace them instead of writing to them.
 local function destination(path)
   if program.is_special(path) then
     fail("usage", "%s is not a regular file: name one, or give - to write to stdout", path)
@@ -109,20 +109,25 @@ function M.create(path)
   )
 end
 
--- Returns the cluster with all calls going to one node, because a node keeps the backup that it
--- makes for one connection.
+-- Returns a cluster object whose calls all go to one node, because a backup in progress
+-- belongs to one connection.
 function M.one_node(cluster)
   if cluster.address or cluster.target then return cluster end
   local _, address = cluster.client:leader()
   return setmetatable({ address = address or cluster.addresses[1] }, { __index = cluster })
 end
 
--- Fetches a node's current state. Returns the reader that holds it, a description of it, and its
--- size in bytes. `options` has `what` (the text of the progress bar), `consistency`, `timeout`
--- (seconds until the node begins), and `keep(bytes)`, which is called for each checked piece. With
--- `stream(data)`, that gets the data of each piece, the reader holds nothing, and the description
--- has only the index. `begin(index)` is called before the first piece. The rows of SQL tables come
--- only with `tables = true`; `rows(bytes)` then gets the pieces of their file.
+-- Fetches a node's current state. Returns the reader that holds the state, a description of it, and
+-- its size in bytes. `options` has these fields:
+--   what           the label of the progress bar
+--   consistency    the consistency of the read
+--   timeout        the seconds to wait until the node begins
+--   begin(index)   is called before the first piece
+--   keep(bytes)    is called for each verified piece
+--   stream(data)   receives the data of each piece instead of the reader, which then holds nothing;
+--                  the description has only the index
+--   tables         true to include the rows of the SQL tables
+--   rows(bytes)    receives the pieces of the file of SQL tables
 function M.fetch(cluster, options)
   local node, timeout = M.one_node(cluster), options.timeout or 60
   local opened = node:call("backup/open", {
@@ -148,9 +153,9 @@ function M.fetch(cluster, options)
   end
 end
 
--- Calls take(bytes) for each piece of a file, and take(nil) at the end; "-" is standard input.
--- `take` returns nil, an error code and a text if a piece is wrong. `what` is the text of the
--- progress bar.
+-- Calls take(bytes) for each piece of a file, and take(nil) at the end. The path "-" is standard
+-- input. `take` returns nil, an error code and a message if a piece is invalid. `what` is the label
+-- of the progress bar.
 function M.each_piece(cluster, what, path, take)
   local file, problem, number = io.stdin, nil, nil
   if path ~= "-" then
@@ -196,7 +201,7 @@ function M.read(cluster, path, take_rows, without_rows)
   return reader, about
 end
 
--- ---- for people ----
+-- ---- describing a backup ----
 
 -- Lists the settings that differ from their defaults.
 local function changed_settings(settings)
@@ -250,8 +255,8 @@ function M.describe(cluster, path, take_rows)
     }, "\n  ")
 end
 
--- Lets SQLite check the tables of the backup `name`, which are in `folder`. A node sends their file
--- as it is, so the checksums do not show damage that the file had before.
+-- Runs SQLite's check on the tables of the backup `name`, which are in `folder`. A node sends the
+-- file as it is, so the backup's checksums do not reveal damage that the file already had.
 function M.check_tables(name, folder)
   local sound, code, why = archive.check_tables(folder)
   if code == "corrupt" then
@@ -265,7 +270,8 @@ function M.check_tables(name, folder)
   if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", name, why) end
 end
 
--- Does `--verify`. With `tables_path`, also writes the SQL tables there, even if they are damaged.
+-- Implements `--verify`. With `tables_path`, also writes the SQL tables there, even if they are
+-- damaged.
 function M.verify(cluster, path, tables_path)
   local tables <close> = tables_path and M.create(tables_path)
   local copy <close> = temporary_rows.new(tables_path or "-")

@@ -1,5 +1,5 @@
--- Operations on a cluster, shared by the program's commands and the prompt's functions. They ask
--- for confirmation, and wait for the result. Failures are raised as errors of the client library:
+-- Operations on a cluster, shared by the program's commands and the REPL's functions. They ask for
+-- confirmation, and wait for the result. Failures are raised as errors of the client library:
 -- tables with code and message.
 --
 -- A cluster has:
@@ -19,15 +19,15 @@ local voters = require "moonclave.cli.voters"
 local cluster = {}
 cluster.__index = cluster
 
--- the timeout of an operation, in which a server may have to catch up or take over
+-- The timeout of an operation, during which a server may have to catch up or become the leader.
 local OPERATION_S = 30.0
 local LEADER_S = 1.0 -- how long to wait for the leader, which may be down
 local ANSWER_S = 0.5 -- how long to wait for a first answer from a server that is being added
--- the pause between two checks whether a server votes, or has applied an entry
+-- The interval for polling whether a server votes, or has applied an entry.
 local POLL_S = 0.1
 local APPLY_S = 5.0 -- how long to wait until all servers have applied a revocation
 local MAJORITY_S = 3.0 -- how long a node may name a leader that has lost its majority
--- actions that may need none
+-- The actions that may succeed without a majority.
 local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true }
 
 function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
@@ -43,7 +43,7 @@ local function sleep(seconds)
 end
 cluster.sleep = sleep
 
--- ---- asking ----
+-- ---- sending requests ----
 
 function cluster:left()
   return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or OPERATION_S
@@ -53,7 +53,7 @@ function cluster:where(seconds)
   return { node = self.target, address = self.address, timeout = seconds }
 end
 
--- Raises the error that a call of `method` got.
+-- Raises the error from a call of `method`, with an explanation if the node lacks that method.
 function cluster.explain_call(err, method)
   local unknown = err.code == "no_such_command"
       and err.rejected == nil
@@ -84,12 +84,12 @@ function cluster:call(method, params, seconds)
   return result
 end
 
--- Asks the leader, since only the leader knows everything. If the leader does not answer, asks any
--- node. With `always`, the leader is asked even if the user has named another node.
+-- Asks the leader, because only the leader has complete information. If the leader does not answer,
+-- asks any node. With `always`, the leader is asked even if the user has named another node.
 function cluster:ask_leader(method, always)
   if self.target and not always then return self:call(method) end
   for _ = 1, 2 do
-    -- there may be a new leader
+    -- The second attempt may find a new leader.
     local address = self.client:members() and select(2, self.client:leader())
     local result = address
       and self.client:call(method, nil, { address = address, timeout = LEADER_S })
@@ -99,8 +99,7 @@ function cluster:ask_leader(method, always)
   return self:call(method)
 end
 
--- Returns the ids of the voters that do not answer, if they are so many that the others are not a
--- majority.
+-- Returns the ids of the voters that do not answer, if the remaining voters are not a majority.
 local function missing_majority(self, report)
   local ids, addresses, silent = {}, {}, {}
   for _, server in ipairs(report.servers) do
@@ -114,8 +113,8 @@ local function missing_majority(self, report)
   return #silent > 0 and 2 * #silent >= report.voters and silent
 end
 
--- Raises if no leader can be elected, instead of letting a change wait for one until its timeout. A
--- leader that stays has a majority, even if this program cannot reach it.
+-- Raises an error if no leader can be elected, so that a change does not wait until its timeout. A
+-- leader that remains in office has a majority, even if this program cannot reach that majority.
 local function check_majority(self)
   local deadline = channel.clock() + math.min(self:left(), MAJORITY_S)
   repeat
@@ -156,9 +155,9 @@ end
 
 -- ---- operations ----
 
--- Asks for confirmation, and returns whether to force the change. The cluster refuses a change that
--- loses the quorum unless it is forced. A user who reads that warning and agrees forces the change;
--- `yes` does not.
+-- Asks for confirmation, and returns whether to force the change. The cluster rejects a change that
+-- loses the quorum unless it is forced. A user who reads that warning and agrees forces the change,
+-- but `yes` does not.
 local function confirm_change(self, options, what, loses_quorum)
   self:confirm(what)
   return options and options.force or loses_quorum and not self.yes or false
@@ -245,7 +244,8 @@ function cluster:set_voters(ids, options)
 end
 
 -- Returns the members that have not applied the entry at `index`, or do not answer. `own` is true
--- if the entry revokes this client's token: then a member that refuses the client has applied it.
+-- if the entry revokes this client's token, in which case a member that rejects the client has
+-- applied the entry.
 local function lagging(self, members, index, own)
   local addresses, rest = {}, {}
   for i, member in ipairs(members) do
@@ -261,8 +261,8 @@ local function lagging(self, members, index, own)
   return rest
 end
 
--- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has
--- not confirmed it.
+-- Revokes the tokens with this name. Returns when every member rejects them, and raises an error if
+-- a member has not confirmed the revocation.
 function cluster:revoke(name)
   check_majority(self)
   local members = self:members()
@@ -287,9 +287,9 @@ function cluster:revoke(name)
   )
 end
 
--- Waits until every member that answers has applied the entry at `index`. A member that has applied
--- nothing for APPLY_S is given up, unless it is upgrading the app. Returns the ids of the members
--- that have not confirmed it.
+-- Waits until every member that answers has applied the entry at `index`. Stops waiting for a
+-- member that has applied nothing for APPLY_S, unless it is upgrading the app. Returns the ids of
+-- the members that have not confirmed the entry.
 function cluster:await_applied(index)
   local waited, unconfirmed, applied =
     self.client:call("members", nil, self:where(LEADER_S)), {}, {}

@@ -1,9 +1,9 @@
 -- Compares the rows of the SQL tables between the running members, for
 -- `moonclave repair doctor --rows`.
 --
--- The nodes are read one after the other while commands go on. A row is known by its _index and
--- _number, and can only disappear once it is written. So a difference is real if it is still there
--- after all nodes have caught up.
+-- The nodes are read one after the other while commands continue. A row is identified by its _index
+-- and _number. Once written, it never changes, and can only be deleted. A difference is therefore
+-- real if it persists after all nodes have caught up.
 local fail = require "moonclave.cli.cluster".fail
 local printer = require "moonclave.cli.printer"
 local sql = require "moonclave.cli.sql"
@@ -21,7 +21,7 @@ local function select_on(node, statement, arguments)
   return (sql.select(node, statement, arguments, { consistency = "stale" }))
 end
 
--- Waits until each node has applied what any of them has.
+-- Waits until every node has reached the highest applied index among them.
 local function catch_up(cluster, nodes)
   local index = 0
   for _, node in ipairs(nodes) do
@@ -105,7 +105,7 @@ local function compare_table(cluster, nodes, name)
   return total
 end
 
--- Returns what a command's `run` returns.
+-- Returns the same values as a command's `run` function.
 return function(cluster)
   local nodes, answer, lines = {}, { sound = true, tables = {} }, {}
   cluster.deadline = nil -- large tables take hours

@@ -1,5 +1,5 @@
 -- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched
--- or from a backup. Its bytes are HEAD, the base's data, and the encoded entries
+-- from the node or read from a backup. It is encoded as HEAD, the snapshot's data, and the entries
 -- (src/raft/entry.h).
 --
 -- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, and the node's
@@ -20,18 +20,15 @@ function M.decode(bytes)
   if not valid or size < 0 or size > #bytes then
     fail("corrupt", "the head of the history is damaged")
   end
-  return setmetatable(
-    {
-      bytes = bytes,
-      index = index,
-      last = last,
-      state_hash = state_hash,
-      meta = meta,
-      base_at = at,
-      log_at = at + size,
-    },
-    M
-  )
+  return setmetatable({
+    bytes = bytes,
+    index = index,
+    last = last,
+    state_hash = state_hash,
+    meta = meta,
+    base_at = at,
+    log_at = at + size,
+  }, M)
 end
 
 -- Fetches a node's history. `node` is a cluster whose calls all go to that node (backups.one_node).

@@ -407,7 +407,7 @@ local function json_key(key)
   return json_string(utf8.len(key) and key or "$bytes:" .. base64(key))
 end
 
--- Has moonclave.object marked the table as a map?
+-- Returns true if moonclave.object has marked the table as a map.
 local function is_map(t)
   local meta = getmetatable(t)
   return type(meta) == "table" and meta.__jsontype == "object"
@@ -454,7 +454,7 @@ end
 -- that JSON cannot hold.
 function M.json(value, style) return json(value, style and style.is_object or is_map, {}) end
 
--- ---- in a format ----
+-- ---- choosing a format ----
 
 -- Returns a value in `style.format`: "table" (the default: columns where they fit, else Lua), "lua"
 -- or "json". The other fields of `style` go to M.columns, M.lua or M.json.

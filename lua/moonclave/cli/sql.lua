@@ -1,5 +1,5 @@
--- Ad hoc SQL, for `moonclave sql` and the prompt. `cluster` is as in cluster.lua. The functions
--- raise its errors.
+-- Ad hoc SQL, for `moonclave sql` and the REPL. `cluster` is the object of cluster.lua, and the
+-- functions raise the same errors.
 local errors = require "moonclave.client.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object

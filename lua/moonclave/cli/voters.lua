@@ -30,8 +30,8 @@ local function silent_among(list, members)
   return ids
 end
 
--- Says how many failures these voters can survive if the silent ones never come back. The second
--- result is true if they will have no quorum.
+-- Describes how many failures these voters can survive if the silent voters never come back. The
+-- second result is true if they will have no quorum.
 local function describe_tolerance(voters, members)
   local silent = silent_among(voters, members) or {}
   local answer, needed = #voters - #silent, #voters // 2 + 1
@@ -51,8 +51,8 @@ local function describe_tolerance(voters, members)
 end
 
 -- Returns a text like "removing n2 leaves 2 voters: the cluster will not survive a failure", and
--- whether the quorum will be lost: the cluster refuses that unless it is forced. `members` is a
--- node's list. Raises if it lacks `id`.
+-- whether the quorum will be lost. The cluster rejects such a change unless it is forced. `members`
+-- is a node's member list. Raises an error if `id` is not in that list.
 function M.consequence(doing, id, members)
   local remaining, ids, voters, member = {}, {}, 0, nil
   for i, one in ipairs(members) do

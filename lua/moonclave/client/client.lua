@@ -342,8 +342,8 @@ end
 ---@param addresses string[]
 ---@param method string     "status", "health" ...
 ---@param timeout number    seconds
----@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers one per
----  address
+---@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers
+---  in the same order as the addresses
 function client:ask_each(addresses, method, timeout)
   check.open(self)
   return retry.ask_each(self, addresses, method, channel.clock() + timeout)

@@ -1,16 +1,17 @@
--- The files of an archive. An INDEX has 16 digits, so names sort by it.
+-- The files of an archive. An INDEX has 16 digits, so file names sort by index.
 --
---   cluster-ID          says whose archive this is
---   INDEX-TIME.backup   a snapshot: an ordinary backup. TIME is the replicated time at its index
---   INDEX.log           HEAD, its checksum, and the entries (src/raft/entry.h) from that index on.
---                       Files may overlap
---   INDEX.skip          a copy of a SKIP entry, which a replay must know before it gets to the
+--   cluster-ID          names the cluster to which the archive belongs
+--   INDEX-TIME.backup   a snapshot, as an ordinary backup; TIME is the replicated time at INDEX
+--   INDEX.log           HEAD, its checksum, and the entries (src/raft/entry.h) from INDEX on; log
+--                       files may overlap
+--   INDEX.skip          a copy of a SKIP entry, which a replay must know before it reaches the
 --                       skipped entry
---   INDEX-TIME.rewind   is empty, and says that this entry has set the replicated time back to TIME
---   lock, owner         keep a second archiver out (storage.lua)
+--   INDEX-TIME.rewind   an empty file: the entry at INDEX has set the replicated time back to TIME
+--   lock, owner         exclude a second archiver (storage.lua)
 --
--- An open archive has `storage`, `cluster` (nil if no file says it), and the lists `snapshots`,
--- `logs`, `skips` and `rewinds` of { name, index }. Snapshots and rewinds also have time_ms.
+-- An open archive has `storage`, `cluster` (nil without a cluster-ID file), and the lists
+-- `snapshots`, `logs`, `skips` and `rewinds` of { name, index }. Snapshots and rewinds also have
+-- time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local dates = require "moonclave.dates"
@@ -22,8 +23,9 @@ local storages = require "moonclave.cli.archive.storage"
 local M = {}
 M.__index = M
 
--- The magic, the cluster, the first and the last index, the chain at the last, and the least index
--- that a snapshot must have so that the last entry can be restored. A file may have no entries.
+-- The header of a log file: the magic, the cluster id, the first and the last index, the chain hash
+-- at the last index, and the lowest index of a snapshot from which the last entry can be restored.
+-- A file may have no entries.
 local HEAD, MAGIC = "<c4c16i8i8i8i8", "mcL1"
 local HEAD_BYTES = HEAD:packsize() + 8
 local ENTRY_HEAD = 72
@@ -95,9 +97,8 @@ end
 
 function M:__close() local _ <close> = self.storage end
 
--- Opens an archive, which must be closed. A reader needs a snapshot in it. For the archiver,
--- `writing` is
--- { timeout = the seconds that a command may take }.
+-- Opens an archive, which the caller must close. For reading, the archive must contain a snapshot.
+-- The archiver passes `writing`, whose field `timeout` limits each storage command, in seconds.
 function M.open(place, via, writing)
   local self = setmetatable({ storage = storages.open(place, via) }, M)
   local done, err = pcall(function()
@@ -116,7 +117,7 @@ function M.open(place, via, writing)
   error(err, 0)
 end
 
--- Is this path a folder with an archive?
+-- Returns true if the path is a folder that contains an archive.
 function M.is_archive(path)
   for _, name in ipairs(program.folder(path) or {}) do
     if cluster_of(name) then return true end
@@ -136,8 +137,8 @@ local function write(self, name, head, pieces)
   end)
 end
 
--- Makes this process the archiver of the place, and an empty archive that of a cluster. Raises if
--- it is another's.
+-- Locks the archive, and assigns an empty archive to this cluster. Raises an error if it belongs to
+-- another cluster.
 function M:claim(cluster)
   local place = self.storage.place
   if self.cluster ~= cluster and (self.cluster or self.logs[1] or self.snapshots[1]) then
@@ -186,14 +187,13 @@ end
 
 function M.snapshot_name(about) return timed_name(about.index, about.time_ms, "backup") end
 
--- Does this entry switch to a restored backup? Its rows are not in the log, so a replay needs a new
--- snapshot then.
+-- Returns true if this entry switches to a restored backup. The backup's rows are not in the log,
+-- so a replay needs a new snapshot from there on.
 function M.needs_snapshot(entry) return entry.type == "restore" and entry.payload[1] == "commit" end
 
 -- ---- reading ----
 
--- Returns the bytes of a file, or none and the reason. A file that the disk cannot read counts as
--- damaged.
+-- Returns the bytes of a file, or "" and the reason. An unreadable file thus counts as damaged.
 local function read(self, name)
   local file <close>, why = io.open(self.storage:fetch(name), "rb")
   local bytes
@@ -207,9 +207,9 @@ local function entry_size(bytes, at)
   return at + ENTRY_HEAD <= #bytes + 1 and ENTRY_HEAD + ("<I4"):unpack(bytes, at + 4)
 end
 
--- Reads those entries of a file of the log that follow the entry with this index and chain; `chain`
--- may be nil. Returns the sound ones, as archive.check_log does, with their `bytes` and the head's
--- `due`. `problem` names the file.
+-- Reads the entries of a log file that follow the entry with this index and chain hash; `chain` may
+-- be nil. Returns the valid entries as archive.check_log does, with their `bytes` and the header's
+-- `due`. The result's `problem`, if any, names the file.
 function M:read_log(file, index, chain)
   local at, problem, bytes, why = HEAD_BYTES + 1, nil, read(self, file.name)
   local head = bytes:sub(1, HEAD:packsize())
@@ -249,9 +249,9 @@ function M.gap(first, last)
   return ("entries %d to %d are not in the archive"):format(first, last)
 end
 
--- Calls take(log) for each piece of the log after the entry with this index and chain (see
--- M:read_log), until that returns true. Returns nothing then, or at the archive's end. Before that
--- end it returns an error: { code, message }.
+-- Calls take(log) for each piece of the log after the entry with this index and chain hash (see
+-- M:read_log), until `take` returns true or the archive ends. Returns { code, message } if it meets
+-- a gap or damage first, and otherwise nothing.
 function M:walk(index, chain, take)
   for at = find(self, index + 1), #self.logs do
     local file = self.logs[at]
@@ -315,7 +315,7 @@ function M:read_snapshot(terminal, file, reader, take)
   return origin
 end
 
--- ---- like a data folder (src/bindings/folders.c), for `inspect` ----
+-- ---- the interface of a data folder (src/bindings/folders.c), for `inspect` ----
 
 function M:about()
   local first, last = self.logs[1], self.logs[#self.logs]
@@ -327,7 +327,7 @@ function M:about()
   }
 end
 
--- A gap, or the rest of a damaged file, is one damaged entry.
+-- A gap, or the rest of a damaged file, is reported as one damaged entry.
 function M:entries(first, last, take, backwards)
   local from, to = find(self, first), math.min(find(self, last), #self.logs)
   for at = backwards and to or from, backwards and from or to, backwards and -1 or 1 do

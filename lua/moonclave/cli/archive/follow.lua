@@ -1,7 +1,7 @@
--- The archiver, `moonclave backup --follow`. In each round it tells all nodes how far the archive
--- has come, and learns what they have committed. Then it reads the new entries, from a follower if
--- it can, and stores them. A child process takes the snapshots and deletes old files, so the log
--- does not wait for that.
+-- The archiver, `moonclave backup --follow`. In each round it reports the archive's last index to
+-- all nodes, and learns their commit indexes. Then it reads the new entries, from a follower if
+-- possible, and stores them. A child process takes the snapshots and deletes old files, so that
+-- archiving the log does not wait for that work.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
@@ -13,30 +13,32 @@ local retry = require "moonclave.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
 local process = require "moonclave.process"
 
--- object stores charge for each write, and limit the writes to one name
+-- The interval between rounds. It is longer with --via, because object stores charge for each write
+-- and limit the rate of writes to one name.
 local ROUND_S, ROUND_S_VIA = 0.5, 1.0
--- how long to wait for a node, unless the network has shown to be slower
+-- The initial timeouts for a node's answers. They grow if the network is slower.
 local ANSWER_S, READ_S = 0.5, 2.0
--- how often to ask for the members; how long a problem lasts before it is printed
+-- How often to refresh the member list, and how long a problem must last before it is printed.
 local MEMBERS_S, QUIET_S = 5.0, 5.0
 local ANSWER_S_MAX, RETRY_S_MAX = 8.0, 60.0
-local SHORT_BYTES = 1 << 19 -- a node that sends less has no more
+local SHORT_BYTES = 1 << 19 -- a shorter answer means that the node has no more entries
 local FILE_BYTES = 16 << 20
--- a file that is smaller and younger is replaced by a longer one
+-- A log file that is below both of these limits is rewritten with the new entries appended.
 local OPEN_BYTES, OPEN_S = 256 << 10, 60.0
--- a snapshot is due after so much log, unless the last one was larger
+-- A snapshot is due after this many bytes of log, or the size of the last snapshot if that is
+-- larger.
 local REPLAY_BYTES = 1 << 30
--- the child's message: the index, the size and the chain of its snapshot
+-- The format of the child's message: the index, the size and the chain hash of its snapshot.
 local TAKEN = "<i8i8i8"
 
 -- An archiver has:
---   last, chain     of the last entry that is stored. `chain` is nil if that entry was not read
---   due             the least index of a snapshot from which that entry can be restored
---   open            the newest file of the log, as for write_log, with its `size` and when it
---                   `began`
---   snapshot        the newest: { index, size, at, chain or nil }; `log_bytes` counts the log since
---   complete_at     when the archive last had all committed entries. Times are those of
---                   channel.clock()
+--   last, chain   the index and chain hash of the last stored entry; no `chain` if it was not read
+--   due           the lowest index of a snapshot from which that entry can be restored
+--   open          the newest log file, as for write_log, with its `size` and the time it `began`
+--   snapshot      the newest snapshot: { index, size, at, chain or nil }
+--   log_bytes     the size of the log since that snapshot
+--   complete_at   when the archive last had all committed entries
+-- All times are values of channel.clock().
 local Archiver = {}
 Archiver.__index = Archiver
 
@@ -60,11 +62,10 @@ end
 
 -- ---- snapshots, in the child ----
 
--- Keeps the newest snapshot that is older than the retention, and everything after it. Older ones
--- may have later times, from before a `repair time`. Snapshots go first, so that no snapshot is
--- ever left without its log.
--- The retention counts back from the newest snapshot, or from this machine's time if that is
--- earlier.
+-- Keeps the newest snapshot that is older than the retention period, and everything after it.
+-- Earlier snapshots may have later times, from before a `repair time`. Snapshots are deleted first,
+-- so that no snapshot is ever left without its log. The retention period counts back from the
+-- newest snapshot, or from this machine's time if that is earlier.
 local function delete_old(self)
   local kept, base = self.archive, 0
   kept:list()
@@ -126,8 +127,8 @@ function Archiver:start_snapshot(nodes)
   end)
 end
 
--- Old files are normally deleted after a new snapshot. A full disk has no room for one, so a failed
--- write deletes them.
+-- Old files are normally deleted after a new snapshot. A full disk has no space for that snapshot,
+-- so a failed write also triggers the deletion.
 function Archiver:make_room(err)
   if not err or err.code ~= "io_error" or self.made_room or self.child then return end
   self.made_room = not failure_of(delete_old, self)
@@ -156,7 +157,7 @@ end
 
 -- ---- the log ----
 
--- Goes on after the last sound entry of the archive. A damaged file at its end is replaced, if the
+-- Resumes after the last valid entry of the archive. A damaged file at the end is replaced, if the
 -- nodes still have its entries.
 function Archiver:resume()
   local logs, newest = self.archive.logs, self.archive.snapshots[#self.archive.snapshots]
@@ -175,8 +176,9 @@ function Archiver:resume()
   end
 end
 
--- Reports to all nodes. Returns those that answer, as { address, committed }, with the leader last.
--- Also returns the index that the leader has committed, or nil and what the other nodes have said.
+-- Reports the archive's progress to all nodes. Returns the nodes that answer, as { address,
+-- committed }, with the leader last. Also returns the leader's commit index, or nil and the reasons
+-- that the other nodes gave.
 function Archiver:report()
   local addresses, nodes, reasons, goal = {}, {}, {}, nil
   for i, node in ipairs(self.client:nodes()) do
@@ -209,8 +211,8 @@ function Archiver:report()
   return nodes, goal, table.concat(reasons, "; ")
 end
 
--- Adds what a node has to the batch, which is like an archiver's `open`. Returns an error if the
--- node fails.
+-- Appends a node's new entries to the batch, which has the same fields as an archiver's `open`.
+-- Returns an error if the node fails.
 function Archiver:read(node, batch)
   repeat
     local bytes, err = self.client:call(
@@ -269,8 +271,8 @@ function Archiver:store(batch)
     batch.last, batch.chain, batch.due, self.log_bytes + size
 end
 
--- Begins a log that needs a new snapshot. It begins with the entry at `goal`, or after it if that
--- is gone too.
+-- Starts a new run of the log, which needs a new snapshot. It starts with the entry at `goal`, or
+-- after that entry if it is no longer available either.
 function Archiver:begin(goal)
   self.last, self.chain, self.due, self.open =
     self.last == goal - 1 and goal or goal - 1, nil, goal, nil
@@ -313,7 +315,7 @@ function Archiver:round()
   if not batch.chain and batch.last == self.snapshot.index then
     batch.chain = self.snapshot.chain
   end
-  -- also without entries, so that a later start has the chain
+  -- Store the batch even without entries, so that the chain hash is known after a restart.
   if batch.chain ~= self.chain then self:store(batch) end
   if not goal then
     fail("unavailable", "no leader answers%s", reasons ~= "" and ": " .. reasons or "")
@@ -350,9 +352,9 @@ function Archiver:__close()
   if self.child then self.child:kill() end
 end
 
--- Archives until a signal arrives, and then makes one more round. `options` has follow (the place),
--- via, timeout, and `keep` and `every` in seconds. Returns the index of the last entry that is
--- archived.
+-- Archives until a signal arrives, and then runs one more round. `options` has `follow` (the
+-- archive's location), `via`, `timeout`, and `keep` and `every` in seconds. Returns the index of
+-- the last archived entry.
 return function(options, cluster)
   process.take_signal()
   program.protect_output()

@@ -12,7 +12,7 @@ local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
 
--- small files are applied together, since their rows are synced then
+-- Small files are applied in batches, because the SQL rows are synced after each batch.
 local BATCH_BYTES, BATCH_FILES = 8 << 20, 32
 local LAST = math.maxinteger
 
@@ -31,9 +31,9 @@ function M.parse(text)
     or nil
 end
 
--- Times occur again after a `repair time`, and their last occurrence counts. Returns the index of
--- the last entry that has set the time back to before this one, or 0. All entries up to there are
--- earlier, whatever their times say.
+-- After a `repair time`, the same time can occur twice, and the last occurrence is the one that
+-- counts. Returns the index of the last entry that set the time back to before the given time, or
+-- 0. All entries up to that index count as earlier, whatever their own times are.
 local function last_rewind(kept, before_ms)
   local index = 0
   for _, file in ipairs(kept.rewinds) do

@@ -1,5 +1,5 @@
--- The reader of backups. The snapshots of an archive are backups too, so every command reads and
--- checks them here. src/store/snapshot/backup.h describes the format.
+-- Parses and verifies backups. The snapshots of an archive are backups too, so every command reads
+-- them with this module. src/store/snapshot/backup.h describes the format.
 --
 -- A backup has up to three sections: the snapshot, the file of the SQL tables, and a history. The
 -- reader takes the bytes in pieces of any size. Its parser runs in a coroutine, which yields when
@@ -13,12 +13,12 @@ local HEAD, HEAD_MAGIC = "<c4I1xxxI4I4i8i8i8i8", "mcB1"
 local TRAILER, TRAILER_MAGIC = "<c4I4i8", "mcBE"
 local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1"
 local BLOCK_BYTES, CHECKSUM_BYTES = 65536, 8
-local META_BYTES_MAX = 16 << 20 -- the most that a damaged head can make the reader buffer
+local META_BYTES_MAX = 16 << 20 -- limits how much a damaged header can make the reader buffer
 
 local M = {}
 
 -- A reader has:
---   input, at       the bytes that were fed and not parsed yet begin at this position of `input`
+--   input, at       the bytes that were fed but not yet parsed begin at position `at` of `input`
 --   position        how many bytes of the file are parsed
 --   section         "snapshot", "tables" or "history"
 --   section_start   its position in the file
@@ -119,18 +119,15 @@ end
 -- Returns a reader, which must be closed. It decodes and checks the state, and keeps it in memory.
 -- With `checksums_only` it keeps nothing, and has neither `system` nor `state`.
 function M.new(checksums_only)
-  local self = setmetatable(
-    {
-      checksums_only = checksums_only,
-      parser = coroutine.create(parse),
-      input = "",
-      at = 1,
-      position = 0,
-      heads = {},
-      output = { snapshot = {}, tables = {}, history = {} },
-    },
-    Reader
-  )
+  local self = setmetatable({
+    checksums_only = checksums_only,
+    parser = coroutine.create(parse),
+    input = "",
+    at = 1,
+    position = 0,
+    heads = {},
+    output = { snapshot = {}, tables = {}, history = {} },
+  }, Reader)
   assert(coroutine.resume(self.parser, self))
   return self
 end
@@ -155,8 +152,8 @@ end
 -- Returns the bytes that go between a backup and its history.
 function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
 
--- Checks the bytes after the snapshot and the tables, and sets `history` if there are any. Returns
--- what is wrong with them, or nil.
+-- Verifies the bytes after the snapshot and the tables, and sets `history` if there are any.
+-- Returns an error message, or nil.
 local function check_history(self)
   local rest = table.concat(self.output.history)
   self.output.history = {}
@@ -175,7 +172,7 @@ local function check_history(self)
   )
 end
 
--- Returns why the file must not end here, or nil.
+-- Returns an error message if the file must not end here, or nil.
 local function check_end(self, without_rows)
   if self.section == "history" then return check_history(self) end
   if self.section == "tables" and without_rows then return nil end
@@ -188,7 +185,7 @@ local function check_end(self, without_rows)
 end
 
 -- Checks the whole backup after its last byte. With `without_rows`, the SQL tables may be missing.
--- Afterwards the reader has `history`, the bytes of one (cli/history.lua), or nil.
+-- Afterwards the reader's field `history` holds the encoded history (cli/history.lua), or nil.
 --
 -- Returns true with `checksums_only`. Otherwise returns { app, bytes (of the snapshot), checksum,
 -- cluster, format_level, index, items, keys, members = list of { address, id, role }, sessions,

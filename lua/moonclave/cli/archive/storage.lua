@@ -1,5 +1,6 @@
--- Where the files of an archive are kept: in a folder, or through an operator's command that has
--- rclone's verbs. Also temporary folders. Failures are raised as { code, message }.
+-- Stores the files of an archive: in a folder, or through an operator's command that has the same
+-- subcommands as rclone. This module also creates temporary folders. Failures are raised as { code,
+-- message }.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local program = require "moonclave.program"
@@ -10,8 +11,7 @@ local M = {}
 local ENOENT, NO_SUCH_FOLDER = 2, 3 -- the second is rclone's exit code
 local BYTES_PER_S_MIN = 100000 -- a command that stores a file more slowly counts as hanging
 
--- Returns `done`, or raises an error that names the file. It takes the results of a function of
--- `io`.
+-- Takes the results of an `io` function. Returns `done`, or raises an error that names the file.
 function M.written(path, done, why)
   return done or fail("io_error", "%s cannot be written: %s", path, why)
 end
@@ -62,7 +62,8 @@ end
 -- The lock from `prepare` lasts as long as the process.
 function folder.take_over() end
 
--- A log in a folder that was emptied would have no snapshot to begin with.
+-- Fails if the folder was emptied, because a log written there would have no snapshot to start
+-- from.
 function folder:check_owner()
   local _ <close>, _, number = io.open(self:path "lock")
   if number ~= ENOENT then return end
@@ -90,9 +91,10 @@ end
 
 local command = {}
 
--- Runs the command to send so many bytes, and returns what it has printed. It has no input, so it
--- cannot wait for a password. The shell stays, so that the output ends only with the command, even
--- if that redirects its own. Errors do not quote `via`, which may contain a password.
+-- Runs the storage command, and returns its output. `bytes` is the amount to transfer, which
+-- extends the timeout. The command has no standard input, so it cannot wait for a password. The
+-- shell keeps running, so that the output pipe closes only when the command ends, even if the
+-- command redirects its own output. Errors do not quote `via`, which may contain a password.
 local function run(self, bytes, verb, ...)
   local script, printed = "exec </dev/null; " .. self.via .. ' "$@"; exit', {}
   local child, began =
@@ -129,8 +131,8 @@ end
 
 function command:prepare(timeout_s) self.timeout_s = timeout_s end
 
--- These verbs cannot lock a place, and cannot tell whether an earlier archiver is still alive. So
--- the newest one wins.
+-- The command's operations can neither lock the archive nor tell whether an earlier archiver is
+-- still alive. The newest archiver therefore takes over.
 function command:take_over()
   self.owner = ("%016x\n"):format(math.floor(channel.random() * 2 ^ 53))
   self:write("owner", function(write)
@@ -182,18 +184,18 @@ for _, kind in ipairs { folder, command } do
   end
 end
 
--- Opens a place: a folder, or with `via` whatever that command makes of it. The result must be
--- closed. It has:
---   list() -> names      sorted; none if the place does not exist
---   path(name) -> text   names a file for people
+-- Opens a storage location. `place` is a folder or, with `via`, any name that this command accepts.
+-- The caller must close the result, which has these methods:
+--   list() -> names      returns the sorted names, or none if the location does not exist
+--   path(name) -> text   returns the name of a file for messages
 --   fetch(name) -> path  returns a local file, which is valid until the next fetch
---   prepare(timeout_s)   must be called before writing. Takes a folder's lock, or limits the time
---                        of each command
+--   prepare(timeout_s)   must be called before writing; locks a folder, or sets the timeout of each
+--                        command
 --   take_over()          makes check_owner() raise "conflict" in every earlier archiver
 --   write(draft, fill)   calls fill(write), which returns the file's name, and stores the file
---                        whole and durably. Processes that write at the same time give different
---                        words as `draft`
---   delete(name)
+--                        atomically and durably. `draft` names the temporary file, and must differ
+--                        between processes that write at the same time.
+--   delete(name)         deletes a file
 function M.open(place, via)
   if not via then return setmetatable({ place = place, scratch = place }, folder) end
   local temporary = M.temporary()

@@ -151,9 +151,9 @@ local function check_statuses(tally, findings)
   end
 end
 
--- These are notes, because an app may return whatever its clients have stored. An app for Redis
--- clients gets none, because it writes some replies as tables with one field, such as { ok = "OK"
--- }.
+-- These findings are only notes, because an app may return whatever its clients have stored. An app
+-- for Redis clients gets none, because it writes some replies as tables with one field, such as
+-- `{ ok = "OK" }`.
 local function check_json_types(app, results, findings)
   for _, field in ipairs(fields_of(fsm.files(app.bundle))) do
     if field == "redis" then return end
@@ -191,7 +191,8 @@ local function check_replay(path, options, findings)
   if differs then
     findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs }
   end
-  -- Without a sim.lua the arguments are guessed, and raising may be right, though not every time.
+  -- Without a sim.lua the arguments are guessed, so an error may be correct, unless every call
+  -- fails.
   for _, name in ipairs(names.of(failures)) do
     if not forbidden(failures[name], findings) and app.scenario_path then
       findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])

@@ -1,5 +1,5 @@
--- Finds results whose JSON type depends on the data. Lua writes an empty list and an empty map
--- alike, and a map of numbers may happen to have the keys 1..n.
+-- Finds results whose JSON type depends on the data. In Lua an empty list and an empty map look the
+-- same, and a map with integer keys may happen to have the keys 1..n.
 local M = {}
 
 -- A table with more string keys is a map of data, and all its values share one path.

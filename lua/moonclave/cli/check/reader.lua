@@ -1,12 +1,18 @@
--- Parses Lua source and reports to a listener, in the order of the text: names and their variables,
--- assignments, calls and fields. Only for text that compiles; Lua itself has refused everything
--- else.
+-- Parses Lua source and reports names, assignments, calls and fields to a listener, in source
+-- order. The source must compile, so this parser reports no syntax errors of its own.
 --
--- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index"
--- (base, key: the text of a constant key, or nil), "call" (target, arguments, method), "table"
--- (items), "function" (scope), "value", "other" (operator, with left and right or with operand).
--- A variable is { name, line, scope, value: its first value }. A scope is a function: {
--- parent, line, parameters, name: as it is written }; parent is nil for the file itself.
+-- An expression is a table with `kind` and `line`. Its other fields depend on the kind:
+--   "name"      name, variable (nil for a global)
+--   "index"     base, key (the text of a constant key, or nil)
+--   "call"      target, arguments, method
+--   "table"     items
+--   "function"  scope
+--   "value"     a constant
+--   "other"     operator, with left and right or with operand
+--
+-- A variable is { name, line, scope, value }, where `value` is its initial value. A scope describes
+-- a function as { parent, line, parameters, name }, with the name as it is written. `parent` is nil
+-- for the file itself.
 local keywords = require "moonclave.cli.printer".keywords
 
 local M = {}

@@ -1,6 +1,6 @@
--- Applies one log on three machines. One only applies; one also answers queries; one is restored
--- from its snapshot every few entries. All three must give the same replies and the same state. If
--- not, the nodes of a cluster would differ too.
+-- Checks determinism by applying one log to three machines. The first only applies commands, the
+-- second also answers queries, and the third is restored from its snapshot every few entries. All
+-- three must give the same replies and the same state, or the nodes of a cluster would differ too.
 local fsm = require "moonclave.fsm"
 local randoms = require "moonclave.sim.random"
 local tallies = require "moonclave.sim.tally"
@@ -8,9 +8,9 @@ local values = require "moonclave.linearizable.values"
 
 local M = {}
 
--- the range of the random number of entries between two restores
+-- The number of entries between two restores is random within this range.
 local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
--- a day passes now and then, so that distant timers run too
+-- The clock occasionally advances by a day, so that distant timers also run.
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
@@ -87,9 +87,8 @@ local function note(tally, kind, name, code, reply)
   tallies.note(tally, kind, name, err)
 end
 
----Applies `entries` random commands. Returns nil or the first difference; the errors that commands
----raised, by name (refusals are not errors); and how often each succeeded, as moonclave.sim.tally
----counts it.
+---Applies `entries` random commands. Returns the first difference or nil, the errors that commands
+---raised by name (rejections are not errors), and a moonclave.sim.tally of their outcomes.
 ---@param app moonclave.sim.app
 ---@param entries integer
 ---@param seed integer

@@ -2,8 +2,8 @@
 -- comment `check: ignore` at the end of a line ignores that line; `check: ignore file` ignores the
 -- file, for example a library.
 --
--- fsm.lua and what it requires run in the sandbox. Which globals exist there, and what to use
--- instead, is asked of the sandbox itself, so that the two cannot disagree.
+-- fsm.lua and the files that it requires run in the sandbox. The checker asks the sandbox itself
+-- which globals exist and what to use instead, so that the two cannot disagree.
 local reader = require "moonclave.cli.check.reader"
 
 local M = {}
@@ -14,12 +14,12 @@ local M = {}
 ---@field rule string
 ---@field text string
 
--- table.NAME(t, ...) changes t
+-- The functions for which table.NAME(t, ...) modifies t.
 local WRITERS = { insert = true, remove = true, sort = true, move = true }
--- functions named like variables
+-- Global functions whose names are easily mistaken for variables.
 local NOUNS = { at = true, count = true, key = true, range = true, rank = true }
 
--- of Lua 5.1; they are nil, as in Lua 5.4
+-- Globals of Lua 5.1 that are nil in Lua 5.4, with their replacements.
 local OLD_NAMES = { unpack = "table.unpack", loadstring = "load" }
 
 -- ---- expressions ----
@@ -39,7 +39,7 @@ local function path_of(node)
     .. (node.key and node.key:match "^[%a_][%w_]*$" and "." .. node.key or "[...]")
 end
 
--- Is this variable the state, or a part of the state?
+-- Returns true if the variable is the state, or a part of the state.
 local function is_of_state(variable, depth)
   if not variable or (depth or 0) > 20 then return false end
   if variable.is_state then return true end
@@ -87,8 +87,8 @@ local function find(self, line, rule, format, ...)
     { file = self.file, line = line, rule = rule, text = format:format(...) }
 end
 
--- Does a function use a variable that is declared outside of all functions? Each process has its
--- own, and it is not a part of the state.
+-- Returns true if a function uses a variable that is declared outside all functions. Such a
+-- variable is not part of the state, and each process has its own copy.
 local function is_module_level(self, variable)
   return variable and variable.scope.parent == nil and reader.scope(self).parent ~= nil
 end
@@ -155,8 +155,8 @@ local function kept_outside(self, node, variable, what)
   self.findings[#self.findings].scope = reader.scope(self)
 end
 
--- Does a function run only while its file loads? Then its name is only called, and only by such
--- functions.
+-- Returns true if a function runs only while its file loads. That is the case if its name is used
+-- only in calls, and only from other such functions.
 local function only_loads(scope, seen)
   if not scope.parent or scope.is_hook or seen[scope] then return true end
   seen[scope] = true
@@ -330,8 +330,8 @@ end
 ---Finds mistakes in a file of the state machine. The file must compile.
 ---@param file string
 ---@param text string
----@param sandbox fun(path: string): string? what is wrong with a global or its member; nil: it
----  exists
+---@param sandbox fun(path: string): string? returns an error message for a global or its member, or
+---  nil if it exists
 ---@return moonclave.cli.check.finding[]
 function M.check(file, text, sandbox)
   local self = setmetatable(
@@ -353,7 +353,7 @@ end
 
 -- ---- api.lua ----
 
--- they may set globals (api/globals.lua)
+-- The functions of api.lua that may set globals (api/globals.lua).
 local HOOKS = { start = true, stop = true, on_event = true }
 local api_listener =
   { name = listener.name, call = function(_, node) node.target.called = true end }

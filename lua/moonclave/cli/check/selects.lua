@@ -13,9 +13,9 @@ local function line_of(source, name)
   return at and select(2, source:sub(1, at):gsub("\n", "")) + 1 or 0
 end
 
--- Returns the first table, or its alias, that the plan reads from its beginning. A plan also scans
--- subqueries, which it has named before. A scan in the order that is asked for ends at the LIMIT,
--- unless WHERE skips rows.
+-- Returns the first table, or its alias, that the plan scans in full. Scans of subqueries, which
+-- the plan names earlier, do not count. Neither does a scan in the requested order that ends at a
+-- LIMIT, unless WHERE skips rows.
 local function scanned(plan, statement)
   local own, first, sorts = {}, nil, false
   for _, step in ipairs(plan) do

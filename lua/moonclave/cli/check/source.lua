@@ -20,8 +20,8 @@ local function ask(_, path)
 end
 return { commands = {}, queries = { ask = ask } }]]
 
--- Returns a function that says what is wrong with a global or its member, or returns nil if that
--- exists.
+-- Returns a function that returns an error message for a global or its member, or nil if that name
+-- exists in the sandbox.
 local function sandbox()
   local machine = fsm.new()
   local code, text = machine:load(
@@ -47,8 +47,8 @@ end
 -- ---- the files ----
 
 ---Returns the app's own files, without its rocks and the runtime of TypeScriptToLua. An app uses
----only a part of a library, so the rules for source text do not apply to it: loading and replaying
----find what the app reaches there.
+---only part of a library, so the source rules do not apply to libraries. Loading and replaying
+---check the library code that the app actually reaches.
 ---@param files table<string, string>
 ---@return table<string, string>
 function M.own_files(files)
@@ -103,8 +103,8 @@ local function actions_of(files, of_api)
   return actions
 end
 
--- An action that api.lua lacks may have a worker elsewhere. So it is noted only if api.lua has one
--- with a similar name that no workflow calls.
+-- An action that api.lua lacks may have a worker elsewhere. It is therefore reported only if
+-- api.lua has a similarly named action that no workflow calls.
 local function check_actions(files, of_fsm, of_api, findings)
   local actions, unused, lacking = actions_of(files, of_api), actions_of(files, of_api), {}
   for _, path in ipairs(names.of(of_fsm)) do
@@ -163,8 +163,8 @@ function M.check(files, findings)
   return compiles
 end
 
----Says which files of the app's folder are not deployed, apart from Markdown, tests, tools and
----hidden files, or nil.
+---Returns a message that lists the files of the app's folder that are not deployed, or nil.
+---Markdown, tests, tools and hidden files are not listed.
 ---@param path string  of the app
 ---@return string?
 function M.left_out(path)
@@ -229,12 +229,11 @@ end
 ---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
 ---@param bundle string
 ---@param config string      msgpack
----@param served? table the names of the app's commands and queries, from machine:names(); nil: not
----  known
----@param ports table log(text), and optionally status(), members() and config(), which return
+---@param served? table the app's commands and queries, from machine:names(); nil if not known
+---@param ports table has log(text), and optionally status(), members() and config(), which return
 ---  msgpack
 ---@param problem fun(file: string, why: string)  called for a file that does not load
----@return string[] secrets  the names of those that api.lua needs. It has got stand-ins for them
+---@return string[] secrets  the names of the secrets that api.lua needs; it received placeholders
 function M.load_scripts(bundle, config, served, ports, problem)
   local secrets = {}
   local function node(what, text)

@@ -11,8 +11,8 @@ local RECORD_MAX, RECORD_DEPTH = 8, 2
 local SHOWN_MAX = 10
 local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
 
--- ---- a side: the position of the walk in one table. `count` is nil unless the value there is a
--- table ----
+-- A *side* is the position of the walk in one table. Its `count` is nil unless the value at that
+-- position is a table.
 
 local function advance(side)
   side.key, side.value, side.count, side.height, side.is_object = side.next()
@@ -39,8 +39,8 @@ local function count_items(side, depth)
   return count
 end
 
--- Does the key of `one` come before that of `other`? Integers come before strings, and the end
--- comes last.
+-- Returns true if the key of `one` comes before that of `other`. Integers come before strings, and
+-- the end of a table comes last.
 local function precedes(one, other)
   if not one.key or not other.key then return one.key ~= nil end
   if type(one.key) ~= type(other.key) then return type(one.key) == "number" end
@@ -116,11 +116,14 @@ function compare_tables(found, path, old, new)
   path[depth] = nil
 end
 
----Returns `added`, `removed` and `changed`, which are numbers of items; `expiries_before` and
----`expiries_after`; `first`, a list of { change, path = keys, before, after }; and `more`, if that
----list is cut. A new or removed table is one element of the list. A large table has `before_keys`
----or `after_keys` in place of its value. If a table changes its JSON type, the element has only the
----new type, as `becomes`.
+---Compares the states of two machines. The result has these fields:
+---  added, removed, changed          numbers of items
+---  expiries_before, expiries_after  the expiries of the old and the new machine
+---  first                            the first differences: { change, path = keys, before, after }
+---  more                             true if `first` is truncated
+---A new or removed table is one difference. A large table has `before_keys` or `after_keys` instead
+---of its value. If a table changes its JSON type, the difference has only the new type, as
+---`becomes`.
 function M.between(old, new)
   local found = {
     added = 0,

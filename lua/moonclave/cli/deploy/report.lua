@@ -1,8 +1,8 @@
 -- Reports what a deploy would change, or has changed: as a table for --json, and as text.
 --
--- `found` holds what the deploy has found out: `report` (the table), `bundle`, and `contents` (its
--- files). After a trial it also has `app` (reader:system() of the backup), `about` (the description
--- of the backup) and `trial` (the result of trial.lua).
+-- `found` holds the results of the deploy's checks: `report` (the table), `bundle`, and `contents`
+-- (its files). After a trial it also has `app` (reader:system() of the backup), `about` (the
+-- description of the backup) and `trial` (the result of trial.lua).
 local backups = require "moonclave.cli.backups"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
@@ -11,7 +11,7 @@ local printer = require "moonclave.cli.printer"
 local M = {}
 
 local SHOWN_MAX = 100
-local LONG_MS = 100 -- from this time on the text says that requests wait
+local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
 
 -- ---- the table ----
 
@@ -216,7 +216,7 @@ function M.text(found)
     backups.bytes(#found.bundle),
     report.replaces
   )
-  -- With 0, it may have failed before its version was known.
+  -- Version 0 may mean that the app failed before its version was known.
   if version and not (report.refused and version.to == 0) then
     add(
       lines,

@@ -42,8 +42,9 @@ function M.check_secrets(report, cluster, secrets)
   end
 end
 
--- Adds missing secrets to found.report.problems, doubts to found.report.warnings, and to `list` why
--- a script of found.bundle does not load. `names` are those of the app's commands and queries.
+-- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
+-- Adds missing secrets to found.report.problems, and warnings to found.report.warnings. `names`
+-- lists the app's commands and queries.
 function M.check(found, cluster, config, names, list)
   local function packed(method)
     return function() return channel.pack(cluster:call(method)) end

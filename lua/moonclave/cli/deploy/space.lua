@@ -1,5 +1,5 @@
--- Estimates whether the nodes have the disk space for a change of the SQL tables. A node cannot
--- refuse a deploy that is committed, and writes no rows until it has made the change.
+-- Estimates whether the nodes have enough disk space for a change of the SQL tables. A node cannot
+-- reject a committed deploy, and writes no rows until it has made the change.
 local backups = require "moonclave.cli.backups"
 local sql = require "moonclave.cli.sql"
 
@@ -7,7 +7,7 @@ local M = {}
 
 local ANSWER_S = 2
 local INDEX_COPIES = 3 -- in the files of the sort, in the WAL, and in the database
-local ROW_BYTES = 8 -- what a row takes beside its values
+local ROW_BYTES = 8 -- the overhead of a row, in addition to its values
 local OF_STRING = 'length(CAST("%s" AS BLOB))'
 local VALUE_BYTES = {
   boolean = "0",
@@ -88,8 +88,8 @@ function M.shortage(cluster, what, needed, warnings)
   return short[1] and ("%s, but %s"):format(needs, table.concat(short, ", "))
 end
 
--- Returns why the change to the schema `tables` does not fit, or nil. Adds to `warnings` what it
--- could not find out.
+-- Returns an error message if a node lacks the space for the change to the schema `tables`, or nil.
+-- Adds a message to `warnings` for anything that could not be checked.
 function M.check(cluster, tables, warnings, timeout)
   local measured, needed = pcall(needed_bytes, cluster, tables, timeout)
   if not measured then

@@ -105,9 +105,10 @@ local function apply_each(machine, log, last, note)
 end
 
 -- Tries the log's commands on both machines. `log` is the answer of the RPC method log/commands.
--- Both states already include these commands, so a command that both refuse now has not failed.
--- Returns a list of { name, tried, before, after, error }: `before` and `after` count the failures
--- with each version, and `error` is the first. The list itself has the totals in the same fields.
+-- Both states already include these commands, so a command that both machines reject now does not
+-- count as failed. Returns a list of { name, tried, before, after, error }: `before` and `after`
+-- count the failures with each version, and `error` is the first error. The list itself has the
+-- totals in the same fields.
 local function try_commands(old, new, log, last)
   local list, refused, deadline =
     { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
@@ -147,18 +148,23 @@ local function try_commands(old, new, log, last)
   return list
 end
 
--- ---- all of it ----
+-- ---- the whole trial ----
 
--- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in
--- `log`. Returns { had_app, from, to, took_ms, logged }. If the cluster would refuse the version,
--- the result also has `refused` and `traceback`. Otherwise it has `before` and `after` (the names
--- that each version serves), `changes` (between the states, as in changes.lua), `bytes_before`,
--- `bytes_after`, `commands`, `sql` (the result of schema.compare), and the new version's `machine`.
--- `may_drop` allows a version that drops data of SQL tables.
+-- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
+-- commands in `log`. `may_drop` allows a version that drops data of SQL tables.
+--
+-- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
+-- result also has `refused` and `traceback`. Otherwise it also has:
+--   before, after              the names that each version serves
+--   changes                    the differences between the states, as in changes.lua
+--   bytes_before, bytes_after  the sizes of the states
+--   commands                   the result of try_commands
+--   sql                        the result of schema.compare
+--   machine                    the new version's machine
 function M.run(reader, about, bundle, log, may_drop)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)
-  -- if the old app does not load, the new one starts with its first state
+  -- If the old app does not load, the new app starts with its initial state.
   trial.had_app = not app.error
   if trial.had_app then
     old, trial.bytes_before = restored(

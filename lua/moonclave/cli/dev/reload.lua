@@ -1,8 +1,8 @@
 -- Notices that an app was saved, deploys it, and checks it.
 --
--- The files are read again and again, not watched: so renames, new folders and shared folders of
--- virtual machines need no care. A child process deploys and checks, because api.lua and sim.lua
--- may hang or crash while they load.
+-- The files are polled instead of watched, so renames, new folders and shared folders of virtual
+-- machines need no special handling. A child process deploys and checks, because api.lua and
+-- sim.lua may hang or crash while they load.
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local process = require "moonclave.process"
@@ -19,8 +19,8 @@ function reload.new(app, show)
   return setmetatable({ app = app, show = show, read_at = 0 }, reload)
 end
 
--- Has the app changed? Two reads in a row must agree, since an editor may be half way through a
--- save.
+-- Returns true if the app has changed. Two consecutive reads must agree, because an editor may be
+-- in the middle of a save.
 function reload:is_saved()
   local began = channel.clock()
   if began < self.read_at then return false end
@@ -65,7 +65,7 @@ function reload:work(addresses, send)
   local options =
     { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
   local done, result = pcall(deploy, options)
-  -- The deploy of the previous save has won.
+  -- Retry if the deploy of the previous save was committed first.
   if not done and result.code == "conflict" then
     done, result = pcall(deploy, options)
   end

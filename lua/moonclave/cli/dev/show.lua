@@ -59,8 +59,8 @@ function show:problem(label, text, bundle, traceback)
   self:say(label, table.concat(lines, "\n"))
 end
 
--- Was this text printed a moment ago? Every node runs each command and logs the same lines, and a
--- timer or a task may fail many times a second.
+-- Returns true if this text was printed a moment ago. Every node runs each command and logs the
+-- same lines, and a timer or a task may fail many times a second.
 function show:is_repeated(node, text, is_problem, now)
   if now > (self.swept or 0) + REPEAT_S then
     self.older, self.seen, self.swept = self.seen, {}, now
@@ -77,7 +77,7 @@ local function label_of(level, component, text)
   if text == "the app is loaded" or text:find "^the app in .* is not the cluster's" then
     return
   end
-  -- the command's own line has a traceback
+  -- Skip the timer's line, because the command's own line has a traceback.
   if text:find "^timer .*: command_failed: " then return end
   if level == "ERROR" or level == "DEBUG" and component == "fsm" then return "error" end
   if level == "WARN" then return "warning" end

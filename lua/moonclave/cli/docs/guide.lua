@@ -89,8 +89,8 @@ function M.entries(name)
   return found[1] and found
 end
 
--- Says where a link leads: "topic" and [TOPIC][#ANCHOR], "web" and an address, or "source" and a
--- path in the source tree.
+-- Classifies a link. Returns "topic" and [TOPIC][#ANCHOR], "web" and a URL, or "source" and a path
+-- in the source tree.
 function M.target(link)
   if link:find "^https?://" then return "web", link end
   if link:find "^#" or link:find "^%l+%.md" then return "topic", (link:gsub("%.md", "")) end
@@ -138,7 +138,7 @@ local function patterns_of(words)
   return patterns
 end
 
--- Does a text have all the words that a search would look for?
+-- Returns true if the text contains all words of a search.
 function M.has_words(text, words)
   local patterns = patterns_of(words)
   return patterns[1] ~= nil and hits(text, patterns) > 0

@@ -68,8 +68,8 @@ end
 
 local function blocks_of(lines)
   local blocks, at = {}, 1
-  -- Skips a line. Returns `first`, and what `keep` returns for the next lines, up to the first that
-  -- it refuses.
+  -- Skips a line. Returns a list of `first` and the results of `keep` for the following lines, up
+  -- to the first line that `keep` rejects.
   local function take(first, keep)
     local kept = { first }
     repeat
@@ -127,9 +127,14 @@ local function blocks_of(lines)
   return blocks
 end
 
--- Returns a list of blocks, by `kind`: heading { level, text, anchor }, paragraph { text }, code {
--- lines }, table { rows }, quote { blocks }, list { start, items }. Anchors are the same as on
--- GitHub.
+-- Returns a list of blocks. Anchors are the same as on GitHub. A block's fields depend on its
+-- `kind`:
+--   heading    level, text, anchor
+--   paragraph  text
+--   code       lines
+--   table      rows
+--   quote      blocks
+--   list       start, items
 function M.parse(source)
   local lines, seen = {}, {}
   for line in source:gmatch "([^\n]*)\n" do

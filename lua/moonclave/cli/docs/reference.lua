@@ -25,7 +25,7 @@ local SIM = {
   { "sim/random", "^random:" },
 }
 
--- So are the functions of the client library.
+-- The functions of the client library are also declared beside their code.
 local CLIENT = {
   { "client/client", "^client[.:]", "^moonclave%.client$" },
   { "client/arguments", "^moonclave%.client%." },
@@ -84,8 +84,8 @@ local function add_tag(entry, tag, rest)
   end
 end
 
--- Returns the entries of a file: { name, signature, class, text, parts = { { tag, name, type, text
--- } } }.
+-- Returns the entries of a file. An entry is { name, signature, class, text, parts }, and a part is
+-- { tag, name, type, text }.
 function M.entries(source)
   local entries = {}
   for lines in (source:gsub("%-%-%[%[.-%]%]", "") .. "\n"):gmatch "(.-\n)\n" do

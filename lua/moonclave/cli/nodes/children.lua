@@ -1,6 +1,6 @@
--- The nodes of `moonclave cluster`, as child processes: starts them, shows their logs, opens a
--- prompt when all are ready, and stops them. Each node stops when its standard input ends. That is
--- a pipe from this process, so no node survives this process, even if it is killed.
+-- Runs the nodes of `moonclave cluster` as child processes: starts them, shows their logs, opens a
+-- REPL when all are ready, and stops them. Each node stops when its standard input ends. That input
+-- is a pipe from this process, so no node outlives this process, even if this process is killed.
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.client.credentials"
 local faults = require "moonclave.cli.nodes.faults"
@@ -13,7 +13,7 @@ local process = require "moonclave.process"
 
 local M = {}
 
--- the pause between two checks whether the nodes are ready, or the prompt has a request
+-- The interval for polling whether the nodes are ready, or the REPL has a request.
 local POLL_S = 0.05
 local ASK_S = 1.0 -- how long to wait for a node's answer
 local KILL_AFTER_S = 5.0 -- added to the nodes' own stop_timeout_ms
@@ -24,18 +24,17 @@ local SIGINT, SIGTERM = 2, 15
 local RELAY = 'ulimit -Sn "$(ulimit -Hn)" 2>/dev/null; exec "$0" cluster "$1"'
 
 ---@class moonclave.cli.nodes.children
----@field nodes { id: string, address: string, port: integer, words: string[] }[] words: the command
----  line of the node
+---@field nodes { id: string, address: string, port: integer, words: string[] }[]
+---  `words` is the node's command line
 ---@field stop_s number     how long a node may take to stop
 ---@field ready fun()       called when all nodes are ready
----@field prompt boolean true to open a REPL once all nodes are ready; when the REPL ends, the nodes
----  stop
+---@field prompt boolean true to open a REPL once all nodes are ready, and stop them when it ends
 ---@field log? string       the file for the nodes' logs while there is a REPL
----@field reset? fun(self): string?, string? the REPL's reset(); returns what an action of
----  faults.lua does
+---@field reset? fun(self): string?, string? the REPL's reset(), which returns the same values as an
+---  action of faults.lua
 ---@field news? file* is set while there is a REPL, which shows the lines that are written to it
----@field print? fun(self, number: integer, line: string) takes the lines of the logs, in place of
----  the terminal
+---@field print? fun(self, number: integer, line: string) receives the log lines instead of the
+---  terminal
 ---@field tick? fun(self)   called in each step while the cluster runs
 ---@field signal? integer   is set to the signal that asked this process to end
 local children = {}
@@ -114,7 +113,7 @@ function children:print(number, line)
       and not self.output
       and ("\27[%dm%s |\27[0m "):format(31 + number % 6, id)
     or id .. " | "
-  -- the output was closed
+  -- Stop the cluster if the output was closed.
   if not (self.output or io.stdout):write(head, line, "\n") then self:stop() end
 end
 
@@ -140,8 +139,7 @@ function children:listen(node)
   for line in text:gmatch "([^\n]*)\n" do
     self:print(number, line)
     node.last_line = line
-    -- A node that was started again `replays` its log, and its state machine prints old lines
-    -- again.
+    -- A restarted node `replays` its log, during which its state machine prints old lines again.
     node.replays = node.replays and not line:find "host +has replayed its log"
   end
   node.rest = text:match "[^\n]*$"
@@ -208,7 +206,7 @@ function children:await()
   self.output, self.news = self.log and io.open(self.log, "a"), self.mailbox.news
 end
 
--- ---- the prompt's requests ----
+-- ---- requests from the REPL ----
 
 function children:serve(request)
   local name, ids = request:match "^(%l+) (.*)$"

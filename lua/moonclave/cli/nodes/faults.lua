@@ -1,6 +1,6 @@
--- What the prompt can do to the nodes of a local cluster (children.lua). Each action gets the
--- cluster and the named nodes. It returns a text for the user, or nil and the reason why it was not
--- done.
+-- The faults that the REPL can inject into a local cluster (children.lua). Each action receives the
+-- cluster and the named nodes. It returns a message for the user, or nil and the reason for
+-- failure.
 local relay = require "moonclave.cli.nodes.relay"
 
 local M = {}

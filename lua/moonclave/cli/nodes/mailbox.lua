@@ -1,13 +1,13 @@
--- How the prompt and the process that runs its nodes talk: through files in a private folder. One
+-- The REPL and the process that runs its nodes communicate through files in a private folder. One
 -- process appends lines to a file, and the other reads them.
 --
---   requests   from the prompt: a name and the ids of nodes, as in "kill n2"
---   replies    to the prompt, one for each request: "done TEXT" or "failed TEXT"
---   news       to the prompt: lines that it shows
+--   requests   from the REPL: a name and the ids of nodes, as in "kill n2"
+--   replies    to the REPL, one for each request: "done TEXT" or "failed TEXT"
+--   news       to the REPL: lines to display
 local mailbox = {}
 mailbox.__index = mailbox
 
--- Opens the files in a folder. Each is a field that has the file for writing.
+-- Opens the files in a folder. For each file, the mailbox has a field with a handle for appending.
 function mailbox.open(folder)
   local self = setmetatable({ readers = {}, begun = {} }, mailbox)
   for _, name in ipairs { "requests", "replies", "news" } do

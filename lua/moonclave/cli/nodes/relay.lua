@@ -1,11 +1,11 @@
--- The relay of one node: a process that passes every connection to the node's advertised address on
--- to the node. During a partition it drops the bytes of connections from nodes of another side. It
--- never looks at the bytes, so it works with TLS, too: /proc tells it which process has opened a
--- connection.
+-- The relay of one node: a process that listens on the node's advertised address, and forwards
+-- every connection to the node. During a partition it drops the data of connections from nodes on
+-- another side. It learns from /proc which process has opened a connection, and never inspects the
+-- data, so it also works with TLS.
 --
--- A partition is a file with a line "PORT SIDE PID" for each running node. The relay reads it
--- before it passes anything on, so a change holds as soon as the file is there. PID is 0 while a
--- node is being started.
+-- A partition is a file with a line "PORT SIDE PID" for each running node. The relay reads the file
+-- before it forwards anything, so a change takes effect as soon as the file is written. PID is 0
+-- while a node is being started.
 local program = require "moonclave.program"
 local sockets = require "moonclave.sockets"
 
@@ -100,8 +100,8 @@ function relay:caller_inodes(callers)
   return inodes
 end
 
--- Cuts those of the connections that cross the partition. One that was cut and no longer crosses it
--- has lost bytes, so it is closed.
+-- Cuts the connections that cross the partition. A connection that was cut and no longer crosses
+-- the partition has lost data, so it is closed.
 function relay:judge(callers)
   local own, foreign = ("\n" .. self.partition):match("\n" .. self.port .. " (%d+)"), {}
   local inodes = own and callers[1] and self:caller_inodes(callers) or {}
@@ -144,7 +144,7 @@ function relay:step()
     if events & WRITE ~= 0 and self.ends[socket] then self:flush(self.ends[socket]) end
   end
   if ready[self.listener] and self.partition:find " 0\n" then
-    -- the caller may be the node whose pid is not known yet
+    -- Wait before accepting, because the caller may be the node whose pid is not known yet.
     sockets.wait({}, HOLD_S)
   elseif ready[self.listener] then
     local caller = self:accept()
@@ -168,7 +168,7 @@ function M.run(text)
   )
   repeat
   until not self:step()
-  -- a paused node would never notice the parent's end
+  -- Resume the node, because a paused node would never notice that the parent has ended.
   os.execute(("kill -s CONT -- -%s 2>/dev/null"):format(pid))
   return 0
 end

@@ -22,7 +22,7 @@ function M.read_app(path, options)
   local machine = fsm.new(options.settings)
   code, problem = machine:load(bundle, {}, { index = 1, term = 1 })
   if code ~= "ok" and not options.config then
-    -- init may need what is in the config: then the nodes report errors
+    -- With a config file, init may depend on its values, so the nodes report any error instead.
     fail(code, "the app %s is not valid: %s", path, problem)
   end
   local api = fsm.files(bundle)["api.lua"] or ""
@@ -42,8 +42,8 @@ end
 
 -- ---- ports and folders ----
 
--- Chooses free ports. A default port that is in use is replaced. A port from a flag is not, and
--- neither are the ports of existing data: it has them in its configuration.
+-- Chooses free ports. A default port that is in use is replaced. A port from a flag is never
+-- replaced, and neither are the ports of existing data, which are stored in its configuration.
 function M.choose_ports(options)
   local wanted, chosen = {}, {}
   for i = 1, options.nodes do

@@ -99,7 +99,7 @@ local function config_rows(answer)
 end
 
 -- Describes a change, as in "trailing_entries becomes 5000 on n1 only, until it restarts". The node
--- itself refuses unknown settings.
+-- itself rejects unknown settings.
 local function consequence_of_config(changes, answer)
   local lines, names = {}, {}
   for name in pairs(changes) do
@@ -148,10 +148,10 @@ local function run_command(session, name, options)
   if text then session:print(text) end
 end
 
--- ---- the past ----
+-- ---- past states ----
 
--- The session keeps the history that it has fetched, so that it stays available when the node moves
--- on.
+-- Returns the state at a log index. The session caches the history that it has fetched, so that the
+-- history stays available after the node has discarded it.
 local function state_at(session, index)
   local node, past = backups.one_node(session), session.past
   local status = node:call "status"
@@ -394,10 +394,10 @@ function M.install(session, env)
   end
 end
 
--- ---- the app's own ----
+-- ---- the app's functions ----
 
--- The app's functions take one table. Anything else would be ignored, and a name without quotes
--- would be nil: so both are errors.
+-- The app's functions take one table. Any other argument would be ignored, and an unquoted name
+-- would be nil, so both are errors.
 local function check_call(app, kind, name, ...)
   local arguments, options = ...
   local fields, given = help.fields(app, kind, name), select("#", ...)
@@ -413,13 +413,13 @@ local function check_call(app, kind, name, ...)
   fail("usage", "%s takes one table: %s", name, help.call(app, name, value))
 end
 
--- These functions of the prompt take a table first, as all functions of an app do.
+-- These functions of the REPL take a table first, as all functions of an app do.
 local TAKES_TABLE =
   { add = true, voters = true, config = true, at = true, json = true, show = true }
 
--- Returns the function for a name that both the prompt and the app have. A call with a table goes
--- to the app, unless the prompt's function takes one, too. If the prompt's function fails, its
--- error says how to call the app's.
+-- Returns the function for a name that both the REPL and the app define. A call with a table goes
+-- to the app, unless the REPL's function also takes a table. If the REPL's function fails, its
+-- error says how to call the app's function.
 local function shared(env, name, kind, builtin)
   return function(...)
     if type((...)) == "table" and not TAKES_TABLE[name] then return env[kind][name](...) end
@@ -449,8 +449,8 @@ local function module_table(module)
   })
 end
 
--- Lets a module's `locks.take` be written as such, as `command.locks.take` and as
--- `query.locks.holder`. If the module's name is not free, it is noted in session.shadowed.
+-- Makes a module's functions available as `locks.take`, `command.locks.take` and
+-- `query.locks.holder`. If the module's name is already taken, it is recorded in session.shadowed.
 local function install_modules(session, env, app)
   local modules = {}
   for _, kind in ipairs { "query", "command" } do

@@ -17,12 +17,17 @@ local TAKES_ID = {
   partition = true,
 }
 
--- ---- where the cursor is ----
+-- ---- the context of the cursor ----
 
--- Reads the text up to the cursor, and returns what is still open there. First the calls and tables
--- around the cursor, innermost last: { open = "{", "(" or "[", name = the name before it, field =
--- is a field's name expected, seen = the fields so far, key = the last of those }. Then, within a
--- comment or string, its kind; for a quoted string also its text and the name before.
+-- Scans the text up to the cursor, and returns the constructs that are still open there. The first
+-- result lists the enclosing calls and tables, innermost last. Each has these fields:
+--   open   "{", "(" or "["
+--   name   the name before the bracket
+--   field  true if a field name is expected
+--   seen   the set of fields so far
+--   key    the last of those fields
+-- Inside a comment or string, the second result is its kind. For a quoted string, its text and the
+-- name before it follow.
 local function scan(text)
   local stack, at, size = {}, 1, #text
   local name
@@ -123,7 +128,7 @@ local function value_of(environment, path)
   return value
 end
 
--- ---- offers ----
+-- ---- candidates ----
 
 local function matching(names, prefix)
   local list, known = {}, {}
@@ -155,7 +160,7 @@ local function common_prefix(list)
   return common
 end
 
--- Returns the text to add after a name if it is the only possible one.
+-- Returns the text to append to a name if it is the only candidate.
 local function ending_of(context, name, value)
   if context.arguments[name] or context.takes_table[name] then return "{" end
   if type(value) == "function" then return "(" end
@@ -299,14 +304,15 @@ end
 -- Completes the text at the cursor. Returns how many bytes before the cursor to delete, the text to
 -- insert, and a list of the possible names as text if there are several. `context` has these
 -- fields:
---   environment, width    the globals, and the width of the terminal
---   arguments             the names of the arguments of each function that takes a table
---   takes_table           the set of the other functions that take one table
---   commands              the list of backslash commands
---   ids(), topics()       return the ids of the members, and the topics of the help
---   keys_of(path, prefix) (optional) returns the keys below a path that begins with `state`
---   values_of(name, argument, prefix)  (optional) returns the texts that an argument of the app's
---                                      function may be
+--   environment            the globals
+--   width                  the width of the terminal
+--   arguments              the names of the arguments of each function that takes a table
+--   takes_table            the set of the other functions that take one table
+--   commands               the list of backslash commands
+--   ids(), topics()        return the ids of the members, and the topics of the help
+--   keys_of(path, prefix)  optional; returns the keys below a path that begins with `state`
+--   values_of(name, argument, prefix)
+--                          optional; returns the possible values of an argument of an app function
 function M.complete(context, text, cursor)
   local before = text:sub(1, cursor)
   local prefix, list, ending = offer(context, before)

@@ -1,19 +1,22 @@
--- The line editor: an input of one or more lines, with a history, search and completion. Keys are
--- those of emacs, as in other shells. A text is UTF-8; positions in it are numbers of bytes before
--- the cursor.
+-- The line editor, which reads an input of one or more lines, with history, search and completion.
+-- It uses Emacs key bindings, as shells do. Text is UTF-8, and a position is the number of bytes
+-- before the cursor.
 --
---   editor.new(handlers, history) -> editor    history: a list of texts, the newest last; the
---                                              caller appends to it
---   editor:read() -> text                      nil, "end" (Ctrl-D) | "cancelled" (Ctrl-C) | "ended"
---                                              (by a signal), whether the input was empty
+--   editor.new(handlers, history) -> editor
+--   editor:read() -> text
 --
--- handlers:
---   prompt() -> text, which may have colours
---   finished(text) -> whether Enter ends the input; otherwise it begins another line
---   complete(text, at) -> how many bytes before the cursor to remove, what to insert, a text to
---   show below, or nil idle() -> after how many seconds to call it again, a descriptor that wakes
---   it earlier
---   news() -> lines to print above the input, or nil; this handler is optional
+-- `history` is a list of inputs, newest last, to which the caller appends. If no input is entered,
+-- `read` returns nil, the reason, and whether the input was empty. The reason is "end" (Ctrl-D),
+-- "cancelled" (Ctrl-C) or "ended" (a signal).
+--
+-- `handlers` has these functions:
+--   prompt()            returns the prompt, which may have colours
+--   finished(text)      returns true if Enter ends the input, or false to begin another line
+--   complete(text, at)  returns how many bytes before the cursor to remove, the text to insert, and
+--                       a text to show below or nil
+--   idle()              returns the seconds until its next call, and a descriptor that triggers
+--                       that call earlier
+--   news()              optional; returns lines to print above the input, or nil
 local tty = require "moonclave.tty"
 
 local M = {}
@@ -111,16 +114,16 @@ end
 
 -- ---- keys ----
 
--- Is this the beginning of a key: of a character, of an escape sequence, or of Ctrl-V and the key
--- that it quotes?
+-- Returns true if more bytes must follow: the key is an incomplete UTF-8 character or escape
+-- sequence, or a Ctrl-V without the key that it quotes.
 local function is_partial(key)
   local lead = key:byte()
   if lead >= 0xc2 then return #key < (lead < 0xe0 and 2 or lead < 0xf0 and 3 or 4) end
   return key == "\22" or key:find "^\27O?$" ~= nil or key:find "^\27%[[%d;]*$" ~= nil
 end
 
--- Returns the next key's bytes, or nil and the reason. Keeps the prompt up to date meanwhile. Reads
--- one byte at a time, so that text that is typed ahead stays in the terminal for questions.
+-- Returns the next key's bytes, or nil and the reason. Keeps the prompt up to date while it waits.
+-- Reads one byte at a time, so that type-ahead stays in the terminal for later confirmations.
 function editor:key()
   local key = ""
   repeat
@@ -193,7 +196,7 @@ local function column_of(text, at, home)
   )
 end
 
--- ---- what keys do; a function that returns a text, or false and why, ends the input ----
+-- ---- key bindings: a function ends the input by returning a text, or false and a reason ----
 
 local keys = {}
 
@@ -274,8 +277,8 @@ bind({ "\t" }, function(self)
   self:replace(self.at - gone, self.at, text)
 end)
 
--- The terminal puts pasted text between two escape sequences. Its line ends run nothing, and its
--- tabs complete nothing.
+-- Bracketed paste: the terminal puts pasted text between two escape sequences. Newlines in that
+-- text do not end the input, and tabs do not trigger completion.
 bind({ "\27[200~" }, function(self)
   local bytes = {}
   repeat
@@ -361,8 +364,8 @@ local restored = setmetatable({}, { __close = return_terminal })
 function editor:read()
   take_terminal()
   local _ <close> = restored
-  -- Output may have ended within a line. So many spaces end in the next line then, and otherwise in
-  -- the same one.
+  -- Earlier output may have ended in the middle of a line. A full row of spaces then wraps to the
+  -- next line, and otherwise stays on the same line.
   io.stdout:write((" "):rep((tty.size())), "\r")
   self.text, self.at, self.row, self.recalled, self.prompt = "", 0, 0, #self.history + 1, nil
   while true do

@@ -1,7 +1,7 @@
--- Keeps the prompt up to date: the leader, its term and its applied index. Polls one node's status
--- over a connection of its own that never blocks, so that the user can go on typing while nodes
--- fail. Follows other nodes' hints to the leader; if the node does not answer, tries all known
--- nodes in turn.
+-- Keeps the REPL's prompt up to date with the leader, its term and its applied index. Polls one
+-- node's status over a separate non-blocking connection, so that the user can keep typing while
+-- nodes fail. Follows other nodes' hints to the leader. If the node does not answer, tries all
+-- known nodes in turn.
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.client.credentials"
 
@@ -19,20 +19,17 @@ follower.__index = follower
 -- socket. `cluster` is the id of the cluster to follow; without it, the first that answers is
 -- followed.
 function follower.new(addresses, fixed, cluster)
-  local self = setmetatable(
-    {
-      addresses = {},
-      members = {},
-      next_at = 0,
-      next_address = 0,
-      hints = {},
-      fixed = fixed,
-      cluster = cluster,
-      failures = {},
-      set = channel.set(),
-    },
-    follower
-  )
+  local self = setmetatable({
+    addresses = {},
+    members = {},
+    next_at = 0,
+    next_address = 0,
+    hints = {},
+    fixed = fixed,
+    cluster = cluster,
+    failures = {},
+    set = channel.set(),
+  }, follower)
   for i, address in ipairs(addresses) do
     self.addresses[i] = address
   end
@@ -96,7 +93,7 @@ local function connect(self, now)
   self.next_at = now + AGAIN_S
   local address = choose(self)
   local resolved = address and channel.resolve(address)
-  -- a name may stand for several addresses, the first of them dead
+  -- A name may resolve to several addresses, and the first may be dead.
   local failed = self.failures[address] or 0
   local made = resolved and channel.open(resolved[failed % #resolved + 1], credentials.get())
   if not made then return end
@@ -128,7 +125,8 @@ local function follow_hint(self, status, now)
   self.hint, self.next_at = leader, now
 end
 
--- Is this the status of a node of another cluster? An uninitialized node's cluster id is all zeros.
+-- Returns true if the status is from a node of another cluster. An uninitialized node's cluster id
+-- is all zeros.
 local function is_foreign(self, status)
   if not tostring(status.cluster):find "^%x*[1-9a-f]%x*$" then return false end
   self.cluster = self.cluster or status.cluster
@@ -156,7 +154,7 @@ local function take(self, now)
   end
 end
 
--- Does what can be done without blocking. Returns the seconds until the next call is due.
+-- Advances the polling without blocking. Returns the seconds until the next call is due.
 function follower:tick()
   local now = channel.clock()
   if not self.channel then

@@ -415,8 +415,8 @@ local function list(lines, rows, width)
   end
 end
 
--- Says how to call those of the app's functions whose names have another meaning at the prompt.
--- `shadowed` maps these names to "command" or "query". Returns nil if there are none.
+-- Returns a note on how to call the app's functions whose names are taken in the REPL, or nil if
+-- there are none. `shadowed` maps these names to "command" or "query".
 function M.shadowed_note(shadowed, width)
   local calls = {}
   for name, kind in pairs(shadowed or {}) do
@@ -558,8 +558,8 @@ local function workflows_topic(app, name, width)
   end
 end
 
--- Returns a command of the shell, a topic of the guide, the reference's entry for a name, or what a
--- search finds.
+-- Returns the help for a shell command, a topic of the guide, or an entry of the reference, or else
+-- the results of a search.
 local function from_guide(name, width)
   local guide = require "moonclave.cli.docs.guide"
   local blocks = guide.blocks(name) or guide.entries(name)

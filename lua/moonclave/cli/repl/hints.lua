@@ -1,5 +1,6 @@
--- Understands what new users type before they know that this is Lua: `exit`, `status`, `?`,
--- `put a 1`. If the meaning is clear, it is done; otherwise the error says how to write it.
+-- Interprets inputs from new users who do not yet know that the REPL is Lua, such as `exit`,
+-- `status`, `?` and `put a 1`. If the meaning is clear, the input is executed. Otherwise the error
+-- says how to write it.
 local errors = require "moonclave.client.errors"
 local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
@@ -8,18 +9,19 @@ local M = {}
 
 local ENDS = { exit = true, quit = true, q = true }
 
--- These functions of the prompt accept any table, as Lua's `next` or `type` do. If the app has a
+-- These functions of the REPL accept any table, as Lua's `next` or `type` do. If the app has a
 -- function of the same name, a call that is meant for the app would succeed without reaching it.
 local TAKES_ANY_VALUE = { json = true, show = true }
 
--- Returns the value of a global. The environment raises for an unknown name, and would ask the
--- cluster first.
+-- Returns the value of a global without the environment's metamethod, which would ask the cluster
+-- about an unknown name and then raise an error.
 local function lookup(environment, name)
   local fallbacks = getmetatable(environment)
   return rawget(environment, name) or fallbacks and rawget(fallbacks.__index, name)
 end
 
--- Does this input end the session? Not if the name is a variable or a command of the app.
+-- Returns true if this input ends the session. A variable or app command of the same name takes
+-- precedence.
 function M.ends(environment, text)
   local before, word, call = text:match "^%s*([.:]?)(%a+)%s*([()]*)%s*;?%s*$"
   return word ~= nil

@@ -1,5 +1,5 @@
--- The functions that the prompt has in `moonclave cluster` and `moonclave dev`. The process that
--- runs the nodes does the work (../nodes/faults.lua).
+-- The additional functions that the REPL has in `moonclave cluster` and `moonclave dev`. The
+-- process that runs the nodes does the work (../nodes/faults.lua).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local help = require "moonclave.cli.repl.help"

@@ -14,8 +14,8 @@ local function is_cut_off(problem)
     and not problem:find "unfinished string"
 end
 
--- Is the input complete? At a terminal an empty line always ends it, so that the user can leave an
--- input that cannot be completed.
+-- Returns true if the input is complete. At a terminal an empty line always ends the input, so that
+-- the user can leave an input that cannot be completed.
 function M.finished(text, from_file)
   if text:find "^%s*$" or M.command(text) or (not from_file and text:find "\n%s*$") then
     return true
@@ -35,13 +35,13 @@ function M.compile(text, environment, number)
   local problem
   chunk, problem = load(text, name, "t", environment)
   if chunk then return chunk end
-  -- not a statement, so it was meant as an expression
+  -- If the input does not begin like a statement, report the error of the expression.
   local token = problem:match "unexpected symbol near '(.*)'$"
   if token and text:match "^%s*(.*)":sub(1, #token) == token then problem = as_expression end
   return nil, problem
 end
 
--- Is there nothing to run, only comments and white space?
+-- Returns true if the text has only comments and white space.
 function M.is_empty(text)
   local chunk = load(text, "=input", "t")
   return chunk ~= nil

@@ -26,7 +26,7 @@ session.__index = session
 local RESULTS_KEPT = 100
 local SOURCES_KEPT = 1000
 local APP_AGAIN_S = 5.0
--- the node limits processor time, which can take much longer on a busy machine
+-- The node limits processor time, and the elapsed time can be much longer on a busy machine.
 local INSIDE_S = 90.0
 local CUT = "the result is not complete: a node returns only plain data, "
   .. "with up to 10000 keys and 8 levels of the "
@@ -78,7 +78,7 @@ end
 
 local LOCAL_ONLY = { kill = true, start = true, pause = true, partition = true, heal = true }
 
--- Returns what to say about an unknown global. `known` is the list of those that exist.
+-- Returns advice about an unknown global. `known` lists the globals that exist.
 local function advice(name, known)
   if LOCAL_ONLY[name] then
     return "only the prompt of `moonclave cluster` and `moonclave dev` has it"
@@ -90,7 +90,7 @@ local function advice(name, known)
   for i = 1, #name - 1 do
     swapped[name:sub(1, i - 1) .. name:sub(i, i + 1):reverse() .. name:sub(i + 2)] = true
   end
-  -- stauts is status, not start
+  -- Prefer a name with two letters swapped: "stauts" means status, not start.
   for _, other in ipairs(known) do
     meant = swapped[other] and other or meant
   end
@@ -123,10 +123,14 @@ local function close_environment(self, fallbacks)
   })
 end
 
--- `options` has `client`, `addresses`, `program` (the program's name, for messages that show a
--- shell command), `print(text)`, `ask(question)` (returns a boolean, or nil if there is no
--- terminal), `yes` (do not ask), `style` (as for printer.show), and in a local cluster `nodes` and
--- `can_reset` (nodes.lua).
+-- `options` has these fields:
+--   client, addresses  the client, and the addresses that it was given
+--   program            the program's name, for messages that show a shell command
+--   print(text)        prints a message
+--   ask(question)      returns a boolean, or nil if there is no terminal
+--   yes                true to skip confirmations
+--   style              as for printer.show
+--   nodes, can_reset   only in a local cluster (nodes.lua)
 function session.new(options)
   local self = setmetatable({
     client = options.client,
@@ -168,7 +172,7 @@ function session.new(options)
     fallbacks[name] = f
   end
   env.shell, env.command, env.query = self.shell, {}, {}
-  self.reserved = {} -- the globals of Lua and of the prompt, which the app's names do not replace
+  self.reserved = {} -- the globals of Lua and of the REPL, which the app's names do not replace
   for name, value in pairs(env) do
     self.reserved[name] = value
   end
@@ -179,8 +183,8 @@ end
 function session:print(text) self.print_line(text) end
 function session.wait_text() end
 
--- Says how a table is shown to people. `hint` has `columns`, and may have `rows(value)`, `note` and
--- `remarks`; or it has `text(value, style)`.
+-- Sets how a table is displayed. `hint` has either `text(value, style)`, or `columns` and
+-- optionally `rows(value)`, `note` and `remarks`.
 function session:hint(value, hint) self.table_styles[value] = hint end
 
 -- ---- the cluster ----
@@ -192,7 +196,7 @@ function session:ask_leader(method, always)
   return cluster.ask_leader(self, method, always)
 end
 
--- Sends a command with a new idempotency key, so that it is done once, however often it is sent.
+-- Sends a command with a new idempotency key, so that it is applied once even if it is retried.
 function session:command(name, arguments, options)
   self.commands_sent = self.commands_sent + 1
   local given = { key = self.tag .. self.commands_sent }
@@ -287,8 +291,10 @@ function session:confirm(what)
   raise { code = "unconfirmed", message = "not done" }
 end
 
--- ---- on a node ---- Sends Lua to the attached node, with the globals of earlier inputs. Returns
--- the result of lua/moonclave/console.lua, or nil and an error.
+-- ---- on a node ----
+
+-- Sends Lua to the attached node, with the globals of earlier inputs. Returns the result of
+-- lua/moonclave/console.lua, or nil and an error.
 function session:eval_on_node(text, timeout)
   local options = { address = self.socket, timeout = timeout }
   local request = {
@@ -310,7 +316,7 @@ function session:inside(text)
   end
   local result, err = self:eval_on_node(text, INSIDE_S)
   if err and err.code == "command_failed" then
-    -- the error is raised as if it had happened here
+    -- Raise the error as if it had happened in this process.
     local message = tostring(err.message):gsub("there is no name ([%w_]+)$", function(name)
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
       return ("there is no name %s: %s"):format(
@@ -364,7 +370,7 @@ function session:evaluate(text)
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
-  -- at(INDEX) always runs here
+  -- at(INDEX) always runs in this process.
   local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d"
   if not inside then
     self:app()
@@ -425,8 +431,8 @@ local function locate(problem)
   return message, problem.input, problem.line
 end
 
--- Returns a problem's text for people, and the line of this input or an earlier one in which it
--- happened.
+-- Returns a readable message for a problem, and the line of this or an earlier input in which the
+-- problem occurred.
 function session:explain(problem)
   local message, input, number = locate(problem)
   local source = self.sources[input]

@@ -1,6 +1,6 @@
--- The program's commands as functions of the prompt: shell.member.label("n1", "zone=a") is
--- `moonclave member label n1 zone=a`. Each runs in a process of its own, which has the terminal,
--- and talks to the prompt's cluster.
+-- Makes the program's commands available as functions of the REPL. For example,
+-- shell.member.label("n1", "zone=a") runs `moonclave member label n1 zone=a`. Each command runs in
+-- a separate process, which takes over the terminal and connects to the REPL's cluster.
 local archive = require "moonclave.archive"
 local commands = require "moonclave.cli.shell.commands"
 local credentials = require "moonclave.client.credentials"
@@ -13,7 +13,7 @@ local M = {}
 
 local SIGINT = 2
 
--- These commands are only in the table `shell`, because their names would mislead at a prompt.
+-- These commands are only in the table `shell`, because their names would be misleading as globals.
 local NOT_GLOBAL = { start = true, cluster = true, dev = true, repl = true }
 
 -- Returns the addresses for --addr: the node chosen with \use; or all nodes, the leader first.
@@ -27,7 +27,7 @@ local function addresses_of(session)
   return table.concat(list, ",")
 end
 
--- Returns the flags that the prompt gives to a command, by their names.
+-- Returns the flags that the REPL passes to a command, by name.
 local function implied_flags(session, command)
   local has = {}
   for _, row in ipairs(command.flags or {}) do
@@ -92,7 +92,7 @@ local function run(session, name, ...)
     name,
     table.concat(words, " "),
     session.ask_person and "" or " </dev/null"
-  ) -- the prompt's own input may be a pipe
+  ) -- the REPL's own input may be a pipe
   local values, done, how, number = {}
   io.stdout:flush()
   if wants_value then
@@ -119,8 +119,8 @@ local function run(session, name, ...)
   if wants_value then return values[2] ~= nil and values or values[1] end
 end
 
--- Returns a function for each command, and a table of them for each group. The second result has
--- those that are also globals, unless the prompt or the app has the name.
+-- Returns a function for each command, and a table of functions for each group. The second result
+-- has the entries that also become globals, unless the REPL or the app has the name.
 function M.functions(session)
   local all, globals = {}, {}
   for _, name in ipairs(commands.names()) do

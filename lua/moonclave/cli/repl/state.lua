@@ -1,5 +1,5 @@
--- `state` at the prompt: read-only handles to the tables of a node's state. A handle knows only its
--- path. Each use asks the leader, or the node chosen with \use, for one page of that table
+-- The REPL's global `state`: read-only handles to the tables of a node's state. A handle knows only
+-- its path. Each use asks the leader, or the node chosen with \use, for one page of that table
 -- (src/server/browse.c).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
@@ -12,9 +12,9 @@ local M = {}
 
 local PAGE_SHOWN, PAGE_MAX = 20, 500
 
--- A handle has one key, which is not plain data: so a handle is never sent as if it were an empty
--- table. Its value is { session, path, count, copy, input }. A loop gets a `copy` of each small
--- table, which holds during that `input`.
+-- A handle has a single key, which is not plain data, so that a handle is never sent as an empty
+-- table. The value is { session, path, count, copy, input }. A loop gets a `copy` of each small
+-- table, which is valid during that `input`.
 local ABOUT = {}
 
 local handle = {}
@@ -39,18 +39,15 @@ end
 local function child(about, key, count, copy)
   local path = { table.unpack(about.path) }
   path[#path + 1] = key
-  return setmetatable(
-    {
-      [ABOUT] = {
-        session = about.session,
-        path = path,
-        count = count,
-        copy = copy,
-        input = about.session.inputs,
-      },
+  return setmetatable({
+    [ABOUT] = {
+      session = about.session,
+      path = path,
+      count = count,
+      copy = copy,
+      input = about.session.inputs,
     },
-    handle
-  )
+  }, handle)
 end
 
 local function copy_of(about) return about.input == about.session.inputs and about.copy or nil end
@@ -188,8 +185,8 @@ function M.render(value, style, after, before)
   return printer.lua(shown, style) .. "\n" .. printer.painter(style.colours)(note, "dim")
 end
 
--- Returns up to 200 keys that begin with `prefix` and are names, of the table at a path such as
--- "state.items". It waits only briefly, since it is for Tab.
+-- Returns up to 200 keys of the table at a path such as "state.items", limited to identifiers that
+-- begin with `prefix`. The timeout is short, because this is used for Tab completion.
 function M.names_at(session, text, prefix)
   local path, list = {}, {}
   for key in text:gmatch "%.([^.]+)" do

@@ -16,9 +16,9 @@ local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
--- how long a prompt waits for the cluster's status: the first one, and later ones
+-- How long the first prompt, and each later prompt, waits for the cluster's status.
 local FIRST_S, AFTER_S = 1.5, 0.3
--- how long Tab waits for the list of members; then it offers the last known ones
+-- How long Tab waits for the member list before it offers the last known members.
 local IDS_S = 0.5
 local TIME_COLUMN = 66 -- the column of the time after a result of one line
 
@@ -108,7 +108,7 @@ end
 
 local function run_lua(console, text)
   local session = console.session
-  -- the last attempt to replace the client failed
+  -- Retry if the last attempt to replace the client failed.
   if session.client.closed then console.reconnect() end
   local began = channel.clock()
   local whole, ok, results = tty.interruptible(session.evaluate, session, text)

@@ -1,11 +1,11 @@
--- Workflows at the prompt. The functions are those of the app's module, and return its answers
--- unchanged; this file only decides how people see those. `app` is the answer of the RPC method
+-- Displays workflows in the REPL. The functions are those of the app's module, and return its
+-- answers unchanged; this file only formats the answers. `app` is the answer of the RPC method
 -- `app`.
 local printer = require "moonclave.cli.printer"
 
 local M = {}
 
-local IDS_MAX = 100 -- that Tab offers
+local IDS_MAX = 100 -- the most ids that Tab offers
 local APP_S = 2.0 -- how long to wait for the app's lines; then the last known ones are shown
 
 -- Returns the module and its own name for a command or query of moonclave.workflows, or nil for any
@@ -32,8 +32,8 @@ end
 
 local function status(run) return run.cancelling and run.status .. ", cancelling" or run.status end
 
--- Returns the position of a wait, with the text of that line; or the step, as far as those are not
--- known.
+-- Returns the source position of a wait and the text of that line. The step's title replaces
+-- whatever is not known.
 local function position(app, wait)
   if not wait.line then return title(wait) end
   local at = wait.file .. ":" .. wait.line
@@ -53,14 +53,11 @@ local function list_text(module, app, query, page, style)
       rows[#rows]["waits at"] = position(app, wait)
     end
   end
-  local text = printer.columns(
-    rows,
-    {
-      columns = { "id", "name", "status", "waits at" },
-      colours = style.colours,
-      width = style.width,
-    }
-  ) or "no workflows"
+  local text = printer.columns(rows, {
+    columns = { "id", "name", "status", "waits at" },
+    colours = style.colours,
+    width = style.width,
+  }) or "no workflows"
   if not page.after then return text end
   local rest =
     { after = page.after, status = query.status, prefix = query.prefix, limit = query.limit }
@@ -96,14 +93,11 @@ local function steps_text(run, style)
       value = value,
     }
   end
-  return printer.columns(
-    rows,
-    {
-      columns = { "step", "kind", "name", "state", "value" },
-      colours = style.colours,
-      width = style.width,
-    }
-  )
+  return printer.columns(rows, {
+    columns = { "step", "kind", "name", "state", "value" },
+    colours = style.colours,
+    width = style.width,
+  })
 end
 
 local function run_text(app, _, run, style)

@@ -7,22 +7,22 @@
 --   summary             one line that says what the command does
 --   usage               one line that shows what follows the command's name
 --   help                paragraphs; lines that begin with two spaces are examples
---   arguments           the names of the arguments, in order; a last one like "ID..." may be
---                       repeated
+--   arguments           the names of the arguments, in order; a last name like "ID..." may repeat
 --   needs               how many arguments are required
 --   flags               a list of flags, as flags.lua describes them
 --   settings            true if each setting of a node is a flag as well
---   connects            true if the command talks to a cluster; it then has --addr, --json and
---                       --timeout, too. A function(options) says whether it does this time
---   check(options)      runs before connecting, and raises if the options are wrong. If it returns
---                       an answer, `run` is not called
+--   connects            true if the command talks to a cluster, which adds the flags --addr, --json
+--                       and --timeout; or a function(options) that decides for each run
+--   check(options)      runs before connecting, and raises an error if the options are invalid. If
+--                       it returns an answer, `run` is not called.
 --   unreachable(err)    runs instead of `run` if no node answers
 --   run(options, cluster)
---                       `options` has flags by name and arguments by number. `cluster`
---                       (../cluster.lua) is given if the command connects. Returns the answer for
---                       --json, the text for people, the exit code (default 0), and what C does
---                       after the Lua state is closed: { start = the options of a node }. Raises
---                       errors as { code, message }
+--                       executes the command, and raises errors as { code, message }
+--
+-- `options` has the flags by name and the arguments by number. `cluster` (../cluster.lua) is given
+-- if the command connects. `run` returns the answer for --json, the readable text, the exit code
+-- (default 0), and an action for the C code to take after the Lua state is closed:
+-- `{ start = the options of a node }`.
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names.
 local errors = require "moonclave.client.errors"
@@ -50,8 +50,8 @@ local SECTIONS = {
 -- `moonclave help` mentions these in a sentence below its sections.
 M.UNLISTED = { heading = "Other commands", "help", "version", "env", "snapshot", "sql" }
 
--- People also try the prompt's names in a shell. These two differ from the names of their
--- subcommands.
+-- Users also try the names of the REPL's functions in a shell. These two differ from the names of
+-- their subcommands.
 local PROMPT_NAMES = { members = "member list", voters = "member set-voters" }
 
 local function contains(list, wanted)

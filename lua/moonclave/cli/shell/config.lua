@@ -5,7 +5,7 @@ local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
--- a file that needs more probably has an endless loop
+-- A file that needs more steps probably has an endless loop.
 local STEPS_MAX, STEPS_PER_CALL = 10000000, 100000
 local BASE = {
   "assert",

@@ -1,8 +1,11 @@
 -- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may
 -- have `_` for `-`. `--` ends the flags. Everything else is an argument.
 --
--- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait
--- (60)", value = "SECONDS" }, which takes a text. A flag may have these fields, too:
+-- A flag is either a boolean, or takes a string as its value:
+--   { "force", "what it does" }
+--   { "timeout", "how long to wait (60)", value = "SECONDS" }
+--
+-- A flag may also have these fields:
 --   min, max   the value is a whole number within these limits
 --   one_of     the value is a word of this list
 --   default    the value if the flag is not given
@@ -115,7 +118,7 @@ function M.set(name, command, options, flag, text)
   end
 end
 
--- Raises if settings (name -> value) that are valid alone do not fit together.
+-- Raises an error if the settings (name -> value) are inconsistent with each other.
 function M.check_settings(values)
   local valid, problem = program.check(values)
   if not valid then error(errors.new("usage", problem), 0) end

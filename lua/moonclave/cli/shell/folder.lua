@@ -3,7 +3,7 @@
 local M = {}
 
 M.NO_CLUSTER = ("0"):rep(16) -- the cluster id of a node that was never a member
--- a node still starts with findings in these parts
+-- A node can still start if problems are found in these parts.
 M.TOLERATED = { watermark = true, dropped = true }
 
 -- Returns the folder's node among the members, or nil if it is not a member or its identity cannot
@@ -81,7 +81,7 @@ function M.tables(folder)
   return tables
 end
 
--- Was the node's state found wrong, and not repaired before the node stopped?
+-- Returns true if the node's state had diverged, and was not repaired before the node stopped.
 function M.diverged(about)
   local file <close> = io.open(about.folder .. "/diverged")
   return file ~= nil

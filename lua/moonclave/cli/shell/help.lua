@@ -43,8 +43,8 @@ function M.topics(width)
   return table.concat(lines, "\n")
 end
 
--- Searches the guide and the help of the commands. Returns the best section and a list of all that
--- was found, or nil. how(name) returns what a user types to see a section or a command.
+-- Searches the guide and the help of the commands. Returns the best section followed by a list of
+-- all matches, or nil. how(name) returns the text that a user types to see a section or a command.
 function M.search(words, width, colours, how)
   local found, lines, names = guide.search(words), {}, {}
   if found[1] then

@@ -8,7 +8,7 @@ local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
--- every other error exits with 1
+-- Every other error exits with 1.
 local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 }
 
 local function write(text) io.stdout:write(text, "\n") end

@@ -1,6 +1,6 @@
--- A copy of a replica's state (moonclave.replica), for `inspect replay`: it holds the values that
--- an entry has replaced. An update reads only the keys that were written. A change is { keys,
--- before, after }; nil means no value.
+-- A copy of a replica's state (moonclave.replica), from which `inspect replay` learns the values
+-- that an entry has replaced. An update reads only the keys that were written. A change is { keys,
+-- before, after }, where nil means no value.
 local null = require "moonclave.channel".null
 local path_hash = require "moonclave.replica".path_hash
 local printer = require "moonclave.cli.printer"

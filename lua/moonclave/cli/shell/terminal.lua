@@ -10,7 +10,7 @@ local tty = require "moonclave.tty"
 local terminal = setmetatable({}, { __index = cluster })
 terminal.__index = terminal
 
--- how long to wait for a node; longer if it is the only one
+-- How long to wait for a node. The second value applies if there is only one address.
 local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0
 
 local fail = cluster.fail
@@ -39,7 +39,7 @@ end
 
 terminal.__close = function(self) self.client:close() end
 
--- Connects to one node. Returns nil and the reason if the node does not answer. If the node refuses
+-- Connects to one node. Returns nil and the reason if the node does not answer. If the node rejects
 -- the credentials, the third result is an error that says so.
 local function open(address, seconds)
   flags.check_address(address)
@@ -94,18 +94,15 @@ function terminal.connect(options)
   end
   if not addresses[1] then fail("usage", "--addr: no address given") end
   local client, address = open_any(addresses)
-  return setmetatable(
-    {
-      client = client,
-      address = address,
-      addresses = addresses,
-      json = options.json,
-      yes = options.yes,
-      program_name = arg[0],
-      deadline = channel.clock() + options.timeout,
-    },
-    terminal
-  )
+  return setmetatable({
+    client = client,
+    address = address,
+    addresses = addresses,
+    json = options.json,
+    yes = options.yes,
+    program_name = arg[0],
+    deadline = channel.clock() + options.timeout,
+  }, terminal)
 end
 
 return terminal

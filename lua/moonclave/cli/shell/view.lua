@@ -22,13 +22,10 @@ end
 function M.member_rows(members)
   local rows, columns = {}, { table.unpack(M.MEMBER_COLUMNS) }
   for i, member in ipairs(members) do
-    local row = setmetatable(
-      {
-        labels = labels_of(member),
-        contact = member.contact_ms and ("%d ms"):format(member.contact_ms),
-      },
-      { __index = member }
-    )
+    local row = setmetatable({
+      labels = labels_of(member),
+      contact = member.contact_ms and ("%d ms"):format(member.contact_ms),
+    }, { __index = member })
     if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then
       row.state = "silent"
     end
@@ -64,7 +61,7 @@ function M.duration(ms)
   return s < 86400 and s // 3600 .. " h" or s // 86400 .. " d"
 end
 
--- Says how far back a retry finds its idempotency key. Returns nil if no key is kept.
+-- Describes how long idempotency keys are retained. Returns nil if no key is stored.
 function M.keys(figures)
   if (figures.keys or 0) == 0 then return nil end
   return ("idempotency keys: %d, reaching back %s"):format(

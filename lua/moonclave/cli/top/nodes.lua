@@ -5,7 +5,7 @@ local M = {}
 M.__index = M
 
 local ANSWER_S = 0.7
--- after 3 timeouts a node is asked only every 5th time: each costs ANSWER_S
+-- After 3 timeouts a node is polled only every 5th time, because each timeout costs ANSWER_S.
 local TIMEOUTS_MAX, RETRY_EVERY = 3, 5
 local EVENTS = 16
 
@@ -14,18 +14,15 @@ local EVENTS = 16
 -- response time). `calls` and `tables` are as in app/stats, for the whole cluster and the largest
 -- first. A call also has its `rate` and the share of time `busy`.
 function M.new(cluster)
-  return setmetatable(
-    {
-      cluster = cluster,
-      nodes = {},
-      selected = 1,
-      elections = 0,
-      events = {},
-      calls = {},
-      tables = {},
-    },
-    M
-  )
+  return setmetatable({
+    cluster = cluster,
+    nodes = {},
+    selected = 1,
+    elections = 0,
+    events = {},
+    calls = {},
+    tables = {},
+  }, M)
 end
 
 local function event(self, text, ...)
@@ -168,7 +165,7 @@ local function notice_leader(self)
   return term
 end
 
--- Asks all members once. Raises if the first list of members cannot be had.
+-- Polls all members once. Raises an error if the first member list cannot be fetched.
 function M:ask()
   local members = self.nodes[1] and self.cluster.client:members { timeout = ANSWER_S }
   if not self.nodes[1] then members = self.cluster:members() end

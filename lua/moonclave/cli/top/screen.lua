@@ -1,5 +1,5 @@
--- The screen of `moonclave top`: draws the cluster, and reads keys. Each picture is written at
--- once, to avoid flicker.
+-- The screen of `moonclave top`: draws the cluster, and reads keys. Each frame is written in one
+-- piece, to avoid flicker.
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.view"
 
@@ -7,7 +7,7 @@ local KEYS = " arrows choose   t transfer   p promote   d demote   a add   x rem
 local KEYS_SHORT = " q quit  t transfer  p promote  d demote  a add  x remove"
 local BAR_MIN, BAR_MAX = 8, 127
 local ENTRIES_MIN = 100 -- a whole bar stands for at least this many entries
-local EVENT_ROWS = 5 -- the app leaves so many rows to the events
+local EVENT_ROWS = 5 -- the rows that the app's section leaves for the events
 local ESCAPE_S = 0.03 -- how long to wait for the rest of a key that sends several bytes
 
 local screen = {}
@@ -41,7 +41,7 @@ function screen:key(seconds)
   return key
 end
 
--- ---- numbers in few columns ----
+-- ---- compact numbers ----
 
 local function amount(value)
   if value < 10 and value % 1 ~= 0 then return ("%.1f"):format(value) end
@@ -62,7 +62,7 @@ local function duration(us)
   return us < 1e6 and ("%.1f ms"):format(us / 1e3) or ("%.1f s"):format(us / 1e6)
 end
 
--- ---- the picture ----
+-- ---- drawing ----
 
 -- Adds a row, cut at the edge of the screen. `style` holds SGR parameters. Everything but printable
 -- ASCII is shown as `?`, so that each byte takes one column.
