@@ -1,4 +1,4 @@
-/* What a node needs of the Redis support. README.md describes this folder. */
+/* The part of the Redis support that a node uses. README.md describes this folder. */
 #ifndef MOONCLAVE_REDIS_REDIS_H
 #define MOONCLAVE_REDIS_REDIS_H
 

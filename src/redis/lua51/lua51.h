@@ -16,15 +16,15 @@
 
 #include <lauxlib.h>
 
-#define LUA51_VALUES_MAX 8000 /* on the stack of a C function of Lua 5.1 */
-#define LUA51_DEPTH_MAX  1000 /* of JSON and msgpack */
+#define LUA51_VALUES_MAX 8000 /* the most values on the stack of a C function in Lua 5.1 */
+#define LUA51_DEPTH_MAX  1000 /* the deepest nesting of JSON and msgpack */
 
 /* Values in the registry, where frozen.c does not look. Only the cache carries anything to the next
  * call. */
 enum lua51_slot {
     SLOT_RUN,              /* the first argument of the running lua51.call; false: none runs */
     SLOT_ENVIRONMENT,      /* a facade, which shows the globals of the running call */
-    SLOT_LIBRARIES,        /* what lua51.globals adds */
+    SLOT_LIBRARIES,        /* the libraries that lua51.globals adds */
     SLOT_SHARED_METATABLE, /* the metatable of a script's table that has nothing to remember */
     SLOT_CACHE,
     SLOT_SEED, /* of math.random; false: the script has set none */
@@ -53,28 +53,29 @@ void lua51_provide(lua_State *L, const char *name);
 void lua51_reword(lua_State *L); /* Gives the error on top the wording of Lua 5.1. */
 /* Switches to a script's rules or to the app's. Cannot fail. */
 void lua51_switch(lua_State *L, bool script);
-/* Calls the app for a script. Returns as a C function does. */
+/* Calls the app on behalf of a script. Returns the number of results, as a C function does. */
 int lua51_call_app(lua_State *L, int arguments);
 /* Replaces the app's value on top by a script's copy. */
 void lua51_import(lua_State *L, int depth, bool read_only);
 
 /* ---- caller.c ---- */
 int lua51_caller(lua_State *L);
-/* lua51.caller returns closures of it. It switches the rules by itself. */
+/* The function of the closures that lua51.caller returns. It switches between the script's rules
+ * and the app's by itself. */
 int lua51_call_command(lua_State *L);
 int lua51_strings(lua_State *L);
 
 /* ---- source.c ---- */
 void lua51_cache_open(lua_State *L);
-/* Pushes the script as a function; or pushes its syntax error, and returns false. With `shared`, an
- * earlier call may have had the same function, so the caller must not show it to anybody. The steps
- * do not depend on the cache. */
+/* Pushes the script as a function, or pushes its syntax error and returns false. With `shared`, an
+ * earlier call may have got the same function, so the caller must not expose it to any Lua code.
+ * The steps charged do not depend on the cache. */
 bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared);
 
 /* ---- tables.c: `at` is an absolute index ---- */
 void lua51_tables_open(lua_State *L);
 int lua51_event(lua_State *L); /* Compiled code calls it with an enum bytecode_event and a value. */
-bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can change? */
+bool lua51_is_table(lua_State *L, int at); /* Returns true for a table that a script can change. */
 void lua51_new_table(lua_State *L, int elements, int fields);
 /* Pushes the table's own private metatable, made if necessary. */
 void lua51_push_own(lua_State *L, int at);

@@ -5,7 +5,7 @@
  */
 #include "redis/lua51/lua51.h"
 
-#define NESTING_MAX 16 /* a table below so many others is packed as nil */
+#define NESTING_MAX 16 /* a table that is nested deeper than this is packed as nil */
 
 /* ---- pack ---- */
 
@@ -18,7 +18,8 @@ static void write_head(lua_State *L, unsigned tag, uint64_t number, unsigned siz
     lua51_write(L, bytes + 8 - size, size + 1);
 }
 
-/* `tag` is that of the form with 2 bytes; the next one has 4. */
+/* Writes a count. `tag` is the tag of the form with 2 bytes, and the next tag is the form with
+ * 4. */
 static void write_count(lua_State *L, unsigned tag, uint64_t count)
 {
     write_head(L, tag + (count > UINT16_MAX), count, count > UINT16_MAX ? 4 : 2);

@@ -105,8 +105,8 @@ static int push(lua_State *L, double number)
     return 1;
 }
 
-/* Adds a closure of `function` for each name to the table on top. variant() tells it which of the
- * names it has. */
+/* Adds a closure of `function` for each name to the table on top. Within the function, variant()
+ * returns the position of its name. */
 static void add_variants(lua_State *L, lua_CFunction function, const char *const *names)
 {
     for (int i = 0; names[i] != NULL; i++) {
@@ -277,7 +277,8 @@ void lua51_math(lua_State *L)
 
 /* ---- bit ---- */
 
-/* The sum has the number's integer, rounded to even, in its lowest bits. */
+/* Adding 1.5 * 2^52 rounds the number to the nearest integer (ties to even), and leaves that
+ * integer in the lowest bits of the sum. */
 static uint32_t check_bits(lua_State *L, int at)
 {
     return (uint32_t)lua51_to_bits(lua51_check_number(L, at) + 0x1.8p52, 8);

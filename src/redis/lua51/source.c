@@ -1,7 +1,7 @@
 /*
- * From the text of a script in Lua 5.1 to a function. The text is rewritten token by token, on the
- * same lines: every number becomes a float, escapes get their old meaning, and what only Lua 5.4
- * knows becomes a syntax error. bytecode.c does the rest.
+ * Compiles the text of a Lua 5.1 script to a function. The text is rewritten token by token, on the
+ * same lines: every number becomes a float, escapes get their old meaning, and syntax that only Lua
+ * 5.4 has becomes a syntax error. bytecode.c does the rest.
  *
  * The cache must not change any outcome, because its contents differ between nodes:
  * - A script is compiled in a Lua state of its own, so the command's budget and the depth of its
@@ -26,7 +26,7 @@
 struct rewrite {
     const uint8_t *at, *end;
     struct buffer *out;
-    uint64_t jumps; /* and, or, elseif, break */
+    uint64_t jumps; /* the number of `and`, `or`, `elseif` and `break` tokens */
 };
 
 static int peek(const struct rewrite *r, size_t ahead)

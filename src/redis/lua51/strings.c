@@ -285,7 +285,7 @@ static int struct_unpack(lua_State *L)
         const char *bytes = (const char *)data.data + at;
         if (layout.option == 's') {
             layout.size = strlen(bytes) + 1;
-            /* lua_pushstring has a cache, which would change the steps */
+            /* lua_pushstring is avoided, because its cache would change the number of steps. */
             lua_pushlstring(L, bytes, layout.size - 1);
             if (layout.size > data.size - at) return luaL_error(L, "unfinished string in data");
         } else if (layout.option == 'c') {

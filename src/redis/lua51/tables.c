@@ -7,8 +7,9 @@
  * be sorted, so the private metatable lists such keys, and they are visited last, in the order in
  * which they were first set.
  *
- * A metatable that the script sets is never Lua's: the private one looks into it at each event. So
- * a script cannot make a table weak, and the events that are new in Lua 5.4 mean nothing.
+ * A metatable that the script sets is never the table's real metatable: the private one consults it
+ * at each event. So a script cannot make a table weak, and the events that are new in Lua 5.4 mean
+ * nothing.
  */
 #include "redis/lua51/lua51.h"
 

@@ -30,7 +30,7 @@ void lua51_check_known(lua_State *L, int at)
     if (push_message(L, at)) luaL_error(L, "%s", lua_tostring(L, -1));
 }
 
-/* The app sees an ordinary table. */
+/* Raises an error if a script uses an unknown number. The app sees an ordinary table. */
 static int refuse(lua_State *L)
 {
     for (int at = 1; at <= lua_gettop(L) && budget_of(L)->lua51; at++)

@@ -11,7 +11,7 @@
 #define BATCH_STEPS 10000000
 #define BATCH_CALLS 8192
 
-#define STRING_HEAD 5 /* bytes of msgpack's longest head of a binary string */
+#define STRING_HEAD 5 /* the size of msgpack's longest header for a binary string */
 
 /* ---- the format ---- */
 
@@ -59,7 +59,7 @@ static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t 
     return ERROR_REJECTED;
 }
 
-/* Runs the calls from `at` on. TIMEOUT: `at` names the call that was interrupted. */
+/* Runs the calls from `at` on. After TIMEOUT, `at` names the call that was interrupted. */
 static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t count, bool writes,
                                  struct fsm_postponed *at, struct buffer *reply)
 {

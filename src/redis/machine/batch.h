@@ -10,8 +10,8 @@
  *                reply
  *
  * Each call has its own transaction and budget. A batch ends early when it has done much work or
- * has a large result. The calls that are left were not done. A batch that is sent as a query cannot
- * have commands.
+ * has a large result. The remaining calls are then not executed. A batch that is sent as a query
+ * cannot have commands.
  */
 #ifndef MOONCLAVE_REDIS_MACHINE_BATCH_H
 #define MOONCLAVE_REDIS_MACHINE_BATCH_H

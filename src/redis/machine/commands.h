@@ -7,7 +7,7 @@
 #define FSM_REDIS_NAME_MAX 32 /* with the final zero */
 struct fsm_redis {
     char name[FSM_REDIS_NAME_MAX];
-    int64_t arity; /* The number of words, including the name; negative: at least so many. */
+    int64_t arity; /* The number of words, including the name. A negative arity is a minimum. */
     bool query, blocks;
     bool dispatches; /* runs other commands or queries that the client names, as EXEC and EVAL do */
 };

@@ -14,9 +14,9 @@
 #include "base/msgpack/mp.h"
 
 #define CALLS_MAX     4096   /* in one batch */
-#define BATCH_BYTES   262144 /* with so many bytes, no further call is added */
+#define BATCH_BYTES   262144 /* no further call is added to a batch of this size */
 #define IN_FLIGHT_MAX 4      /* unanswered batches of one lane */
-/* bytes of replies that the session keeps, also after this node has died */
+/* The most bytes of replies that the session keeps. They remain if this node crashes. */
 #define UNACKNOWLEDGED_MAX 262144
 /* those replies also take at most session_bytes_max divided by this */
 #define SESSION_SHARES 16
@@ -25,7 +25,7 @@ struct queue {
     struct redis_client *first, *last;
 };
 
-/* A request to the host. One without clients opens or renews the session. */
+/* A request to the host. A batch without clients opens or renews the session. */
 struct batch {
     struct redis *redis;
     struct batch *next; /* the next newer one */
@@ -190,8 +190,8 @@ void batches_add(struct redis_client *client)
 
 /* ---- answers ---- */
 
-/* Gives each client its replies. A client that has made the batch end early goes on last, so that
- * it cannot hold up the others again. */
+/* Gives each client its replies. A client that has made the batch end early continues last, so that
+ * it cannot delay the others again. */
 static void distribute(struct queue *clients, struct slice result)
 {
     struct mp_reader replies = batch_replies(result);
@@ -231,7 +231,7 @@ static void opened(struct redis_batches *batches, const struct reply *reply)
     fail(&batches->lanes[LANE_WRITE], error_is_definite(reply->code) ? reply : &unavailable, true);
 }
 
-/* The session has ended, or session_window was lowered while batches were under way. */
+/* The session has ended, or session_window was lowered while batches were in flight. */
 static bool session_is_lost(enum error_code code)
 {
     return code == ERROR_SESSION_EXPIRED || code == ERROR_SEQUENCE_TOO_OLD;
@@ -246,7 +246,8 @@ static void finish(struct batch *batch, const struct reply *reply)
     *at = batch->next;
     if (batch->lane == LANE_WRITE && batch->sequence == 0) {
         opened(batches, reply);
-    } else if (session_is_lost(reply->code)) { /* not done: the calls go into the next session */
+    } else if (session_is_lost(reply->code)) {
+        /* The batch was not executed, so its calls go into the next session. */
         if (batch->session == batches->session) batches->session = batches->sequence = 0;
         distribute(&batch->clients, (struct slice){0});
     } else if (reply->code == ERROR_OK) {

@@ -1,5 +1,5 @@
-/* What the commands of the Redis port share: their words, their replies, and the steps that call
- * the app. */
+/* Helpers that the commands of the Redis port share, for their words, their replies, and the steps
+ * that call the app. */
 #include "redis/port/redis.h"
 
 #include "base/memory.h"
@@ -136,7 +136,7 @@ void redis_add_denied(struct redis_client *client, size_t begun)
 {
     const struct outline *outline = client->redis->server->app.outline;
     if (outline_denied(outline, client->base.principal.access.role, NULL) == 0) return;
-    /* the head of the call's array: one more element */
+    /* Increments the element count in the header of the call's array. */
     client->steps.data[begun + sizeof(struct step)]++;
     outline_denied(outline, client->base.principal.access.role, &client->steps);
 }

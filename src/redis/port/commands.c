@@ -258,8 +258,8 @@ static void exec(struct redis_call *call)
     if (!call->again) end_transaction(client);
 }
 
-/* The node's commands run after the app's, and only if those were done. But SELECT must already
- * count for the requests that follow it. */
+/* The node's commands run after the app's, and only if those were executed. But SELECT must already
+ * apply to the requests that follow it. */
 static void queue_own(struct redis_call *call, const struct redis_command *own)
 {
     struct redis_queue *queued = &call->client->queued;

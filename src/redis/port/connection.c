@@ -15,10 +15,10 @@
 
 #include <assert.h>
 
-#define STEPS_BYTES 65536   /* with so many bytes of steps, no further command is read */
+#define STEPS_BYTES 65536   /* no further command is read while the steps have this many bytes */
 #define AHEAD_BYTES 1048576 /* unread input that is accepted while the connection waits */
 #define KEPT_BYTES  4096    /* a larger buffer of steps is freed when it is empty */
-/* After so much time for one connection's replies, the other connections are served. */
+/* After this much time for one connection's replies, the other connections are served. */
 #define SERVING_US 250
 
 /* ---- steps ---- */
@@ -179,9 +179,9 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
         ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 &&
                 *reply.body.data != 0xc2;
     }
-    /* The wait outlasts an election, but not an immediate rejection, which would be repeated
-     * without a pause. The request of a wait that is nearly over can time out within the event loop
-     * iteration in which it was made. */
+    /* The wait survives an election, but not an immediate rejection, which would be repeated
+     * without a pause. A request whose wait is nearly over can time out within the event loop
+     * iteration in which it was made, which does not count as an immediate rejection. */
     bool prompt = now_ms == wait->asked_ms && net_now_us() / 1000 <= wait->until_ms;
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && !prompt;
     auth_recheck(client->redis->server, &client->base.principal);

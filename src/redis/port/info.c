@@ -1,4 +1,5 @@
-/* What Redis clients ask about the server. Each answer is about this node. */
+/* The commands with which Redis clients ask about the server. Each answer describes only this
+ * node. */
 #include "redis/port/redis.h"
 
 #include "base/msgpack/mp.h"
@@ -74,7 +75,7 @@ static void describe_command(const struct resp_writer *out, const char *name, in
         resp_head(out, RESP_SET, 0);
 }
 
-/* After the error for COMMAND DOCS, redis-cli uses the help that it has itself. */
+/* After the error for COMMAND DOCS, redis-cli falls back to its built-in help. */
 void info_command(struct redis_call *call)
 {
     struct buffer described = {0};

@@ -3,8 +3,8 @@
  * PUBLISH.
  *
  * Every node applies the command that publishes, and hands the message to its own subscribers. So a
- * subscriber gets each message once and in order, also through elections. One that would miss a
- * message is disconnected.
+ * subscriber gets each message once and in order, also through elections. A subscriber that would
+ * miss a message is disconnected.
  *
  * A message is usually delivered at once. When the match steps of the event loop iteration are used
  * up, messages wait in a backlog.
@@ -70,7 +70,7 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
 
 /* ---- delivering ---- */
 
-/* Goes on with the oldest message that is not delivered. Returns false if the steps have run
+/* Continues to deliver the oldest undelivered message. Returns false if the match steps have run
  * out. */
 static bool deliver_to_all(struct redis *redis, struct slice channel, struct slice message,
                            int64_t *steps_left)
@@ -140,7 +140,7 @@ static void disconnect_from(const struct subscription *at, const char *why)
     }
 }
 
-/* Patterns are the usual cause of a full backlog, so their subscribers go first. */
+/* Patterns are the usual cause of a full backlog, so their subscribers are disconnected first. */
 static void shed_backlog(struct redis *redis)
 {
     struct redis_messages *messages = &redis->messages;

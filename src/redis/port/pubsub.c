@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-/* what a subscription is charged besides its name */
+/* The memory that a subscription is charged besides its name. */
 #define SUBSCRIPTION_BYTES sizeof(struct subscription)
 
 /* ---- adding and removing ---- */
@@ -223,7 +223,7 @@ void pubsub_describe(struct redis_call *call)
 {
     const struct redis *redis = call->client->redis;
     if (!redis->server->caught_up) {
-        /* it has just started, and may not have heard from the other nodes */
+        /* The node has just started, and may not have heard from the other nodes. */
         redis_await(call);
     } else if (slice_is_word(call->words[1], "CHANNELS") && call->count <= 3) {
         describe_names(call, false);

@@ -12,8 +12,8 @@
  * delays the reply by about a second, and is not waited for again until it has answered.
  *
  * A peer's subscriptions are dropped when its connection ends, or when it has been silent for five
- * seconds. These times are counted in ticks, so that a node which was stalled itself does not take
- * its peers for dead.
+ * seconds. These times are counted in ticks, so that a node which was stalled itself does not
+ * conclude that its peers have failed.
  */
 #include "redis/port/redis.h"
 
@@ -31,7 +31,8 @@ struct peer {
     struct peer *next;
     struct raft_id id;
     uint64_t number; /* stands for the peer in the list of subscriptions */
-    /* sequences of this node; sent 0: the next frame begins the list again */
+    /* the last sequences that this node has sent to the peer, and that the peer has acknowledged;
+     * sent 0: the next frame restarts the list */
     uint64_t sent, acknowledged;
     unsigned unanswered_ticks;
     uint64_t received; /* the peer's last sequence; 0: this node does not have its list */
@@ -158,7 +159,7 @@ void remote_connected(void *context, const struct raft_id *id)
     struct peer *peer = peer_of(redis->remote, id);
     peer->unanswered_ticks = 0;
     send_list(redis->remote, peer);
-    /* there was no connection for it before */
+    /* An earlier acknowledgement could not be sent, because there was no connection. */
     if (peer->received != 0) send_ack(redis->server, id, peer->received);
 }
 
@@ -191,9 +192,9 @@ static void take_changes(struct redis_remote *remote, struct peer *peer,
 static void take_ack(struct redis_remote *remote, struct peer *peer, uint64_t sequence)
 {
     peer->unanswered_ticks = 0;
-    if (sequence == 0)
-        send_list(remote, peer);
-    else if (sequence <= peer->sent) /* a later one was meant for an earlier process of this node */
+    if (sequence == 0) send_list(remote, peer);
+    /* A higher sequence was meant for an earlier process of this node. */
+    else if (sequence <= peer->sent)
         peer->acknowledged = sequence;
     net_defer(remote->redis->server->net, &remote->deferred);
 }

@@ -21,12 +21,12 @@
 #include "redis/port/subscriptions.h"
 
 #define REDIS_DATABASES 16
-/* the Redis whose replies are imitated: clients choose their commands by it */
+/* The version of Redis whose replies are imitated. Clients choose their commands by it. */
 #define REDIS_VERSION "7.0.15"
 
 /* Until a client has a token, this limits a command, the unread input and the unsent replies. */
 #define REDIS_ANONYMOUS_BYTES_MAX 16384
-/* in api.access, stands for all commands about channels */
+/* This name in api.access stands for all commands about channels. */
 #define REDIS_CHANNELS_NAME "SUBSCRIBE"
 
 /* An error shows at most SHOWN_MAX bytes of a client's word. SHOWN gives the arguments for
@@ -53,7 +53,7 @@ enum redis_stage {
     REDIS_READS,   /* the client has no steps */
     REDIS_QUEUED,  /* it is in a lane, or in a batch */
     REDIS_WAITS,   /* it waits for a live query */
-    REDIS_RESUMES, /* it goes on with its steps at the end of the event loop iteration */
+    REDIS_RESUMES, /* it continues with its steps at the end of the event loop iteration */
 };
 
 /* A wait for a live query on this node: either that of a command that blocks, or that of
@@ -183,7 +183,7 @@ struct redis_call {
 
 struct redis_command {
     char name[FSM_REDIS_NAME_MAX];
-    int arity; /* words, with the name; negative: at least so many */
+    int arity; /* words, including the name; a negative arity is a minimum */
     enum {
         REDIS_ANYBODY = 1,    /* needs no token */
         REDIS_ALONE = 2,      /* waits until the connection has no steps */
@@ -199,25 +199,25 @@ struct redis_command {
 };
 
 /* ---- call.c ---- */
-/* writes to the connection, ahead of the steps */
+/* Returns a writer that writes to the connection, ahead of the steps. */
 struct resp_writer redis_writer(struct redis_client *client);
 /* Writes a bulk string to the connection, ahead of the steps. Clients share one copy of a large
  * one. */
 void redis_send_string(struct redis_client *client, struct slice string);
-/* returns the maximum size of one call */
+/* Returns the maximum size of one call. */
 size_t redis_bytes_max(const struct redis_client *client);
-/* Returns `name`, which is the word in one case, filled up with zeros. It is empty if the word is
- * too long. */
+/* Copies the word to `name` in upper or lower case, padded with zeros, and returns `name`. It is
+ * empty if the word is too long. */
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
-/* Look up an upper-case name from redis_name among the commands of the app, or of the node. Null:
- * there is none. */
+/* These look up an upper-case name from redis_name among the commands of the app, or of the node.
+ * They return null if there is none. */
 const struct fsm_redis *redis_app_row(const struct redis_call *call,
                                       const char name[FSM_REDIS_NAME_MAX]);
 const struct redis_command *redis_own_row(const struct redis *redis,
                                           const char name[FSM_REDIS_NAME_MAX]);
-/* reads a word; false: an error was written */
+/* Parses a word as an integer. On failure, writes an error reply and returns false. */
 bool redis_integer(struct redis_call *call, size_t at, int64_t *value);
-/* names the client; false: an error was written */
+/* Sets the client's name. On failure, writes an error reply and returns false. */
 bool redis_set_name(struct redis_call *call, struct slice name);
 /* Replies to the subcommand HELP with `known`, and to any other one with an error. */
 void redis_other_subcommand(struct redis_call *call, const char *command, const char *known);
@@ -255,10 +255,10 @@ void batches_add(struct redis_client *client); /* puts a client that has steps i
 /* ---- commands.c ---- */
 void redis_set_commands(struct redis *redis);
 void redis_serve(struct redis_call *call);
-/* takes the reply of a STEP_WATCH */
+/* Takes the reply of a STEP_WATCH. */
 void redis_watch(struct redis_client *client, struct slice tokens);
-/* Writes the reply of a STEP_EXEC. If the transaction was done, runs the node's commands that it
- * has queued. */
+/* Writes the reply of a STEP_EXEC. If the transaction was executed, runs the node's commands that
+ * it has queued. */
 void redis_executed(struct redis_client *client, const struct reply *reply);
 void redis_forget(struct redis_client *client); /* drops its name, transaction and subscriptions */
 
@@ -273,7 +273,7 @@ void info_wait(struct redis_call *call);
 void pubsub_subscribe(struct redis_call *call);
 void pubsub_unsubscribe(struct redis_call *call);
 void pubsub_describe(struct redis_call *call); /* the command PUBSUB */
-/* drops what a command that was rejected halfway has collected */
+/* Frees the partial results of a command that was rejected halfway. */
 void pubsub_end_command(struct redis_client *client);
 void pubsub_forget_client(struct redis_client *client);
 void pubsub_forget_peer(struct redis *redis, uint64_t peer);
@@ -287,12 +287,12 @@ void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool p
 /* ---- messages.c ---- */
 void messages_open(struct redis *redis);
 void messages_close(struct redis *redis);
-/* returns the match steps that are left in this event loop iteration */
+/* Returns the match steps that are left in this event loop iteration. */
 int64_t *redis_steps_left(struct redis *redis, enum redis_walk walk);
 /* Copies a batch's result, to match the patterns against the channels whose receivers it asks for.
- * Returns null if there is nothing to match. Free it with receivers_free, which takes null, too. */
+ * Returns null if there is nothing to match. Free it with receivers_free, which accepts null. */
 struct receivers *receivers_begin(struct redis *redis, struct slice result);
-/* Goes on matching. Returns true, with the copy in *result, when it is done. Otherwise call it in
+/* Continues matching. Returns true, with the copy in *result, when it is done. Otherwise call it in
  * the next event loop iteration. */
 bool receivers_match(struct redis *redis, struct receivers *receivers, struct slice *result);
 void receivers_free(struct receivers *receivers);

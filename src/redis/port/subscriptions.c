@@ -8,8 +8,8 @@
 
 /* ---- patterns ---- */
 
-/* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the
- * part. */
+/* Returns true if the element of the pattern at *at, which is not a star, matches this byte. Moves
+ * *at past the element. */
 static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte, int64_t *steps_left)
 {
     const uint8_t *p = *at;

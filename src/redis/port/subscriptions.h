@@ -45,19 +45,19 @@ void subscriptions_init(struct subscriptions *set, uint64_t seed);
 /* subscription_compare_names compares kind and name. The other also compares node and client. */
 int subscription_compare_names(const struct subscription *a, const struct subscription *b);
 int subscription_compare(const struct subscription *a, const struct subscription *b);
-/* Returns the first one that is not before `wanted`, or null. Without a peer and a client, that is
- * the first of a name. */
+/* Returns the first subscription that is not before `wanted`, or null. If `wanted` has no peer and
+ * no client, that is the first subscription with its name. */
 struct subscription *subscriptions_seek(const struct subscriptions *set,
                                         const struct subscription *wanted);
 struct subscription *subscriptions_find(const struct subscriptions *set,
                                         const struct subscription *wanted);        /* or null */
 struct subscription *subscriptions_first_pattern(const struct subscriptions *set); /* or null */
-/* without patterns */
+/* Returns the number of subscriptions to the channel, not counting patterns. */
 size_t subscriptions_count(const struct subscriptions *set, struct slice channel);
-/* Copies it. */
+/* Adds a copy of `wanted`, and returns the copy. */
 struct subscription *subscriptions_add(struct subscriptions *set,
                                        const struct subscription *wanted);
-/* Frees it. */
+/* Removes and frees the subscription. */
 void subscriptions_remove(struct subscriptions *set, struct subscription *subscription);
 
 static inline struct subscription *subscription_next(const struct subscription *subscription)
@@ -84,7 +84,7 @@ struct turn_steps {
     uint64_t turn;
     int64_t left;
 };
-/* Begins anew if the event loop iteration is another one. */
+/* Returns the steps that are left, which are replenished in each new event loop iteration. */
 int64_t *turn_steps_left(struct turn_steps *steps, uint64_t turn);
 
 #endif

@@ -1,7 +1,7 @@
 /*
- * Bytes to commands. Nothing is reserved for a length that a client announces, and a command that
- * arrives in many pieces is scanned twice in all. The limits and the texts of errors are those of
- * Redis 7.0.
+ * Parses RESP input into commands. No memory is reserved for a length that a client announces, and
+ * a command that arrives in many pieces is scanned only twice in total. The limits and the texts of
+ * errors are those of Redis 7.0.
  */
 #include "redis/resp/resp.h"
 
@@ -13,7 +13,7 @@
 
 #define LINE_MAX_BYTES 65536
 #define BULK_MAX       (INT64_C(512) << 20)
-/* no client will send so many bytes: they are not waited for */
+/* No client will send this many bytes, so the parser does not wait to skip them. */
 #define BULK_IMPLAUSIBLE (INT64_C(1) << 32)
 #define WORD_BYTES_MIN   6 /* of an empty bulk string */
 
@@ -49,7 +49,7 @@ static size_t unescape(const uint8_t *at, const uint8_t *end, uint8_t *byte)
     return 3;
 }
 
-/* Returns the end of the word; null: its quotes are not balanced. */
+/* Returns the end of the word, or null if its quotes are not balanced. */
 static const uint8_t *read_word(const uint8_t *at, const uint8_t *end, struct buffer *out)
 {
     for (uint8_t quote = 0; quote != 0 || (at < end && !isspace(*at));) {
@@ -175,7 +175,7 @@ enum error_code resp_parse(struct resp_parser *parser, struct slice input, size_
     }
     enum error_code code = parse_words(parser, input, bytes_max, command, used, error);
     bool complete = code == ERROR_OK && *used > 0 && command->count > 0;
-    /* collects all words */
+    /* A resumed scan has missed the earlier words, so the complete command is parsed again. */
     if (complete && resumed) return resp_parse(parser, input, bytes_max, command, used, error);
     if (!complete) command->count = 0;
     return code;

@@ -1,5 +1,5 @@
 /*
- * Redis' protocol, RESP2 and RESP3: bytes to commands, and values to replies. No I/O.
+ * Redis' protocols RESP2 and RESP3: parses commands and formats replies. It does no I/O.
  */
 #ifndef MOONCLAVE_REDIS_RESP_RESP_H
 #define MOONCLAVE_REDIS_RESP_RESP_H
@@ -9,7 +9,7 @@
 
 /* ---- parser.c ---- */
 
-/* One for each connection. Zero-initialise. */
+/* The parser's state for one connection. Initialize it with zeros. */
 struct resp_parser {
     size_t scanned;    /* bytes of an incomplete command that need not be scanned again */
     uint64_t missing;  /* arguments of that command that have not begun */
@@ -17,8 +17,8 @@ struct resp_parser {
     bool refused;      /* the rest of the command is skipped */
 };
 
-/* The name and the arguments; they borrow from the input and from this struct. Zero-initialise, and
- * use it again. */
+/* A command's name and arguments, which borrow from the input and from this struct. Initialize it
+ * with zeros, and reuse it for each command. */
 struct resp_command {
     struct slice *words;
     size_t count, capacity;
@@ -47,7 +47,7 @@ struct resp_writer {
 
 enum resp_aggregate { RESP_ARRAY = '*', RESP_MAP = '%', RESP_SET = '~', RESP_PUSH = '>' };
 
-/* of a map: its pairs */
+/* Writes the header of an aggregate. For a map, `count` is the number of pairs. */
 void resp_head(const struct resp_writer *writer, enum resp_aggregate kind, uint64_t count);
 void resp_integer(const struct resp_writer *writer, int64_t value);
 void resp_string(const struct resp_writer *writer, struct slice value);
@@ -60,7 +60,7 @@ void resp_error(const struct resp_writer *writer, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 /* Writes an error of Moonclave under the code that Redis has for its kind. */
 void resp_failure(const struct resp_writer *writer, enum error_code code, struct slice message);
-/* Writes a reply of protocol/request.h. guide/redis.md says what becomes of each value. */
+/* Writes a reply of protocol/request.h. guide/redis.md describes how each value is converted. */
 void resp_reply(const struct resp_writer *writer, enum error_code code, struct slice body);
 
 #endif

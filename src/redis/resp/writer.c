@@ -1,6 +1,6 @@
 /*
- * Values to replies. An app gives one value for both protocols; a map with a single key such as
- * `ok` or `set` names a type that msgpack lacks.
+ * Formats values as RESP replies. An app gives one value for both protocols; a map with a single
+ * key such as `ok` or `set` names a type that msgpack lacks.
  */
 #include "redis/resp/resp.h"
 
@@ -80,7 +80,7 @@ void resp_status(const struct resp_writer *writer, const char *text)
     write_line(writer->out, '+', slice_text(text));
 }
 
-/* A type that RESP2 sends as a bulk string. */
+/* Writes a number of a type that only RESP3 has. RESP2 gets it as a bulk string. */
 static void write_number_text(const struct resp_writer *writer, char kind, struct slice text)
 {
     if (writer->three)
@@ -169,7 +169,8 @@ static bool write_tagged_list(const struct resp_writer *writer, struct mp_reader
     return true;
 }
 
-/* The reader is in a map of one pair. false: that is not a type, and nothing was written. */
+/* Writes a map of one pair, at which the reader is, as the type that its key names. Returns false,
+ * and writes nothing, if the key names no type. */
 static bool write_tagged(const struct resp_writer *writer, struct mp_reader *reader)
 {
     struct slice tag;
