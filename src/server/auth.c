@@ -31,8 +31,8 @@ static struct slice host_of(struct slice address)
 
 /* ---- the secret file and the certificate ---- */
 
-/* Has the file changed since the last check? Any change counts, so a file that was rejected for its
- * mode is read again after a chmod. */
+/* Returns true if the file has changed since the last check. Any change counts, so a file that was
+ * rejected for its mode is read again after a chmod. */
 static bool has_changed(const char *path, struct stat *seen)
 {
     struct stat now;
@@ -124,7 +124,7 @@ static bool is_revoked(const struct server *server, const struct access *access)
 
 static void make_anonymous(const struct server *server, struct principal *principal)
 {
-    /* The user's time stays, for the message of auth_still_valid. */
+    /* The user's expiry time is kept, for the message of auth_still_valid. */
     principal->access =
         (struct access){ROLE_ANYBODY, .user_until_ms = principal->access.user_until_ms};
     principal->credential = (struct credential){0};
@@ -225,7 +225,8 @@ enum error_code auth_identify_token(struct server *server, struct principal *pri
     if (!token_read(token, &credential))
         return error_set(error, ERROR_UNAUTHORIZED,
                          "this is not a token: `moonclave token` makes one");
-    /* every HTTP request repeats the token */
+    /* Every HTTP request repeats the token, so a token that was verified before is not verified
+     * again. */
     bool known = credential_equal(&principal->credential, &credential);
     enum error_code code = check(server, &credential, known, &access, error);
     if (code != ERROR_OK) return code;
@@ -256,8 +257,8 @@ static bool same_text(struct slice a, struct slice b)
            strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
 }
 
-/* Is the host an IP address, "localhost", or a name that this node was started with? A web page
- * could point any other name at this node (DNS rebinding). */
+/* Returns true if the host is an IP address, "localhost", or a name that this node was started
+ * with. A web page could point any other name at this node (DNS rebinding). */
 static bool is_own_host(const struct server *server, struct slice host)
 {
     const struct server_options *options = &server->options;
@@ -272,15 +273,15 @@ static bool is_own_host(const struct server *server, struct slice host)
     return false;
 }
 
-/* Is the origin http://HOST or https://HOST? */
+/* Returns true if the origin is http://HOST or https://HOST. */
 static bool is_own_origin(struct slice origin, struct slice host)
 {
     struct slice scheme = slice_split(&origin, '/'), between = slice_split(&origin, '/');
     return slice_is_listed(scheme, "http:, https:") && between.size == 0 && same_text(origin, host);
 }
 
-/* Is the host, with its port, that of a site in --http-origins? The pages of that site may do
- * everything anyway. */
+/* Returns true if the host, with its port, belongs to a site in --http-origins. The pages of that
+ * site may do everything anyway. */
 static bool is_listed_host(const struct server *server, struct slice host)
 {
     for (size_t i = 0; i < server->options.origin_count; i++) {
@@ -289,8 +290,8 @@ static bool is_listed_host(const struct server *server, struct slice host)
     return false;
 }
 
-/* A load balancer sends /healthz and /readyz under any name. They tell a page no more than that the
- * node is there. */
+/* A load balancer may request /healthz and /readyz under any host name. They reveal to a web page
+ * only that the node exists. */
 static enum error_code check_other_host(struct principal *principal,
                                         const struct http_request *http, struct slice host,
                                         struct error *error)
@@ -349,7 +350,7 @@ static enum error_code check_page(const struct server *server, struct principal 
         return check_other_host(principal, http, host, error);
     bool link =
         slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
-    /* a proxy may change Host */
+    /* A proxy may change the Host header, so the browser's own statement also counts. */
     bool own = is_own_origin(origin, host) || slice_is_word(site, "same-origin");
     if ((origin.size == 0 || own) && (link || !slice_is_listed(site, "cross-site, same-site")))
         return ERROR_OK;
@@ -370,8 +371,8 @@ static enum error_code check_page(const struct server *server, struct principal 
 
 /* ---- requests over HTTP ---- */
 
-/* Does the Authorization header have a token of the cluster, or its secret by mistake? No app may
- * get either. */
+/* Returns true if the Authorization header has a token of the cluster, or by mistake its secret.
+ * Neither may be passed to the app. */
 static bool is_ours(struct slice header)
 {
     slice_split(&header, ' ');

@@ -1,12 +1,12 @@
 /*
- * Authentication of clients and of other nodes. secure/access.h has the roles, and operations.c
- * has the role that each operation needs.
+ * Authentication of clients and of other nodes. secure/access.h has the roles, and operations.c has
+ * the role that each operation needs.
  *
  * With a secret file (--secret-file), nodes, commands and clients authenticate by TLS with a key
  * from that secret, or by a token. A client whose secret was removed from the file, or whose token
  * has expired, stays connected, but its requests are rejected. So the client knows that they were
- * not done, and can send them again on a new connection. Long requests, such as a stream of events,
- * get no more data, and are closed.
+ * not executed, and can send them again on a new connection. Long requests, such as a stream of
+ * events, get no more data, and are closed.
  *
  * An HTTP client without a token of the cluster is anonymous, until api.authenticate says that it
  * is a user (users.h).
@@ -24,34 +24,38 @@
 
 /* ---- for the connections between nodes ---- */
 
-/* false: there is no secret, so every client has full access */
+/* Returns false if there is no secret, so that every client has full access. */
 bool auth_required(const struct server *server);
-/* the caller owns this TLS, which accepts keys from the secrets */
+/* Returns a TLS session for an incoming connection, which accepts keys from the secrets. The caller
+ * owns it. */
 struct tls *auth_accept(struct server *server);
-/* the caller owns this TLS, with a node's key; null: no secret */
+/* Returns a TLS session with a node's key for an outgoing connection, or null if there is no
+ * secret. The caller owns it. */
 struct tls *auth_connect(struct server *server);
-/* Is the credential still valid? Null is accepted: such a connection was made without a secret. */
+/* Returns true if the credential is still valid. Null is accepted, because such a connection was
+ * made without a secret. */
 bool auth_accepts(const struct server *server, const struct credential *credential);
-/* Is it the credential that a node derives from the first secret in the file? */
+/* Returns true for the credential that a node derives from the first secret in the file. */
 bool auth_prefers(const struct server *server, const struct credential *credential);
 
 /* ---- within server/ ---- */
 
-/* Who the client of a connection is. */
+/* The identity of a connection's client. */
 struct principal {
     struct access access;
-    /* with which the client has authenticated; its identity is empty if none */
+    /* the credential with which the client has authenticated; its identity is empty if there is
+     * none */
     struct credential credential;
     /* when the credential became invalid; 0: it is valid, or there is none */
     uint64_t invalid_since_ms;
     struct blob *user; /* a reference, from which access.user borrows; or null */
-    /* the count of its user's streams, of which it has stream_count; or null */
+    /* the counter of its user's streams, to which this client has added stream_count; or null */
     struct user_streams *streams;
     size_t stream_count;
     bool local; /* the client uses the unix socket, and has full access */
 };
 
-/* reads the secret file and the certificate */
+/* Reads the secret file and the certificate. */
 enum error_code auth_open(struct server *server, struct error *error);
 /* Reads the files again if they have changed. Call it once a second. Returns true if the secrets
  * are new. */
@@ -60,20 +64,22 @@ bool auth_reload(struct server *server);
 /* Sets the identity of a new connection, from its TLS handshake if it had one. */
 void auth_identify_stream(struct server *server, struct principal *principal,
                           const struct net_stream *stream);
-/* Sets the identity from a token. UNAUTHORIZED: the token is not valid, and the client is anonymous
- * now. */
+/* Sets the identity from a token. If the token is not valid, fails with UNAUTHORIZED and makes the
+ * client anonymous. */
 enum error_code auth_identify_token(struct server *server, struct principal *principal,
                                     struct slice token, struct error *error);
-/* Sets the identity from the headers. UNAUTHORIZED: the token is not valid. FORBIDDEN: another
- * site's page asks. `for_app`: the request is for a command, a query or a route. */
+/* Sets the identity from the headers. `for_app` means that the request is for a command, a query or
+ * a route. Fails with UNAUTHORIZED if the token is not valid, and with FORBIDDEN if the request
+ * comes from another site's page. */
 enum error_code auth_identify_http(struct server *server, struct principal *principal,
                                    const struct http_request *http, bool for_app,
                                    struct error *error);
-/* Must api.authenticate identify the sender of this request? Also true if the request has
- * credentials of its own, and this node cannot tell yet whether the app has that function. */
+/* Returns true if api.authenticate must identify the sender of this request. It is also true if the
+ * request has credentials of its own, and this node cannot tell yet whether the app has that
+ * function. */
 bool auth_may_be_user(const struct server *server, const struct http_request *http);
-/* Makes the anonymous client this user, a msgpack map, and takes a reference. UNAUTHORIZED: the
- * user has expired. */
+/* Identifies the anonymous client as this user, a msgpack map, and takes a reference to it. Fails
+ * with UNAUTHORIZED if the user has expired. */
 enum error_code auth_identify_user(const struct server *server, struct principal *principal,
                                    struct blob *user, struct error *error);
 /* The web page that has sent a request, and what a page of another origin may do. */
@@ -93,8 +99,8 @@ bool auth_recheck(const struct server *server, struct principal *principal);
  * when the client has been without its identity for the grace period. */
 bool auth_grace_has_ended(const struct server *server, struct principal *principal,
                           bool secrets_changed);
-/* Checks a request that was admitted earlier. UNAUTHORIZED: its token or secret is no longer
- * valid. */
+/* Checks a request that was admitted earlier. Fails with UNAUTHORIZED if its token or secret is no
+ * longer valid. */
 enum error_code auth_still_valid(const struct server *server, const struct access *access,
                                  struct error *error);
 

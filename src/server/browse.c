@@ -1,4 +1,5 @@
-/* One page of one table of this node's state. The work does not depend on the size of the table. */
+/* Lists one page of one table of this node's state. The work does not depend on the size of the
+ * table. */
 #include "base/msgpack/mp.h"
 #include "server/internal.h"
 #include "server/operations.h"
@@ -8,7 +9,7 @@
 #define LIMIT_MAX    500
 #define STRING_BYTES 4096   /* longer values are cut, unless `whole` is set */
 #define TABLE_BYTES  256    /* larger tables are only counted */
-#define PAGE_BYTES   262144 /* a page ends early after so much work */
+#define PAGE_BYTES   262144 /* a page ends early after this much work */
 
 struct page {
     const struct state_table *table;
@@ -125,7 +126,7 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
     for (; valid && count > 0; count--)
         valid = read_option(&reader, &page);
     if (valid && page.table != NULL) write_page(&page, host_applied(server->host).index, out);
-    /* reading has unpacked records; the content stays as it is */
+    /* Reading has unpacked records, so they are packed again. That does not change the content. */
     state_pack((struct state *)state, 0);
     if (!valid)
         return error_set(error, ERROR_BAD_REQUEST,

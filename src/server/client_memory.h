@@ -8,8 +8,9 @@
  *   one user         a quarter of it. The user's further requests are rejected
  *   all clients      client_memory_max. Large requests and large results of queries are rejected
  *
- * A rejection is OVERLOADED, which is definite: a rejected request was not done, and a query has no
- * effect. The result of a command is never replaced by a rejection. A limit applies to the memory
+ * A rejection is OVERLOADED, which is definite: a rejected request was not executed, and a query
+ * has no effect. The result of a command is never replaced by a rejection. A limit applies to the
+ * memory
  * that is held already, so a single request or result passes whatever its size.
  *
  * Stalled clients must not make the node reject others. So they are closed as soon as the total is
@@ -57,7 +58,7 @@ void client_memory_close(struct server *server);
 void client_memory_poll(struct server *server);
 
 size_t client_memory_used(const struct server *server); /* returns the bytes of all clients */
-/* returns the limit of a connection */
+/* Returns the limit for one connection. */
 size_t client_memory_connection_max(const struct server *server);
 /* Returns how many bytes of waiting requests, or of unsent answers, a connection may have and still
  * be read. That is its limit, or much less while the total is near its own. */
@@ -66,17 +67,18 @@ size_t client_memory_pause_bytes(const struct server *server);
  * `awaits_input`, the connection counts as stalled if the client sends nothing. */
 void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input);
 
-/* Checks the limit of the connection's user, if it has one. OVERLOADED. */
+/* Checks the limit of the connection's user, if it has a user. Fails with OVERLOADED. */
 enum error_code client_memory_check_user(struct connection *connection, struct error *error);
-/* Checks that the rest of a request may be read, of which `arrived` bytes are here. OVERLOADED: the
- * caller sends the error and ends the connection. */
+/* Checks that the rest of a request may be read, after `arrived` bytes of it. Fails with
+ * OVERLOADED, and the caller must then send the error and close the connection. */
 enum error_code client_memory_check_request(struct connection *connection, size_t arrived,
                                             struct error *error);
 /* Returns the reply to a query, or an OVERLOADED from server_error if the reply is large and one of
  * the three limits is exceeded. It may be called from within the host. */
 const struct reply *client_memory_check_result(struct connection *connection,
                                                const struct reply *reply);
-/* Checks that a body of JSON can be decoded in half of the memory, and quickly. TOO_LARGE. */
+/* Checks that a JSON body can be decoded quickly, and within half of the memory for clients. Fails
+ * with TOO_LARGE. */
 enum error_code client_memory_check_json(const struct server *server, struct slice json,
                                          struct error *error);
 

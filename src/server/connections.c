@@ -86,9 +86,9 @@ static unsigned importance(const struct connection *connection)
     return 3 * connection->principal.access.role + busy;
 }
 
-/* Among the reserved connections, or among the others, returns the least important one. Of equal
- * ones it is the one that has been silent for longest. Connections of the unix socket are left out.
- * Null: there is none. */
+/* Returns the least important of the reserved connections, or of the others, or null if there is
+ * none. Among equally important connections it chooses the one that has been silent longest.
+ * Connections of the unix socket are never chosen. */
 static struct connection *least_important(const struct server *server, bool reserved)
 {
     struct connection *least = NULL, *at;
@@ -280,7 +280,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
         needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
     if (acts && operation != NULL &&
         (operation->does == OPERATION_LOG || operation->does == OPERATION_ARCHIVED)) {
-        /* These are repeated all the time, so only the first one is recorded. */
+        /* An archiver repeats these requests constantly, so only its first is recorded. */
         acts = !connection->archives;
         connection->archives = true;
     }

@@ -1,5 +1,5 @@
-/* What the connections of all protocols share: the limit on their number, and the checks of
- * their requests. */
+/* The code that the connections of all protocols share: the limit on their number, and the checks
+ * of their requests. */
 #ifndef MOONCLAVE_SERVER_CONNECTIONS_H
 #define MOONCLAVE_SERVER_CONNECTIONS_H
 
@@ -8,7 +8,7 @@
 struct live_options;
 struct operation;
 
-/* What differs between the protocols. Each function gets the connection. */
+/* The parts that differ between the protocols. Each function gets the connection. */
 struct connection_type {
     size_t size; /* of the protocol's struct, which begins with a struct connection */
     struct net_stream_events events; /* `received` also runs after connection_wake */
@@ -61,15 +61,16 @@ void connection_deny(const struct connection *connection, struct slice asked);
 void connections_recheck(struct server *server, bool secrets_changed);
 
 /* Checks that the client may request the operation, which is null for a request to the app. Every
- * request of every protocol passes this check. `asked` names the request in events.
- * UNAUTHORIZED, FORBIDDEN; OVERLOADED: there are too many clients; UNAVAILABLE: the node has not
- * caught up. */
+ * request of every protocol passes this check. `asked` names the request in events. Fails with
+ * UNAUTHORIZED or FORBIDDEN, with OVERLOADED if there are too many clients, and with UNAVAILABLE if
+ * the node has not caught up. */
 enum error_code connection_admit(struct connection *connection, const struct operation *operation,
                                  enum role needed, struct slice asked, struct error *error);
-/* UNAVAILABLE: api.lua is loading. SCRIPT: api.lua does not load. */
+/* Checks that the app's roles are known. Fails with UNAVAILABLE while api.lua is loading, and with
+ * SCRIPT if it does not load. */
 enum error_code connections_know_roles(const struct server *server, struct error *error);
-/* Checks that api.access lets the client call the command or query of this name.
- * UNAUTHORIZED, FORBIDDEN; UNAVAILABLE: api.lua is loading; SCRIPT: api.lua does not load. */
+/* Checks that api.access lets the client call the command or query of this name. Fails with
+ * UNAUTHORIZED or FORBIDDEN, or as connections_know_roles does. */
 enum error_code connection_may_name(const struct connection *connection, struct slice name,
                                     struct error *error);
 /* Applies connection_may_name to a command or query. Other kinds of requests pass. */
@@ -95,21 +96,21 @@ void rpc_accept(struct server *server, struct net_stream *stream, bool local);
 void live_begin(struct connection *connection, uint64_t id, const struct request *query,
                 const struct live_options *how);
 /* Answers an HTTP request with one stream for all live queries in `list`, a msgpack array of
- * {"query", "arguments", "after"}. `options` has their consistency and timeout. BAD_REQUEST;
- * OVERLOADED: the user has too many. */
+ * {"query", "arguments", "after"}. `options` has their consistency and timeout. Fails with
+ * BAD_REQUEST, or with OVERLOADED if the user has too many streams. */
 enum error_code live_begin_many(struct web_connection *connection, const struct request *options,
                                 struct slice list, struct error *error);
 /* Appends `before`, the value as JSON, and the empty line that ends a server-sent event. */
 void live_write_json(struct buffer *out, const char *before, struct slice value);
-/* does it ask for a live query as a stream? */
+/* Returns true if the request asks for a live query as a stream. */
 bool live_is_stream(const struct http_request *http);
 
 /* ---- subscribers.c ---- */
 
 void subscribers_open(struct server *server);
 /* Begins a long poll, which answers the message `id` in a later call. The params are [] or
- * [{"after", "boot_id", "types", "wait_ms", "max"}]. BAD_REQUEST; OVERLOADED: there are too many
- * subscribers. */
+ * [{"after", "boot_id", "types", "wait_ms", "max"}]. Fails with BAD_REQUEST, or with OVERLOADED if
+ * there are too many subscribers. */
 enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params,
                                  struct error *error);
 /* Answers with server-sent events for as long as the connection lasts. The errors are those of

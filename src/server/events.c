@@ -5,7 +5,8 @@
 #include "protocol/http/json.h"
 #include "server/internal.h"
 
-/* events per second, so that rejections cannot push all other events out of the ring */
+/* The most DENIED events per second, so that rejections cannot push all other events out of the
+ * ring. */
 #define DENIED_MAX 10
 #define ASKED_MAX  256 /* bytes of a request's name in an event */
 
@@ -41,7 +42,7 @@ void events_audit(struct server *server, enum event_type type, const char *ident
 {
     struct buffer data = {0};
     if (type == EVENT_DENIED && is_flood(&server->events, net_loop_ms(server->net))) return;
-    /* without bytes that could forge a line or control a terminal */
+    /* Bytes that could forge a log line or control a terminal are replaced. */
     char shown[ASKED_MAX + 1] = "";
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
         shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';

@@ -75,9 +75,10 @@ struct server {
     struct host *host; /* null before server_start */
     const struct settings *settings;
     uint64_t started_ms;
-    /* the node has once applied all that was committed, so it knows roles and revoked names */
+    /* the node has at some time applied all committed entries, so it knows the roles and revoked
+     * names */
     bool caught_up;
-    bool leaving; /* a stop is announced or has begun: clients are to go elsewhere */
+    bool leaving; /* a stop is announced or has begun, so clients should use another node */
     bool stopping, closed;
 
     struct server_app app;

@@ -25,7 +25,7 @@
 #define COMMENT_MS  15000 /* proxies close a stream that is quiet, some after 30 seconds */
 #define MANY_MAX    1000  /* queries in one stream */
 #define WITHHELD_MS 50    /* between checks whether api.lua is loaded */
-/* each time a query has this many bytes, it counts once more against user_streams_max */
+/* A query counts once more against user_streams_max for each multiple of this size. */
 #define QUERY_BYTES 16384
 /* this many failures in a row end the stream, and the client tries another node */
 #define FAILURES_MAX 3
@@ -85,7 +85,7 @@ static void submit(void *context)
      * change. */
     uint64_t stream_ms = live->begun && live->failures == 0 ? COMMENT_MS : 0;
     uint64_t wait_ms = live->how.streams ? stream_ms : live->how.wait_ms;
-    /* the wait ends with the user's time */
+    /* The wait ends when the user's credentials expire. */
     uint64_t until_ms = live->connection->principal.access.user_until_ms;
     uint64_t now_ms = until_ms != 0 ? host_wall_ms(server->host) : 0;
     if (until_ms != 0 && until_ms < now_ms + wait_ms)
@@ -181,7 +181,7 @@ static void stream_result(struct live_query *live, struct slice reply)
     web_write(web_of(live), slice_text(json != NULL ? "\n\n" : "null\n\n"), false);
 }
 
-/* Sends the error. The stream goes on only if the host has waited, because an immediate rejection
+/* Sends the error. The stream continues only if the host has waited, because an immediate rejection
  * would be repeated without a pause. */
 static void stream_failure(struct live_query *live, const struct reply *reply)
 {

@@ -71,10 +71,10 @@ static const struct operation operations[] = {
 };
 #define OPERATIONS (sizeof operations / sizeof *operations)
 
-/* Is `asked` equal to `text`, or longer where that ends in '/'? */
+/* Returns true if `asked` equals `text`, or extends it if `text` ends in '/'. */
 static bool matches(struct slice asked, const char *text, struct slice *rest)
 {
-    /* a fast mismatch */
+    /* Comparing the second byte first rejects most rows quickly. */
     if (text == NULL || asked.size < 2 || asked.data[1] != (uint8_t)text[1]) return false;
     size_t size = strlen(text);
     if (asked.size < size || memcmp(asked.data, text, size) != 0) return false;
@@ -202,7 +202,7 @@ bool operation_read_secret(const struct server *server, struct slice name, struc
     snprintf(path, sizeof path, "%s/%s", folder, text);
     if (!library_read_path(path, SECRET_BYTES_MAX, out) || out->size > SECRET_BYTES_MAX)
         return false;
-    /* editors and `echo` add it */
+    /* Editors and `echo` add a final newline, which is not part of the secret. */
     if (out->size > 0 && out->data[out->size - 1] == '\n') out->size--;
     return out->size > 0;
 }

@@ -1,7 +1,7 @@
 /*
- * What clients can ask of a node: one row for each operation, used for HTTP (http/routes.c) and
- * msgpack-RPC (rpc.c). An app's commands and queries can also be called by their own names, unless
- * a row has that name.
+ * The operations that clients can request from a node: one row for each operation, used for HTTP
+ * (http/routes.c) and msgpack-RPC (rpc.c). An app's commands and queries can also be called by
+ * their own names, unless a row has that name.
  */
 #ifndef MOONCLAVE_SERVER_OPERATIONS_H
 #define MOONCLAVE_SERVER_OPERATIONS_H
@@ -64,15 +64,16 @@ const struct operation *operation_next(const struct operation *operation);
 /* Returns this row or a later one with the same path that has the verb, or null. Accepts null. */
 const struct operation *operation_with_verb(const struct operation *operation, struct slice verb);
 
-/* Whom an operation is meant for. */
+/* The audience that an operation is meant for. */
 enum operation_access {
     ACCESS_CLIENTS,   /* clients of the app */
     ACCESS_OPERATORS, /* it is about the node or the cluster */
     ACCESS_LOCAL,     /* only clients of the unix socket */
 };
-/* accepts null: a request to the app */
+/* Returns the operation's audience. Null stands for a request to the app. */
 enum operation_access operation_access(const struct operation *operation);
-/* accepts null: a route of the app */
+/* Returns the series under which the metrics count the operation. Null stands for a route of the
+ * app. */
 enum metrics_route operation_route(const struct operation *operation);
 enum metrics_route metrics_route_of(enum request_kind kind);
 
@@ -80,15 +81,15 @@ enum metrics_route metrics_route_of(enum request_kind kind);
  * answer 503. */
 bool operation_write_report(struct server *server, enum operation_report report,
                             struct buffer *out);
-/* Fills `out` with one of api.secrets, from the environment or --app-secrets. False: it is missing
- * or empty. */
+/* Fills `out` with one of api.secrets, from the environment or --app-secrets. Returns false if it
+ * is missing or empty. */
 bool operation_read_secret(const struct server *server, struct slice name, struct buffer *out);
 /* Appends the report of this RPC method for a script. Returns false unless it is a report for the
  * role read, or secret/NAME: a script gets the value of that secret, or false. */
 bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out);
 
 /* Appends one page of a table of the state (browse.c). `asked` is a msgpack map, or empty.
- * BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
+ * Fails with BAD_REQUEST, NOT_FOUND or UNAVAILABLE. */
 enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out,
                              struct error *error);
 

@@ -6,7 +6,7 @@
 #include "base/error.h"
 #include "protocol/request.h"
 
-/* false: it is not a number from 0 to INT64_MAX */
+/* Parses a number. Returns false unless it is from 0 to INT64_MAX. */
 bool options_number(struct slice digits, uint64_t *number);
 /* Rejects a map that has a key which is not in a list like "after, wait". */
 enum error_code options_check_names(struct slice map, const char *known, struct error *error);
@@ -33,9 +33,9 @@ struct live_options {
 /* Sets the tag of the result that the client has, which may be empty, and the wait. */
 enum error_code options_set_live(struct live_options *live, struct slice after, double seconds,
                                  struct error *error);
-/* Takes `live`, or `wait` and `after`, out of what options_read_query has left. An app may have
- * arguments of these names: `live` with a value, `wait` without a unit and `after` without `wait`
- * stay. */
+/* Removes the options `live`, or `wait` and `after`, from the arguments that options_read_query has
+ * returned. An app may have arguments with these names, so `live` with a value, `wait` without a
+ * unit and `after` without `wait` remain arguments. */
 enum error_code options_take_live(const struct http_request *http, struct buffer *arguments,
                                   struct live_options *live, struct error *error);
 

@@ -1,5 +1,5 @@
-/* An array of slots. A request id has the number of its slot in the lower half, and counts the
- * slot's uses above. */
+/* Pending requests are kept in an array of slots. The lower half of a request id is the number of
+ * its slot, and the upper half counts the slot's uses. */
 #include "server/pending.h"
 
 #include "base/memory.h"

@@ -30,13 +30,14 @@ struct pending_list {
 
 /* Returns the id of the new request, which is never 0. */
 uint64_t pending_add(struct server *server, struct pending_list *list, struct pending pending);
-/* Submits a request that was added to the host, which answers in a later call. */
+/* Submits to the host a request that pending_add has added. The host answers in a later call. */
 void pending_pass(struct server *server, uint64_t request_id, const struct request *request);
 /* Adds a request and passes it. Returns its id. */
 uint64_t pending_submit(struct server *server, struct pending_list *list, struct pending pending,
                         const struct request *request);
-/* Notes that a handler has submitted the request `asked` for a waiting one. If the client of that
- * one ends or leaves, the host is told about `asked`. */
+/* Records that a handler has submitted the request `asked` on behalf of the waiting request
+ * `request_id`. If the client of the waiting request stops sending or disconnects, the host is told
+ * so for `asked`. */
 void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked);
 /* Returns null if the request no longer waits. The pointer is valid until the next request is
  * added. */

@@ -49,7 +49,7 @@
 #include <stdlib.h>
 
 #define IN_FLIGHT_MAX 8192
-/* of a message, and of unsent answers, until a client has authenticated */
+/* The size limit for a message, and for unsent answers, until a client has authenticated. */
 #define ANONYMOUS_BYTES_MAX 4096
 #define NO_ANSWER           UINT64_MAX /* the id of a notification */
 
@@ -92,7 +92,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
         if (reply->code == ERROR_OK && reply->body.size < LARGE_RESULT_BYTES) {
             rpc_write_result(out, (uint32_t)id, reply->body);
         } else if (reply->code == ERROR_OK) {
-            /* the result is the end of the message */
+            /* The result comes last in the message, so it is appended separately. */
             rpc_write_result(out, (uint32_t)id, (struct slice){0});
             answers_send(&client->base, reply->body);
         } else if (reply->code == ERROR_REJECTED) {
@@ -285,7 +285,7 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id,
     return client->backup != NULL ? ERROR_OK : error->code;
 }
 
-/* A report without an index only asks. */
+/* A report without an index records nothing, and only asks for the commit index. */
 static enum error_code note_archived(struct rpc_client *client, uint64_t id, struct slice params,
                                      struct error *error)
 {
@@ -333,8 +333,9 @@ static enum error_code expect_cluster(struct rpc_client *client, uint64_t id, st
     return send_nil(client, id);
 }
 
-/* Must the request be rejected because the client expects another cluster? An uninitialized node
- * may report about itself. It must not keep requests, because it may yet join another cluster. */
+/* Returns true if the request must be rejected because the client expects another cluster. An
+ * uninitialized node may report about itself. It must not keep requests, because it may yet join
+ * another cluster. */
 static bool is_wrong_cluster(const struct rpc_client *client, const struct operation *operation)
 {
     if (client->cluster == 0 || connection_is_anonymous(&client->base)) return false;

@@ -50,7 +50,8 @@ enum error_code server_start(struct server *server, struct host *host, struct er
     server->host = host;
     if (server->options.secret_file != NULL || server->options.tls_cert != NULL) {
         uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
-        /* tools send it after they renew a file; the next tick finds the change */
+        /* Tools send SIGHUP after they renew a file. It is ignored, because the next tick finds the
+         * change. */
         signal(SIGHUP, SIG_IGN);
     }
     return auth_open(server, error);
@@ -210,7 +211,7 @@ static void end_loading(struct server *server, bool failed)
     server->app.api_tried = true;
     server->app.api_failed = failed;
     struct connection *at;
-    /* its next request may wait for the roles */
+    /* A connection's next request may be waiting for the roles. */
     LIST_FOREACH (at, &server->connections.all, link)
         connection_wake(at);
 }

@@ -49,7 +49,7 @@ struct server_options {
  * read. */
 typedef void backup_answer(void *context, const struct reply *reply);
 
-/* What the server needs from the node. */
+/* The functions that the server needs from the node. */
 struct server_ports {
     void *context;
 
@@ -76,7 +76,7 @@ struct server_ports {
     /* Notes that the archive has the entries up to `index`, and was complete `age_ms` ago
      * (UINT64_MAX: not known). */
     void (*backup_archived)(void *context, uint64_t index, uint64_t age_ms);
-    /* an answer is still to come; accepts null */
+    /* Returns true while an answer is pending. Accepts null. */
     bool (*backup_is_busy)(const struct backup *backup);
     void (*backup_next)(struct backup *backup); /* must not be called while the backup is busy */
     void (*backup_end)(struct backup *backup);  /* frees the backup; accepts null */
@@ -91,7 +91,7 @@ struct server_ports {
     void (*drop_peers)(void *context);
 };
 
-/* What runs api.lua: the pool of workers. */
+/* The interface of the pool of workers, which runs api.lua. */
 struct server_api {
     void *context;
     /* Takes a request for a route of api.lua, or any request that must wait until api.lua is
@@ -109,8 +109,8 @@ struct server_api {
 /* The new server records events, but serves no clients before server_start. */
 struct server *server_new(const struct server_options *options, const struct server_ports *ports);
 void server_set_api(struct server *server, const struct server_api *api);
-/* Borrows the host, and reads the secret file and the certificate. USAGE: one of these files is not
- * valid. */
+/* Borrows the host, and reads the secret file and the certificate. Fails with USAGE if one of these
+ * files is not valid. */
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
 /* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
  * each event loop iteration. `leader_commit` is the commit index in the last hello of a leader. */
@@ -140,7 +140,7 @@ enum server_protocol {
 /* Takes the stream, including input that is not consumed yet. May close another connection for
  * it. */
 void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream);
-/* Returns the setting clients_max, or less if the process may not open so many files. */
+/* Returns the setting clients_max, or less if the process may not open that many files. */
 size_t server_clients_max(const struct server *server);
 /* Returns how many sockets the node may have, including reserved connections and those that are not
  * clients. */
@@ -148,7 +148,7 @@ size_t server_sockets_max(const struct server *server);
 
 /* ---- the app ---- */
 
-/* What the server knows about the app that the cluster runs. */
+/* The server's information about the app that the cluster runs. */
 struct server_app {
     struct buffer bundle, config;
     /* the routes and roles of the last api.lua that has loaded; null: there is none */
@@ -167,15 +167,16 @@ void server_set_app(struct server *server, struct slice bundle, struct slice con
 /* The node begins to load the app's scripts. server_api_loaded or server_api_failed follows, unless
  * another app comes first. */
 void server_api_loading(struct server *server);
-/* takes it; null: the app has no api.lua */
+/* Reports that api.lua has loaded, and takes ownership of `outline`, which is null if the app has
+ * no api.lua. */
 void server_api_loaded(struct server *server, struct outline *outline);
 void server_api_failed(struct server *server); /* api.lua does not load */
 
 /* ---- other nodes, with which the server's extension may exchange frames ---- */
 
-/* frames can be sent to this node now */
+/* Reports that frames can now be sent to that node. */
 void server_peer_connected(struct server *server, const struct raft_id *id);
-/* its last connection has ended */
+/* Reports that the last connection of that node has ended. */
 void server_peer_closed(struct server *server, const struct raft_id *id);
 /* Takes a frame of the type SUBSCRIPTIONS or SUBSCRIPTIONS_ACK. */
 void server_peer_frame(struct server *server, const struct raft_id *from,
@@ -208,7 +209,7 @@ struct server_metrics {
 const struct server_metrics *server_metrics(const struct server *server);
 /* Adds the histograms and series that only /metrics shows to a map of the node's status. */
 void server_write_measurements(const struct server *server, struct mp_map *map);
-/* Fills in the rows of the server. */
+/* Fills in the current use of the limits that belong to the server. */
 void server_limits(const struct server *server, struct limits *limits);
 
 #endif

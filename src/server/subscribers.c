@@ -30,7 +30,7 @@ static const char *const private_keys[EVENT_TYPES] = {
     [EVENT_TIMER_FAILED] = "message",
 };
 
-/* What a subscriber asks for, and how far it has read. */
+/* A subscriber's options, and its position in the ring. */
 struct cursor {
     /* the number of the last event that it has; UINT64_MAX: it wants those from now on */
     uint64_t after;
@@ -287,8 +287,8 @@ static enum error_code read_http(const struct http_request *http, struct cursor 
 
 /* ---- new subscribers ---- */
 
-/* A number from an earlier process, or one that is not reached yet, means nothing here. Such a
- * subscriber gets all events that are kept. */
+/* A number from an earlier process, or a number that is not reached yet, does not identify an
+ * event. Such a subscriber gets all events that are kept. */
 static struct subscriber *subscribe(struct connection *connection, struct cursor cursor,
                                     struct error *error)
 {

@@ -27,7 +27,8 @@ struct user_streams {
 };
 
 struct users {
-    /* of the last answer that was remembered; it ends with two zeros, for slice_is_listed */
+    /* the header names of the last answer that was remembered; it ends with two zeros, for
+     * slice_is_listed */
     char headers[256];
     size_t bytes; /* of all answers */
     struct answer answers[SLOTS];

@@ -1,6 +1,6 @@
 /*
- * The users of an app: what api.authenticate has answered lately, and how many streams each user
- * has.
+ * The users of an app: the recent answers of api.authenticate, and the number of streams of each
+ * user.
  *
  * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its answer is a
  * msgpack map:
@@ -19,23 +19,23 @@
 void users_open(struct server *server);
 /* These two do nothing unless users_open was called. */
 void users_close(struct server *server);
-/* drops the answers that end by this net_loop_ms */
+/* Drops the remembered answers that expire by `until_ms`, on the clock of net_loop_ms. */
 void users_forget(struct server *server, uint64_t until_ms);
 
 /* Sets the anonymous client's user from a remembered answer. Returns false if there is none. */
 bool users_recall(struct server *server, struct principal *principal,
                   const struct http_request *http);
 /* Sets the anonymous client's user from a new answer, which is remembered only if `current`.
- * UNAUTHORIZED, UNAVAILABLE, INTERNAL. */
+ * Fails with UNAUTHORIZED, UNAVAILABLE or INTERNAL. */
 enum error_code users_take(struct server *server, struct principal *principal,
                            const struct http_request *http, struct slice answer, bool current,
                            struct error *error);
 
-/* Counts streams or live queries, if the client is a user. OVERLOADED: it would exceed
- * user_streams_max. */
+/* Counts streams or live queries, if the client is a user. Fails with OVERLOADED if that would
+ * exceed user_streams_max. */
 enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count,
                                   struct error *error);
-/* releases all that were counted for this client */
+/* Releases all streams that were counted for this client. */
 void users_end_streams(struct principal *principal);
 
 #endif

@@ -22,7 +22,7 @@
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
 #define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
-/* when an event loop iteration has served so many bytes of large bodies, the others wait */
+/* When an event loop iteration has served this many bytes of large bodies, further bodies wait. */
 #define TURN_BYTES (1024 * 1024)
 /* a connection beyond clients_max that sends nothing for this long is closed */
 #define RESERVED_MS  1000
@@ -272,7 +272,7 @@ void web_accept(struct server *server, struct net_stream *stream, web_handler *h
 
 /* ---- answers ---- */
 
-/* Can another request follow this answer? */
+/* Returns true if another request can follow this answer. */
 static bool keeps_alive(const struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
@@ -369,8 +369,8 @@ void web_reply(struct web_connection *connection, const struct reply *reply)
         web_send_error(connection, reply_http_status(reply), NULL, reply);
 }
 
-/* Is the value a `command_failed`, alone or as {"error": ...}? Sets *failure to the error
- * itself. */
+/* Returns true if the value is a `command_failed`, alone or as {"error": ...}. Sets *failure to the
+ * error itself. */
 static bool is_failure(struct slice value, struct slice *failure)
 {
     struct slice code;

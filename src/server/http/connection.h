@@ -25,7 +25,7 @@ struct web_connection {
     bool endless; /* its answer is a stream of events, so no other request follows */
     bool pumping; /* input is being served, so the connection must not be freed yet */
     struct web_source source; /* zero unless the answer comes in pieces */
-    uint64_t quiet_since_ms;  /* no whole request has come since then */
+    uint64_t quiet_since_ms;  /* when the last whole request arrived or was answered */
     uint64_t began_us;        /* when the current request was complete */
     enum metrics_route route; /* under which the metrics count that request */
     struct stats *stats;      /* of that request's route of api.lua; null: it has none */
@@ -35,7 +35,7 @@ struct web_connection {
 
 /* ---- connection.c ---- */
 
-/* takes the stream */
+/* Serves an HTTP connection, and takes ownership of the stream. */
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler);
 void web_close(void *connection); /* closes at once: the rest of the answer is not sent */
 /* Sets the client's identity from the request, and records a rejection. See auth_identify_http. */
@@ -46,24 +46,25 @@ void web_send(struct web_connection *connection, const struct http_response *res
 void web_send_error(struct web_connection *connection, int status, const char *allowed,
                     const struct reply *error);
 
-/* Logs a `command_failed`, and returns the error that a client gets who may not see its text and
- * traceback. */
+/* Logs a `command_failed`, and returns a version of the error for clients that may not see its text
+ * and traceback. */
 const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure);
 
 /* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is
  * that of the body, or WEB_ENDLESS if the body ends with the connection. */
 #define WEB_ENDLESS UINT64_MAX
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size);
-/* begins an endless body of server-sent events */
+/* Begins an endless body of server-sent events. */
 void web_begin_events(struct web_connection *connection);
 /* Appends to the body. `wanted` follows, unless these bytes are the last. */
 void web_write(struct web_connection *connection, struct slice bytes, bool last);
-/* Returns where to append to an endless body. Null: the client is behind, and `wanted` follows. */
+/* Returns the buffer for appending to an endless body. Returns null if the client is behind, and
+ * `wanted` is then called later. */
 struct buffer *web_body(struct web_connection *connection);
 
 /* ---- ../live.c ---- */
 
-/* Does live_begin, or rejects the request if its user has too many live queries. */
+/* Calls live_begin, or rejects the request if its user has too many live queries. */
 void web_begin_live(struct web_connection *connection, const struct request *query,
                     const struct live_options *how);
 
@@ -76,13 +77,13 @@ void cors_answer_preflight(struct web_connection *connection);
 
 /* ---- static.c ---- */
 
-/* Answers with a file of the app's public/, of the node's page or of the guide. Returns false if
+/* Answers with a file of the app's public/, of the dashboard or of the guide. Returns false if
  * the request is for something else. */
 bool static_serve(struct web_connection *connection, const struct http_request *http);
 
 /* ---- download.c ---- */
 
-/* Answers with a backup. OVERLOADED: too many backups are open. */
+/* Answers with a backup. Fails with OVERLOADED if too many backups are open. */
 enum error_code download_begin(struct web_connection *connection, const struct request *options,
                                struct error *error);
 

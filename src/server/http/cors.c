@@ -1,5 +1,5 @@
 /* The headers that let a page of another origin use the node (Fetch standard, CORS protocol).
- * auth.c says which may. */
+ * auth.c decides which origins may. */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "server/http/connection.h"

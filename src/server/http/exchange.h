@@ -26,7 +26,7 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
                 enum error_code code, const char *message);
 /* Answers with the response of a route of api.lua. Below the role operate, the text and traceback
  * of a `command_failed` go to the log instead. If the client's token is no longer valid, the
- * connection is closed, because a rejection would claim that nothing was done. */
+ * connection is closed, because a rejection would claim that nothing was executed. */
 void web_send_routed(struct web_connection *connection, const struct http_response *response);
 /* Submits the command of cluster.relay, and answers with its reply. */
 void web_relay(struct web_connection *connection, const struct request *request);
@@ -34,14 +34,14 @@ void web_relay(struct web_connection *connection, const struct request *request)
 void web_relay_live(struct web_connection *connection, const struct http_request *http,
                     struct slice query);
 /* Begins or continues an answer of server-sent events, and calls `wanted` when the text has been
- * sent. Any other answer ends the stream, an error with the event `failed`. After an error here,
- * the caller must give such an answer. UNAUTHORIZED: see web_still_valid. OVERLOADED: the user has
- * too many streams. */
+ * sent. Any other answer ends the stream, and an error is sent as the event `failed`. If this
+ * function fails, the caller must give such an answer. It fails as web_still_valid does, or with
+ * OVERLOADED if the user has too many streams. */
 enum error_code web_write_events(struct web_connection *connection, struct slice text,
                                  void (*wanted)(void *context), void *context, struct error *error);
-/* UNAUTHORIZED: the credentials with which the request came have expired or were revoked. */
+/* Fails with UNAUTHORIZED if the request's credentials have expired or were revoked. */
 enum error_code web_still_valid(struct web_connection *connection, struct error *error);
-/* Goes on with a request for which api.authenticate has given this answer (server/users.h).
+/* Continues a request for which api.authenticate has given this answer (server/users.h).
  * `current` is false if the answer may come from an earlier version of the app. */
 void web_authenticated(struct web_connection *connection, const struct http_request *http,
                        struct slice answer, bool current);
@@ -49,7 +49,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
 void web_dispatch(struct web_connection *connection, const struct http_request *http);
 
 /* Checks that the client may request this action of cluster.admin: a route must not lend a client
- * more than its token allows. UNAUTHORIZED, FORBIDDEN, UNAVAILABLE. */
+ * more than its token allows. Fails with UNAUTHORIZED, FORBIDDEN or UNAVAILABLE. */
 enum error_code web_may_administer(struct web_connection *connection, struct slice action,
                                    struct error *error);
 

@@ -250,7 +250,7 @@ static enum error_code serve(const struct call *call, struct error *error)
     if (does == OPERATION_STATE) return browse(call, error);
     if (does == OPERATION_OPENAPI) return describe_app(call, error);
     if (does == OPERATION_EVENTS) return subscribers_stream(call->connection, call->http, error);
-    /* accepts any query string */
+    /* A probe accepts any query string. */
     bool is_probe = does == OPERATION_REPORT && call->operation->method == NULL;
     if (!is_probe && options_read_query(call->http->query, &options, NULL, error) != ERROR_OK)
         return error->code;
@@ -337,8 +337,8 @@ static struct slice address_of(const struct web_connection *connection)
     return slice_of(name + skipped, size - skipped);
 }
 
-/* Is it a preflight for an OPTIONS route of the app? That needs no token, because browsers send
- * none. */
+/* Returns true for a preflight request for an OPTIONS route of the app. That needs no token,
+ * because browsers send none. */
 static bool is_routed_preflight(const struct server *server, const struct http_request *http,
                                 const struct operation *operation)
 {
@@ -346,7 +346,8 @@ static bool is_routed_preflight(const struct server *server, const struct http_r
            outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
 }
 
-/* Is the request for a command or query, or for a path that only a route of the app can serve? */
+/* Returns true if the request is for a command or query, or for a path that only a route of the app
+ * can serve. */
 static bool is_for_app(const struct operation *operation)
 {
     return operation_access(operation) == ACCESS_CLIENTS &&

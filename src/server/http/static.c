@@ -1,7 +1,7 @@
 /*
- * What a browser reads: the app's public/, the dashboard (lua/moonclave/web/node) and the guide
- * (lua/moonclave/guide). None of them needs a token. A path is only looked up among the names of
- * the bundle or of the library, so it cannot lead to another file.
+ * Serves the static files for browsers: the app's public/, the dashboard (lua/moonclave/web/node)
+ * and the guide (lua/moonclave/guide). None of them needs a token. A path is only looked up among
+ * the names of the bundle or of the library, so it cannot lead to another file.
  *
  * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of
  * libuv's pool, so the loop never waits for it. The process keeps the result.
@@ -55,7 +55,8 @@ static const char *const types[][2] = {
 static struct topic {
     uv_work_t work;
     struct server *server;
-    struct buffer readers; /* the request ids of those that wait for the HTML; empty: it is made */
+    /* the ids of the requests that wait for the HTML; empty: the HTML is ready */
+    struct buffer readers;
     char name[FILE_MAX + 1];
     struct buffer html;
     struct error error;
