@@ -5,9 +5,8 @@
 #define TICK_MS     100
 #define STALL_MS    1000 /* a client that makes no progress for this long has stalled */
 #define REMEMBER_MS 1000 /* for how long a large answer is remembered */
-#define BYTES_PER_JSON_VALUE \
-    8 /* a body may have one value for so many bytes of entry_bytes_max \
-       */
+/* The limit on values in a JSON body is entry_bytes_max divided by this. */
+#define BYTES_PER_JSON_VALUE 8
 
 /* ---- what is used ---- */
 

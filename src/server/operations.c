@@ -86,8 +86,9 @@ static bool matches(struct slice asked, const char *text, struct slice *rest)
 INLINE_CALLS const struct operation *operation_of_method(struct slice method, struct slice *rest)
 {
     const struct operation *found = NULL;
-#pragma GCC unroll 64 /* every name of the app passes all rows: this makes each one a comparison \
-                         with a constant */
+    /* Each call of the app by name is compared with all rows. Unrolling makes each of those a
+     * comparison with a constant. */
+#pragma GCC unroll 64
     for (size_t i = 0; i < OPERATIONS; i++) {
         if (found == NULL && matches(method, operations[i].method, rest)) found = &operations[i];
     }

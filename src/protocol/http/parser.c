@@ -23,8 +23,8 @@
 #include <string.h>
 #include <zlib.h>
 
-#ifdef MOONCLAVE_LLHTTP /* This file uses the names of http-parser for what both libraries have. \
-                         */
+/* For features that both libraries have, this file uses the names of http-parser. */
+#ifdef MOONCLAVE_LLHTTP
 #include <llhttp.h>
 typedef llhttp_t http_parser;
 typedef llhttp_settings_t http_parser_settings;
