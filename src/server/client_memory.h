@@ -10,8 +10,7 @@
  *
  * A rejection is OVERLOADED, which is definite: a rejected request was not executed, and a query
  * has no effect. The result of a command is never replaced by a rejection. A limit applies to the
- * memory
- * that is held already, so a single request or result passes whatever its size.
+ * memory that is held already, so a single request or result passes whatever its size.
  *
  * Stalled clients must not make the node reject others. So they are closed as soon as the total is
  * near its limit. Results of commands, updates of live queries and published messages cannot be

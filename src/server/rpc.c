@@ -33,9 +33,7 @@
  *
  * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers
  * exceed the limit of a connection (client_memory.h). Nor is it read while its next request needs
- * the
- * roles
- * of an api.lua that is loading.
+ * the roles of an api.lua that is loading.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

@@ -18,13 +18,12 @@
  * nodes.
  *
  * The commit replaces the app's state, the app with its config, and the idempotency keys with their
- * replies: a request whose key was used before the backup gets its old reply, because its
- * effect is in the state. All sessions end. Their replies would say nothing about the new state, so
- * a command sent again is rejected (session_expired) instead of being executed twice. The log with
- * its index and chain, the members and the settings that "begin" does not name stay. A cluster
- * without
- * an app takes all settings of the backup. The replicated time becomes the later of both. Fences
- * continue above those of both histories (offsets.h).
+ * replies: a request whose key was used before the backup gets its old reply, because its effect is
+ * in the state. All sessions end. Their replies would say nothing about the new state, so a command
+ * sent again is rejected (session_expired) instead of being executed twice. The log with its index
+ * and chain, the members and the settings that "begin" does not name stay. A cluster without an app
+ * takes all settings of the backup. The replicated time becomes the later of both. Fences continue
+ * above those of both histories (offsets.h).
  */
 #include "host/backup/internal.h"
 

@@ -1,7 +1,6 @@
 /*
  * Applies committed entries in order, a slice per iteration. Entries that are not in the memory of
- * the
- * core (after a restart) are read ahead from the disk.
+ * the core (after a restart) are read ahead from the disk.
  *
  * A waiting command gets the reply of its own entry, found by index and term. If an entry of
  * another term was committed at its index, the command was certainly not executed.

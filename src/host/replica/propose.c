@@ -61,9 +61,8 @@ static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 }
 
 /* Below the free-space threshold, only small commands enter the log. They are marked with
- * NO_GROWTH,
- * so every node runs those that delete and rolls back those that add data. During a restore no
- * snapshot can shorten the log, so the remaining space is kept for the restore. */
+ * NO_GROWTH, so every node runs those that delete and rolls back those that add data. During a
+ * restore no snapshot can shorten the log, so the remaining space is kept for the restore. */
 static void refuse_for_space(struct host *host)
 {
     if (host->role != RAFT_LEADER) return;

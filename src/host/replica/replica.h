@@ -4,8 +4,7 @@
  * replicated time, and take and restore snapshots.
  *
  * A function that applies an entry writes its reply, which is the same on every node, to
- * host->reply
- * and returns the reply's code.
+ * host->reply and returns the reply's code.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_REPLICA_H
 #define MOONCLAVE_HOST_REPLICA_REPLICA_H

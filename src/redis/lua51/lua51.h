@@ -3,9 +3,8 @@
  * of the app. README.md lists the files, and says what they know of Lua's insides.
  *
  * A script holds only floats, strings, booleans, null, functions, read-only facades, and tables
- * that
- * were made during its call. So its code needs no write guards. While it runs, `lua51` is set in
- * the budget, and strings and numbers have other metatables.
+ * that were made during its call. So its code needs no write guards. While it runs, `lua51` is set
+ * in the budget, and strings and numbers have other metatables.
  */
 #ifndef MOONCLAVE_REDIS_LUA51_LUA51_H
 #define MOONCLAVE_REDIS_LUA51_LUA51_H
