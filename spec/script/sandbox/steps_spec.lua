@@ -91,6 +91,13 @@ describe("counting steps", function()
     end
   end)
 
+  it("charges string.unpack for the size of its data only if the format searches it", function()
+    local body =
+      "local data = ('b'):rep(80000) for _ = 1, 100 do pcall(string.unpack, %q, data) end"
+    assert.is_true(steps_of(body:format "i4") < 20000)
+    assert.is_true(steps_of(body:format "z") > 1000000)
+  end)
+
   it("ends a command at the same step after any other", function()
     local app = support.app "for _ = 1, command.rounds do end"
     local function maximum(before)

@@ -372,7 +372,6 @@ static int string_packed(lua_State *L)
 {
     sandbox_check_text(L, 1);
     numbers_prepare_text(L, 2);
-    if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
     make_portable(L);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
@@ -394,10 +393,15 @@ static int string_pack(lua_State *L)
     return string_packed(L);
 }
 
-/* Each character of the format gives at most one result. */
+/* Each character of the format gives at most one result, and the allocator charges for long
+ * results. Only the option `z` searches the data, so other formats do not pay for the data's size:
+ * a loop that unpacks one record at a time would otherwise take quadratically many steps. */
 static int string_unpack(lua_State *L)
 {
-    luaL_argcheck(L, sandbox_check_text(L, 1).size < RESULTS_MAX, 1, "the format is too long");
+    struct slice format = sandbox_check_text(L, 1);
+    luaL_argcheck(L, format.size < RESULTS_MAX, 1, "the format is too long");
+    if (memchr(format.data, 'z', format.size) && lua_type(L, 2) == LUA_TSTRING)
+        budget_charge_bytes(L, lua_rawlen(L, 2));
     int results = string_packed(L);
     budget_charge(L, (uint64_t)results);
     return results;
