@@ -190,6 +190,29 @@ describe("a workflow", function()
     assert.equal("kept", app:get "w".result)
   end)
 
+  it("replays 1,000 steps with 1 MB of results within the default limits", function()
+    local app = main [[
+      for _ = 1, 499 do flow:now() flow:query "notes" end
+      flow:wait "go"
+      return flow:wait "end"]]
+    app:must("note", { text = ("x"):rep(2000) })
+    app:start "w"
+    app:signal("w", "go")
+    assert.equal(7, app:signal("w", "end", 7).result)
+  end)
+
+  it(
+    "is parked with the advice to restart when its history takes too long to replay",
+    function()
+      local app = main [[while true do flow:wait "go" end]]
+      app:start "w"
+      for _ = 1, 20 do
+        app:signal("w", "go", ("x"):rep(200000))
+      end
+      has(app:get "w".problem, "call flow:restart")
+    end
+  )
+
   it("takes less than 1 kB while it sleeps", function()
     local app = main [[flow:command("flows.work") flow:sleep(86400000)]]
     local before = app.machine:bytes()

@@ -23,8 +23,9 @@ local HISTORY_BYTES_MAX = 4 << 20
 local INLINE_BYTES = 64 << 10
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
-local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: "
-  .. "the node's log names the line"
+local TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
+  .. "flow:restart, or return less from the steps. If there is an endless loop or recursion, the "
+  .. "node's log names the line"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
 
 ---Returns the workflow with this id, or nil.
@@ -297,7 +298,7 @@ function M.wake_now(world, run)
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
   if fine then return outcome end
-  if type(outcome) == "string" then outcome = { message = ENDLESS, detail = outcome } end
+  if type(outcome) == "string" then outcome = { message = TOO_LONG, detail = outcome } end
   return M.park(world, M.find(state, id), outcome)
 end
 
