@@ -43,6 +43,9 @@ struct request {
     uint64_t term;
     struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
     bool prompt;                  /* LIVE: its minimum interval applies only after a slow run */
+    /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
+     * or if its state has diverged or is disputed. */
+    bool inspects;
 };
 
 /* Appends `user` to the body [name, arguments] in the buffer, which makes it that user's call. Does

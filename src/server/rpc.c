@@ -173,6 +173,7 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
     } else if (operation != NULL && operation->does == OPERATION_EVAL) {
         /* It must run on this node, also without a leader. */
         request.consistency = CONSISTENCY_STALE;
+        request.inspects = true;
         client->has_evaluated = true;
         buffer_append_text(body, FSM_CONSOLE_HEAD);
         mp_write_raw(body, arguments);

@@ -425,6 +425,16 @@ describe("moonclave repl", function()
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
   end)
 
+  cluster.it("runs Lua on a node that has no app yet, because it has no leader", function()
+    local c <close> = cluster.new { nodes = 3 }
+    c:launch "n1"
+    cluster.eventually("n1 answers", function() return c:status "n1" end)
+    local long = "for _ = 1, 1e6 do end return count(state)"
+    for input, output in pairs { ["status().id"] = "n1\n", [long] = "0\n" } do
+      assert.equal(output, (expect.exit(0, run { c.nodes.n1.data, "-e", input })))
+    end
+  end)
+
   cluster.it("calls app functions that share a built-in's name, or explains how to", function()
     cluster.in_folder(function(app)
       cluster.write_file(

@@ -244,6 +244,15 @@ describe("a node that computes a different result", function()
           c:http(name, "GET", "/v1/query/cost?wait=0s&timeout=0.05&consistency=stale").status
         )
       end
+      -- The operator must see each state to choose one. The second input runs in the background.
+      for name, price in pairs { n1 = "8.0", n2 = "8.5", n3 = "9.5" } do
+        for _, input in ipairs {
+          "state.prices[7]",
+          "for _ = 1, 1e6 do end return state.prices[7]",
+        } do
+          assert.same({ 0, price .. "\n" }, { run("repl", c.nodes[name].data, "-e", input) })
+        end
+      end
       c:kill "n3"
       c:launch "n3"
       has(

@@ -229,6 +229,10 @@ describe("an entry that crashes every process", function()
     end)
     assert.is_truthy(c:log("n1"):find("entry 4, a command, crashed this node", 1, true))
     reader.quotes("operating", "crashed this node", c:log "n1")
+    assert.same(
+      { 0, "1\n" },
+      { cluster.moonclave("repl", c.nodes.n1.data, "-e", "state.done") }
+    )
     assert.are.equal(503, assert(c:http("n1", "GET", "/readyz")).status)
     assert.are.equal(503, assert(c:http("n1", "POST", "/v1/command/count", "{}")).status)
     local health_code, health = cluster.moonclave("health", "--addr", c:address "n1")

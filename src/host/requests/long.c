@@ -61,7 +61,8 @@ static void query_ended(struct host *host, enum error_code code)
     blob_unref(host->requests->long_queries.body.blob);
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->applied);
-    else if (waiter != NULL && (code == ERROR_TIMEOUT || !state_trusted(host)))
+    else if (waiter != NULL &&
+             (code == ERROR_TIMEOUT || (!state_trusted(host) && !waiter->inspects)))
         arrive_again(host, waiter);
     else if (waiter != NULL)
         reads_answer(host, waiter, code, waiter->live_min_ms);

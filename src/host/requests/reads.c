@@ -169,6 +169,7 @@ bool reads_wait_for_peer(struct host *host, struct waiter *waiter)
 
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
+    if (waiter->inspects) return true;
     /* This is a backup, and this node has applied everything that it must contain. */
     if (snapshot_is_asked(waiter))
         snapshot_ask(host, waiter);

@@ -122,6 +122,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->session = request->session;
     waiter->sequence = request->sequence;
     waiter->prompt = request->prompt;
+    waiter->inspects = request->inspects;
     if (waiter_is_deduplicated(waiter)) waiter->provenance = request->provenance;
     waiter->again_until_us = ask_again_until(host, waiter);
     if (from != NULL) {
@@ -267,6 +268,9 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
         /* The outcome of an earlier attempt can no longer be found out. */
         answer_later(host, waiter, ERROR_TIMEOUT, NULL);
+    } else if (waiter->inspects) {
+        assert(waiter->consistency == CONSISTENCY_STALE);
+        reads_add(host, waiter);
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
         route_inconsistent(host, waiter);
     } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
