@@ -1,3 +1,4 @@
+-- Bundles: which files of an app they hold, their encoding, and their verification.
 local expect = require "support.expect"
 local fsm = require "native.machine"
 local shell = require "support.shell"
@@ -31,16 +32,13 @@ describe("a bundle", function()
     finally(remove)
     local bytes = assert(fsm.bundle(root))
     local files, hash = fsm.files(bytes)
-    assert.same(
-      {
-        ["fsm.lua"] = "return {}",
-        ["api.lua"] = "x",
-        ["lib/util.lua"] = "y",
-        ["lib/deep/er.lua"] = "\0\255",
-        ["lib/spec/a.lua"] = "yes",
-      },
-      files
-    )
+    assert.same({
+      ["fsm.lua"] = "return {}",
+      ["api.lua"] = "x",
+      ["lib/util.lua"] = "y",
+      ["lib/deep/er.lua"] = "\0\255",
+      ["lib/spec/a.lua"] = "yes",
+    }, files)
     assert.is_true(hash ~= 0)
     assert.equal("ok", (fsm.verify(bytes)))
     assert.equal(bytes, (fsm.bundle(files)))
@@ -60,31 +58,28 @@ describe("a bundle", function()
     )
   end)
 
-  it("says what is missing", function()
+  it("is not made if the app or its fsm.lua is missing, and the error says which", function()
     local root, remove = folder { ["api.lua"] = "x" }
     finally(remove)
     assert.same(
       { nil, "script_error", root .. " has no fsm.lua: an app is a folder with one" },
       { fsm.bundle(root) }
     )
-    assert.same(
-      {
-        nil,
-        "not_found",
-        "there is no app at " .. root .. "/nowhere: No such file or directory",
-      },
-      { fsm.bundle(root .. "/nowhere") }
-    )
+    assert.same({
+      nil,
+      "not_found",
+      "there is no app at " .. root .. "/nowhere: No such file or directory",
+    }, { fsm.bundle(root .. "/nowhere") })
   end)
 
-  it("has its limit", function()
+  it("is not made of more than 4 MiB of files", function()
     local root, remove =
       folder { ["fsm.lua"] = "return {}", ["big.lua"] = ("x"):rep(4 * 1024 * 1024) }
     finally(remove)
     expect.failure("too_large", fsm.bundle(root))
   end)
 
-  it("is refused when a byte of it has changed", function()
+  it("fails verification if any byte is changed or if it is truncated", function()
     local bytes = fsm.bundle { ["fsm.lua"] = "return {}", ["a.lua"] = "local x = 1" }
     for i = 1, #bytes do
       local changed = bytes:sub(1, i - 1) .. string.char(bytes:byte(i) ~ 1) .. bytes:sub(i + 1)

@@ -1,4 +1,4 @@
--- Rocks in an app, and what libraries do that a state machine must allow or refuse.
+-- Rocks in an app, and the idioms of real libraries that a state machine must allow or reject.
 local api_node = require "script.api.support"
 local native = require "native.machine"
 local shell = require "support.shell"
@@ -37,7 +37,7 @@ local function check(files)
 end
 
 describe("rocks", function()
-  it("are deployed with the app, without what else package managers install", function()
+  it("are deployed with the app, without the other files of package managers", function()
     local folder <close> = shell.folder()
     local wanted =
       { ["fsm.lua"] = "a", [ROCKS .. "b.lua"] = "b", [ROCKS .. "c/d/e/f/g/init.lua"] = "c" }
@@ -53,7 +53,7 @@ describe("rocks", function()
     assert.same(wanted, (native.files(native.bundle(folder.path .. "/"))))
   end)
 
-  it("are found after the app's own files, and are told their names", function()
+  it("are searched after the app's own files, and receive their name and path", function()
     local files = {
       [ROCKS .. "a.lua"] = "return 'rock'",
       ["a/init.lua"] = "return 'own'",
@@ -85,7 +85,7 @@ describe("rocks", function()
     end
   )
 
-  it("that are missing are named with the command that installs them", function()
+  it("that are missing cause an error with the command that installs them", function()
     local advice = "run `luarocks %-%-lua%-version 5.4 %-%-tree lua_modules install ROCK` in the "
       .. "app's folder.* in C"
     assert.error_matches(
@@ -98,7 +98,7 @@ describe("rocks", function()
     )
   end)
 
-  it("in C are named by check, but LuaRocks' own files are not", function()
+  it("written in C are reported by check, but LuaRocks' own files are not", function()
     local lines = check {
       ["fsm.lua"] = "require 'lpeg'",
       ["lua_modules/lib/lua/5.4/lpeg.so"] = "",
@@ -113,7 +113,7 @@ describe("rocks", function()
     )
   end)
 
-  it("are reported by check only where the app reaches a fault", function()
+  it("are reported by check only for faults that the app reaches", function()
     local files = {
       [ROCKS .. "unused.lua"] = "x = = 1",
       [ROCKS .. "mixed.lua"] = [[
@@ -153,7 +153,7 @@ describe("rocks", function()
   end)
 end)
 
-describe("a require within a function", function()
+describe("a `require` within a function", function()
   local function files()
     return {
       ["lazy.lua"] = [[
@@ -170,7 +170,7 @@ describe("a require within a function", function()
   end
 
   it(
-    "finds its module loaded, and no other module is",
+    "has its module loaded in advance, but not modules in comments or dead code",
     function()
       assert.same(
         { 7 },
@@ -179,7 +179,7 @@ describe("a require within a function", function()
     end
   )
 
-  it("costs a first command what it costs any other", function()
+  it("costs the same steps in the first command as in later ones", function()
     local app = files()
     app["fsm.lua"] =
       support.app("for _ = 1, command.n do end return lazy()", "local lazy = require 'lazy'")
@@ -198,7 +198,7 @@ describe("a require within a function", function()
   end)
 
   it(
-    "gives a module that cannot be changed",
+    "returns a frozen module",
     function()
       assert.matches(
         "outside the state",
@@ -207,7 +207,7 @@ describe("a require within a function", function()
     end
   )
 
-  it("fails only in the command if the module is broken, missing or computed", function()
+  it("of a broken, missing or computed module fails the command, not the loading", function()
     for _, name in ipairs { "'broken'", "'absent'", "('sec' .. 'ond')" } do
       assert.matches(
         "^fsm.lua:3: module '%a+' was not loaded with the app: require it at the top of fsm.lua$",
@@ -216,7 +216,7 @@ describe("a require within a function", function()
     end
   end)
 
-  it("cannot hide an endless loop from the budget of loading", function()
+  it("has its module loaded in advance within the step limit", function()
     assert.error_matches(
       function()
         support.machine(
@@ -240,7 +240,7 @@ describe("a variable of a module", function()
     )
   end
 
-  it("may get the value that it has", function()
+  it("may be assigned the value that it already has", function()
     for old, new in pairs {
       ["'.'"] = "('0.5'):sub(2, 2)",
       ["1"] = "3 - 2",
@@ -253,7 +253,7 @@ describe("a variable of a module", function()
     end
   end)
 
-  it("may get no other, even if that is equal", function()
+  it("cannot be assigned a different value, even one that compares equal", function()
     for old, new in pairs {
       ["1"] = "1.0",
       ["0.0"] = "-0.0",
@@ -329,7 +329,7 @@ describe("a list with a class", function()
     end
   end)
 
-  it("is refused if it may be an object, or data would be lost", function()
+  it("is rejected if it may be an object, or if data would be lost", function()
     for _, object in ipairs {
       "{ x = 1 }, List",
       "{ [2] = 1 }, List",
@@ -353,9 +353,9 @@ describe("a list with a class", function()
   end)
 end)
 
-describe("debug", function()
+describe("the debug library of fsm.lua", function()
   it(
-    "tells positions, and gives away no function",
+    "reports source positions, but exposes no functions",
     function()
       assert.same(
         {
@@ -374,7 +374,7 @@ describe("debug", function()
   )
 end)
 
--- No package has these libraries, so each is represented by what it does.
+-- These libraries are not installed, so each test reproduces the idiom that the library relies on.
 describe("the idiom", function()
   it(
     "of serpent works: it looks for the functions of Lua 5.1 at each call",
@@ -397,7 +397,7 @@ describe("the idiom", function()
     assert.matches("^check: 1 file, 0 findings; 20 entries", check { ["fsm.lua"] = app }[1])
   end)
 
-  it("of lunajson and lustache is refused with its cures", function()
+  it("of lunajson and lustache, a cache in the module, fails with advice", function()
     local files = {
       ["upper.lua"] = [[
       local function new()

@@ -1,5 +1,5 @@
--- The policy VM and the default policy: views in, actions out; what is not a policy is refused with
--- file and line.
+-- The policy VM and the default policy. A policy takes a view of the cluster and returns actions.
+-- An invalid policy is rejected with its file and line.
 local base = require "native.base"
 local merged = require "support.merged"
 local policyvm = require "native.policyvm"
@@ -15,7 +15,7 @@ local function vm_of(source, log)
   return vm
 end
 
--- A server that is well; `more` changes it.
+-- Returns a healthy server. `more` overrides its fields.
 local function server(id, role, more)
   local s = merged({
     id = id,
@@ -34,8 +34,8 @@ local function server(id, role, more)
   return s
 end
 
--- "a1 b1 c1* a2?": voters and (?) learners in the zone of their letter (0: none); * leads, ! dead,
--- ~ not stable, + has a higher priority.
+-- Builds a view from a text such as "a1 b1 c1* a2?". The first character of an id is the server's
+-- zone (0: none). The marks are: ? learner, * leader, ! dead, ~ not stable, + higher priority.
 local function view_of(text, settings)
   local servers, voters, heard, leader = {}, 0, 0, ""
   for id, marks in text:gmatch "(%w+)(%S*)" do
@@ -69,7 +69,7 @@ local function view_of(text, settings)
   }
 end
 
--- "promote n4, evict n2"
+-- Returns the policy's actions as a text such as "promote n4, evict n2".
 local function decided(vm, view)
   local bytes, code, text = vm:decide(base.pack(view))
   if not bytes then return nil, code, text end
@@ -82,54 +82,74 @@ end
 
 describe("the default policy", function()
   local vm = vm_of()
-  -- what is told, servers, what it does, settings
+  -- Each row has the title, the servers, the expected actions, and optionally settings.
   local rows = {
-    { "leaves a cluster that is well alone", "01* 02 03", "" },
+    { "takes no action in a healthy cluster", "01* 02 03", "" },
     { "promotes a learner that is stable", "01* 02 03 04?", "promote 04" },
-    { "waits for one that is not", "01* 02 03 04?~", "" },
-    { "promotes one at a time, by id", "01* 02 03 04? 05?", "promote 04" },
-    { "grows a cluster of one", "01* 02?", "promote 02" },
-    { "keeps a dead voter where its replacement is not there", "01* 02 03!", "" },
-    { "keeps it while the replacement is not stable", "01* 02 03! 04~", "" },
-    { "removes it once it is", "01* 02 03! 04", "evict 03" },
-    { "removes a dead one of five", "01* 02 03 04 05!", "evict 05" },
+    { "does not promote a learner that is not stable", "01* 02 03 04?~", "" },
     {
-      "removes both dead ones of seven, which is a minority",
+      "promotes one learner at a time, in the order of ids",
+      "01* 02 03 04? 05?",
+      "promote 04",
+    },
+    { "promotes a learner in a cluster with one voter", "01* 02?", "promote 02" },
+    { "keeps a dead voter that has no replacement", "01* 02 03!", "" },
+    { "keeps a dead voter while its replacement is not stable", "01* 02 03! 04~", "" },
+    { "removes a dead voter once its replacement is stable", "01* 02 03! 04", "evict 03" },
+    { "removes one dead voter of five", "01* 02 03 04 05!", "evict 05" },
+    {
+      "removes two dead voters of seven",
       "01* 02 03 04 05 06! 07!",
       "evict 06, evict 07",
     },
-    { "removes nobody where a majority seems dead", "01* 02! 03!", "" },
-    { "removes nobody where as many are dead as are not", "01* 02 03! 04!", "" },
-    { "removes fewer where fewer are to stay", "01* 02 03!", "evict 03", { voters_min = 2 } },
+    { "removes nobody if a majority seems dead", "01* 02! 03!", "" },
+    { "removes nobody if half of the voters seem dead", "01* 02 03! 04!", "" },
+    {
+      "removes a dead voter of three if voters_min is 2",
+      "01* 02 03!",
+      "evict 03",
+      { voters_min = 2 },
+    },
     { "removes a dead learner", "01* 02 03 04?!", "evict 04" },
-    { "promotes a replacement beside the dead one", "01* 02 03! 04?", "promote 04" },
-    { "does not move leadership among equals", "01 02* 03", "" },
-    { "moves it to the highest priority", "01+ 02* 03", "leader 01" },
-    { "not to one that is not stable", "01+~ 02* 03", "" },
-    { "not away from it", "01 02*+ 03+", "" },
-    -- zones
-    { "promotes where the zone has the fewest voters", "a1* b1 a2? c1?", "promote c1" },
-    { "keeps a learner where its zone would hold the quorum", "a1* b1 c1 a2?", "" },
-    { "unless another zone's follows", "a1* b1 c1 a2? b2?", "promote a2" },
-    { "and goes on with that one", "a1* a2 b1 c1 b2?", "promote b2, demote a2" },
-    { "promotes where all servers are in one zone", "a1* a2 a3?", "promote a3" },
-    { "promotes the replacement of a dead one in its zone", "a1* b1 c1! c2?", "promote c2" },
-    { "and then lets the dead one go", "a1* b1 c1! c2", "evict c1" },
-    { "takes the vote of one too many of a zone", "a1* a2 b1 c1", "demote a2" },
-    { "not the leader's", "a1 a2* b1 c1", "demote a1" },
-    { "not while others are not well", "a1* a2 b1 c1~", "" },
-    { "not where that does not cure it", "a1* a2 b1", "" },
-    { "not below the least number of voters", "a1* a2 b1 c1", "", { voters_min = 4 } },
-    { "leaves five over three zones alone", "a1* a2 b1 b2 c1", "" },
-    { "leaves those without a zone alone", "01* 02 03 04 a1", "" },
+    { "promotes a replacement before it removes a dead voter", "01* 02 03! 04?", "promote 04" },
+    { "does not transfer leadership among equal priorities", "01 02* 03", "" },
+    {
+      "transfers leadership to the voter with the highest priority",
+      "01+ 02* 03",
+      "leader 01",
+    },
+    { "does not transfer leadership to a voter that is not stable", "01+~ 02* 03", "" },
+    { "keeps a leader that has the highest priority", "01 02*+ 03+", "" },
+    -- Servers in zones.
+    { "promotes the learner whose zone has the fewest voters", "a1* b1 a2? c1?", "promote c1" },
+    { "does not promote a learner if that would unbalance the zones", "a1* b1 c1 a2?", "" },
+    {
+      "promotes such a learner if another zone has a learner to follow",
+      "a1* b1 c1 a2? b2?",
+      "promote a2",
+    },
+    { "then promotes the other zone's learner", "a1* a2 b1 c1 b2?", "promote b2, demote a2" },
+    { "promotes a learner if all servers are in one zone", "a1* a2 a3?", "promote a3" },
+    {
+      "promotes the replacement of a dead voter in the same zone",
+      "a1* b1 c1! c2?",
+      "promote c2",
+    },
+    { "removes a dead voter once its zone has a replacement", "a1* b1 c1! c2", "evict c1" },
+    { "demotes a voter of a zone that has too many", "a1* a2 b1 c1", "demote a2" },
+    { "does not demote the leader to balance the zones", "a1 a2* b1 c1", "demote a1" },
+    { "does not demote a voter while another is not stable", "a1* a2 b1 c1~", "" },
+    { "does not demote a voter if that would not balance the zones", "a1* a2 b1", "" },
+    { "does not demote below voters_min", "a1* a2 b1 c1", "", { voters_min = 4 } },
+    { "takes no action with five voters in three zones", "a1* a2 b1 b2 c1", "" },
+    { "does not demote voters that have no zone", "01* 02 03 04 a1", "" },
   }
   for _, row in ipairs(rows) do
     it(row[1], function() assert.are.equal(row[3], (decided(vm, view_of(row[2], row[4])))) end)
   end
 
   it(
-    "waits for one that lacks more than lag_max, and does not promote whom operators "
-      .. "keep as learners",
+    "does not promote a learner that lags by more than lag_max or is not promotable",
     function()
       local view = view_of "01* 02 03 04?"
       view.servers[4].lag = 1001
@@ -147,7 +167,7 @@ describe("the default policy", function()
     assert.are.equal("admit learner", (decided(vm, view)))
   end)
 
-  it("gives one answer to equal views", function()
+  it("makes the same decision for equal views", function()
     local view = view_of "a1* b1 c1 a2? b2? c2? b3?"
     local first = decided(vm, view)
     for _ = 1, 20 do
@@ -157,7 +177,7 @@ describe("the default policy", function()
 end)
 
 describe("an app's policy", function()
-  it("is asked for every server, with all it may see", function()
+  it("is called for each server, with the server's details and the view", function()
     local lines = {}
     local vm = vm_of(
       [[
@@ -189,7 +209,7 @@ describe("an app's policy", function()
     }, lines)
   end)
 
-  it("has the default's functions where it defines none, and can call them", function()
+  it("uses the default for functions that it lacks, and can call the default", function()
     local vm = vm_of [[
       local default = require "moonclave.policy"
       return { evict = function(server, view) return server.id ~= "03" and default.evict(server, view) end }]]
@@ -197,7 +217,7 @@ describe("an app's policy", function()
     assert.are.equal("evict 02", (decided(vm, view_of "01* 02! 03 04")))
   end)
 
-  it("measures a table with holes by its contents", function()
+  it("gets a length for a table with holes that depends only on its contents", function()
     local vm = vm_of [[
       local t, u = { 1, nil, 3 }, { 1 }
       u[3] = 3
@@ -223,7 +243,7 @@ describe("an app's policy", function()
     assert.are.equal("promote 04", (decided(vm, view_of "01* 02 03 04?~")))
   end)
 
-  it("says who is let in, as what, and why not", function()
+  it("admits a node as a voter or learner, or rejects it with a reason", function()
     local vm = vm_of [[
       return { admit = function(server, view)
         if server.address:match "^10%." then return "voter" end
@@ -239,7 +259,7 @@ describe("an app's policy", function()
     assert.are.equal("refuse 04 has no zone, and 01 leads", (decided(vm, view)))
   end)
 
-  it("is replaced by the next bundle's, and by the default where that has none", function()
+  it("is replaced at a deploy, by the default if the new app has no policy", function()
     local vm = vm_of "return { promote = function() return false end }"
     local view = view_of "01* 02 03 04?"
     assert.are.equal("", (decided(vm, view)))
@@ -250,8 +270,8 @@ describe("an app's policy", function()
   end)
 end)
 
-describe("what is not a policy is refused", function()
-  -- what is wrong, policy.lua, the text
+describe("checking policy.lua", function()
+  -- Each row has the mistake, the text of policy.lua, and the expected error.
   local rows = {
     {
       "a syntax error",
@@ -264,11 +284,11 @@ describe("what is not a policy is refused", function()
       "policy.lua:2: attempt to index a nil value",
     },
     {
-      "one that returns no table",
+      "a file that returns a number",
       "return 5",
       "policy.lua must return a table with admit, promote, demote",
     },
-    { "one that returns nothing", "local x = 1", "policy.lua must return a table" },
+    { "a file that returns nothing", "local x = 1", "policy.lua must return a table" },
     {
       "a misspelled function",
       "local p = {}\n\nfunction p.promot() return true end\nreturn p",
@@ -282,53 +302,53 @@ describe("what is not a policy is refused", function()
     },
     { "a list", "return { 1 }", "policy.lua:1: a policy has no `1`" },
     {
-      "a field that is no function",
+      "a field that is not a function",
       "return {\n  evict = true }",
       "policy.lua:2: `evict` must be a function, it is a boolean",
     },
     {
-      "a module that is not there",
+      "a require of a missing module",
       "local x = require 'helpers'",
       "policy.lua:1: the app has no module 'helpers'",
     },
     {
-      "a loop without end",
+      "an endless loop",
       "while true do end",
       "policy.lua:1: more than 500000 steps: is there an endless loop?",
     },
     {
-      "too much memory",
+      "a file that allocates too much memory",
       "local t = {} for i = 1, 1000 do t[i] = ('x'):rep(500000) end",
       "policy.lua:1: more than 500000 steps",
     },
     { "compiled code", string.dump(load "return {}"), "policy.lua is compiled code" },
   }
   for _, row in ipairs(rows) do
-    it(row[1], function()
+    it("rejects " .. row[1], function()
       local bytes = bundle { ["policy.lua"] = row[2] }
       local ok, code, text = policyvm.check(bytes)
       assert.are.same({ nil, "script_error" }, { ok, code })
       assert.is_truthy(text:find(row[3], 1, true), text)
       local vm = policyvm.new()
       assert.are.same({ nil, code, text }, { vm:load(bytes) })
-      -- and it decides nothing
+      -- A policy that failed to load makes no decisions.
       assert.are.same({ nil, code, text }, { decided(vm, view_of "01* 02 03") })
       assert(vm:load(bundle {}))
       assert.are.equal("", (decided(vm, view_of "01* 02 03")))
     end)
   end
 
-  it("except for those, and for an app that has none", function()
+  it("accepts an empty policy, and an app without a policy", function()
     assert(policyvm.check(bundle {}))
     assert(policyvm.check(bundle { ["policy.lua"] = "return {}" }))
   end)
 end)
 
-describe("a policy that fails", function()
+describe("a policy", function()
   local view = view_of "01* 02 03 04?"
   local rows = {
     {
-      "raises",
+      "raises an error",
       "promote = function(s)\n return s.x.y end",
       "policy.lua:2: attempt to index a nil value (field 'x')",
     },
@@ -353,57 +373,61 @@ describe("a policy that fails", function()
       "more than 500000 steps",
     },
     {
-      "moves without end",
+      "calls table.move with an endless range",
       "promote = function() table.move({}, 1, math.maxinteger - 1, 2) end",
       "more than 500000 steps",
     },
     {
-      "removes from what says it is endless",
+      "calls table.remove on a table with a huge __len",
       "promote = function() table.remove(setmetatable({}, { __len = function() return 1 "
         .. "<< 60 end }), 1) end",
       "more than 500000 steps",
     },
     {
-      "counts characters over and over",
+      "calls utf8.len on a long string in a loop",
       "promote = function() local s = ('x'):rep(3000000) for _ = 1, 1e5 do utf8.len(s) end end",
       "more than 500000 steps",
     },
     {
-      "looks at bytes over and over",
+      "calls string.byte on a long string in a loop",
       "promote = function() local s = ('x'):rep(90000) for _ = 1, 1e5 do select('#', "
         .. "s:byte(1, -1)) end end",
       "more than 500000 steps",
     },
     {
-      "loops for ever as it is collected",
+      "sets a __gc that loops for ever",
       "promote = function() setmetatable({}, { __gc = function() while true do end end }) end",
       "__gc",
     },
     {
-      "returns a number",
+      "returns a number from promote",
       "promote = function() return 1 end",
       "policy.lua:1: promote must return true or false; it returned a number",
     },
     {
-      "returns an id to evict",
+      "returns an id from evict",
       "evict = function() return '04' end",
       'evict must return true or false; it returned "04"',
     },
     {
-      "prefers a table",
+      "returns a table from prefer_leader",
       "prefer_leader = function() return {} end",
       "prefer_leader must return a server's id or nil",
     },
     {
-      "touches files",
+      "opens a file",
       "promote = function() return io.open 'x' end",
       "attempt to index a nil value (global 'io')",
     },
-    { "asks for the time", "promote = function() return os.time() > 0 end", "global 'os'" },
-    { "draws lots", "promote = function() return math.random() > 0.5 end", "field 'random'" },
+    { "reads the clock", "promote = function() return os.time() > 0 end", "global 'os'" },
+    {
+      "calls math.random",
+      "promote = function() return math.random() > 0.5 end",
+      "field 'random'",
+    },
   }
   for _, row in ipairs(rows) do
-    it("because it " .. row[1] .. " says so", function()
+    it("returns an error if it " .. row[1], function()
       local vm = vm_of("return { " .. row[2] .. " }")
       local actions, code, text = decided(vm, view)
       assert.are.same({ nil, "script_error" }, { actions, code })
@@ -411,7 +435,7 @@ describe("a policy that fails", function()
     end)
   end
 
-  it("to admit or refuse, too", function()
+  it("returns an error if admit returns an invalid value", function()
     local asking = view_of "01* 02 03"
     asking.server = server("04", "learner")
     for source, text in pairs {
@@ -428,7 +452,7 @@ describe("a policy that fails", function()
     end
   end)
 
-  it("once is asked again, with all of its budget", function()
+  it("gets its full step limit again after a call has exceeded it", function()
     local vm = vm_of [[
       local calls = 0
       return { promote = function()
@@ -440,7 +464,7 @@ describe("a policy that fails", function()
     assert.are.equal("promote 04", (decided(vm, view)))
   end)
 
-  it("is not the view's fault: what is none is refused", function()
+  it("returns an error for a malformed view", function()
     local vm = vm_of()
     for _, bytes in ipairs { "", "\xC1", base.pack(1), base.pack {}, base.pack { servers = 5 } } do
       local actions, code = vm:decide(bytes)

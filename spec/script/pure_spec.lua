@@ -35,7 +35,7 @@ for file, value in pairs { ["fsm.lua"] = in_fsm, ["api.lua"] = in_api } do
       assert.equal('{"a":2,"n":3}', value "return json.encode { n = 3, a = 2 }")
     end)
 
-    it("JSON refuses what it cannot read or write", function()
+    it("JSON rejects invalid text, and values that it cannot encode", function()
       for _, text in ipairs { "", "{", "[1] 2", '{"a":1,"a":2}', "\255", ("["):rep(100000) } do
         local why =
           value(("local v, why = json.decode(%q) return v == nil and why"):format(text))
@@ -54,7 +54,7 @@ for file, value in pairs { ["fsm.lua"] = in_fsm, ["api.lua"] = in_api } do
       assert.matches("string expected, got nil", problem "json.decode(nil)")
     end)
 
-    it("base64 has both alphabets", function()
+    it("base64 supports the standard and the URL alphabet, and rejects invalid text", function()
       assert.same(
         { "", "Zg==", "Zm8=", "Zm9v", "+/8=", "-_8", "Zg", "" },
         value [[
@@ -123,7 +123,7 @@ for file, value in pairs { ["fsm.lua"] = in_fsm, ["api.lua"] = in_api } do
   end)
 end
 
-describe("dates", function()
+describe("os.date and os.time", function()
   it("agree with the C library over 9,000 years", function()
     local format = "!" .. ("aAbBcCdDeFgGhHIjmMnprRStTuUVwWxXyYz%"):gsub(".", "%%%0 ")
     local times, expected = { 253402300799 }, {}
@@ -147,7 +147,7 @@ describe("dates", function()
     )
   end)
 
-  it("come from the clock in api.lua", function()
+  it("use the real clock in api.lua", function()
     assert.near(os.time(), in_api "return os.time()", 600)
     assert.near(os.time(), in_api "return os.time(os.date '*t')", 600)
   end)
@@ -155,7 +155,7 @@ end)
 
 describe("in a state machine", function()
   it(
-    "the functions read the state, and change neither the state nor a module's table",
+    "os.time and json.encode read the state and frozen tables without changing them",
     function()
       assert.same(
         { '{"date":{"day":32,"month":1,"year":1970}}', 2721600, 2721600, 32 },
@@ -172,7 +172,7 @@ describe("in a state machine", function()
   )
 
   it(
-    "a date's error names the script's line, and a date cannot lead to a module's table",
+    "date errors name the script's line, and os.time cannot write to a frozen table",
     function()
       assert.matches(
         "^fsm.lua:3: the date's field 'year' is missing",
@@ -193,7 +193,7 @@ describe("in a state machine", function()
     end
   )
 
-  it("each call costs steps by its size, also if it fails", function()
+  it("JSON, base64, SHA-256 and os.date cost steps by size, even if they fail", function()
     for _, call in ipairs {
       "json.encode(text)",
       "pcall(json.encode, { text, type })",
@@ -214,7 +214,7 @@ describe("in a state machine", function()
     end
   end)
 
-  it("a query does not parse a text whose value would exceed its memory", function()
+  it("json.decode fails a query if the value would exceed query_memory_max", function()
     local app = fsm.app("return json.decode('[' .. ('{},'):rep(4000) .. '1]')", MODULES)
     local machine = fsm.machine(app, { settings = { query_memory_max = 1 << 20 } })
     assert.matches("query_memory_max", select(2, machine:query "run").message)

@@ -6,7 +6,7 @@ local value, failure = support.value, support.failure
 local key, unkey, random = ranges.key, ranges.unkey, math.random
 
 describe("range, count, at and rank", function()
-  it("give what a filter over all keys gives, for the state and for plain tables", function()
+  it("agree with a filter over all keys, for the state and for plain tables", function()
     local machine = support.machine(support.app [[
       local all = { math.mininteger, -1, 0, 1, 2, 3, 4, 9, math.maxinteger, "", "a", "a\0", "ab", "a\255", "a\255b",
         "b", "\255", "\255\255" }
@@ -47,7 +47,7 @@ describe("range, count, at and rank", function()
   end)
 
   it(
-    "give the tables of the state themselves, and skip keys that are deleted meanwhile",
+    "return the state's own tables, and skip keys that are deleted meanwhile",
     function()
       assert.same(
         { 2, "ac" },
@@ -73,7 +73,7 @@ describe("range, count, at and rank", function()
     end
   end)
 
-  it("say what is wrong", function()
+  it("raise errors that name the invalid argument, as do key and unkey", function()
     for body, text in pairs {
       ["range(state, { limt = 1, zzz = 2 })"] = "range: there is no option 'limt': "
         .. "there are from, to, after, prefix, limit and reverse",
@@ -97,7 +97,7 @@ describe("range, count, at and rank", function()
   end)
 
   it(
-    "give way to an app's own globals",
+    "can be replaced by the app's own globals",
     function()
       assert.equal(
         3,
@@ -107,7 +107,7 @@ describe("range, count, at and rank", function()
   )
 end)
 
-describe("key", function()
+describe("the function key", function()
   local EDGES = {
     0,
     1,
@@ -144,7 +144,7 @@ describe("key", function()
   end
 
   it(
-    "has these bytes, which apps have stored",
+    "returns bytes that must never change, because apps have stored them",
     function()
       assert.equal(
         "b42!a0.25!Y57_a0!a2!a0.30000000000000004!z999!A000_~a%20b!~é%00!~!z0261"
@@ -158,7 +158,7 @@ describe("key", function()
     end
   )
 
-  it("sorts exactly as its parts do, and unkey gives them back", function()
+  it("returns strings that sort as their parts do, and unkey returns the parts", function()
     math.randomseed(1)
     local rows = {}
     for i = 1, 10000 do
@@ -178,7 +178,7 @@ describe("key", function()
     end
   end)
 
-  it("is the only source of strings that unkey takes", function()
+  it("is the only source of strings that unkey accepts", function()
     for _, text in ipairs {
       "bob",
       "!",

@@ -1,4 +1,4 @@
--- The reference of the guide names what scripts really have: no more and no less.
+-- The guide's reference lists exactly the names that scripts can use.
 local api_node = require "script.api.support"
 local fsm = require "script.fsm.support"
 local reference = require "moonclave.cli.docs.reference"
@@ -14,8 +14,8 @@ local function set_of(text, pattern, set)
   return set
 end
 
--- The functions and values of a file. `objects`: class -> the name under which its fields are
--- listed, too.
+-- Returns the set of functions and values that an annotation file documents. `objects` maps a class
+-- to the name under which its fields are added as well.
 local function documented(file, objects, set)
   set = set or {}
   for _, entry in ipairs(reference.entries(shell.read(("%s/%s.lua"):format(META, file)))) do
@@ -54,9 +54,9 @@ local STOCK = shell.must(
   shell.quote("arg = nil " .. WALK .. "print(table.concat(names, ' '))")
 )
 
-describe("the reference", function()
+describe("the guide's reference", function()
   it(
-    "is what the annotations say",
+    "is up to date with the annotations",
     function()
       assert(
         reference.page(META) == shell.read "lua/moonclave/guide/reference.md",
@@ -67,7 +67,7 @@ describe("the reference", function()
 
   -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in
   -- the sandbox's source.
-  it("has everything in the sandbox", function()
+  it("lists exactly the names in the sandbox", function()
     local words = set_of(
       shell.must "find src/script -name '*.c' -exec cat {} +",
       '"([%a_][%w_]*)"',
@@ -103,7 +103,7 @@ describe("the reference", function()
     assert_same(real, written)
   end)
 
-  it("has everything in moonclave.lua51", function()
+  it("lists exactly the names in moonclave.lua51", function()
     local real = fsm.value(
       "local set = {} for name in pairs(lua51) do set['lua51.' .. name] = true end return set",
       { before = 'local lua51 = require "moonclave.lua51"' }
@@ -112,7 +112,7 @@ describe("the reference", function()
   end)
 
   it(
-    "has everything in the pure modules",
+    "lists exactly the names in the pure modules",
     function()
       assert_same(
         fsm.value [[
@@ -126,7 +126,7 @@ describe("the reference", function()
     end
   )
 
-  it("has everything that a handler gets besides Lua", function()
+  it("lists exactly the names that a handler has beyond standard Lua", function()
     local node = api_node.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
       walk("cluster.", require "moonclave.cluster")
       walk("http.", require "moonclave.http")
@@ -146,7 +146,7 @@ describe("the reference", function()
   end)
 
   it(
-    "has every field that sim.lua may return",
+    "lists exactly the fields that sim.lua may return",
     function()
       assert_same(
         set_of(
@@ -161,7 +161,7 @@ describe("the reference", function()
     end
   )
 
-  it("has every field that api.lua and policy.lua may return", function()
+  it("lists exactly the fields that api.lua and policy.lua may return", function()
     for file, real in pairs {
       api = set_of(
         shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})",

@@ -1,5 +1,5 @@
--- Handlers: what they see, how they wait, what they answer, and what happens to those that
--- misbehave.
+-- The handlers of api.lua: the request that they receive, their calls to the cluster, their
+-- responses, and what happens when they fail.
 local node_of = require "script.api.support"
 
 local PRELUDE = [[
@@ -14,7 +14,7 @@ local function serving(text, config)
   return nodes[#nodes]
 end
 
--- An app with one route, whose handler's body this is.
+-- Returns a node whose app has one route, with this handler body.
 local function handling(body)
   return serving('routes["POST /x"] = function(request) ' .. body .. "\nend")
 end
@@ -28,7 +28,7 @@ after_each(function()
 end)
 
 describe("a handler", function()
-  it("sees the request decoded", function()
+  it("receives the method, path, parameters, query, headers and body of a request", function()
     local node = serving [[
       routes["PUT /kv/:key"] = function(r)
         return 200, { method = r.method, path = r.path, params = r.params, query = r.query, headers = r.headers,
@@ -50,10 +50,8 @@ describe("a handler", function()
     }, answer.value)
   end)
 
-  it(
-    "may have callbacks of luv: what they raise is logged, with where, and ends nothing",
-    function()
-      local node = handling [[
+  it("continues after an error in a luv callback, which is logged with its line", function()
+    local node = handling [[
       local uv, done = require "luv", 0
       for i = 1, 2 do
         local timer = uv.new_timer()
@@ -61,18 +59,17 @@ describe("a handler", function()
       end
       uv.run()
       return 200, done]]
-      assert.equal(2, node:answer("POST /x").value)
-      assert.equal(1, #node.lines)
-      assert.matches(
-        "^error: a callback of luv failed: api%.lua:%d+: oh | stack traceback: "
-          .. "| .*api%.lua:%d+: in func",
-        node.lines[1]
-      )
-    end
-  )
+    assert.equal(2, node:answer("POST /x").value)
+    assert.equal(1, #node.lines)
+    assert.matches(
+      "^error: a callback of luv failed: api%.lua:%d+: oh | stack traceback: "
+        .. "| .*api%.lua:%d+: in func",
+      node.lines[1]
+    )
+  end)
 
   it(
-    "sees who asks",
+    "receives the client's address",
     function()
       assert.equal(
         "::1",
@@ -81,7 +78,7 @@ describe("a handler", function()
     end
   )
 
-  it("sees headers of one name as one list", function()
+  it("receives repeated headers as one comma-separated value", function()
     local node = handling "return 200, request.headers.accept"
     local answer
     node.exchange = 1
@@ -100,7 +97,7 @@ describe("a handler", function()
     assert.equal("a, b", answer.body)
   end)
 
-  it("reads JSON by request:json(), or gets an error with the position", function()
+  it("gets the body from request:json(), or an error with the position", function()
     local node = handling [[
       local value, err = request:json()
       if not value then return 400, { error = err, text = tostring(err) } end
@@ -133,7 +130,7 @@ describe("a handler", function()
     end
   end)
 
-  it("answers bytes, a value, or nothing", function()
+  it("can respond with bytes, a value, or no body", function()
     local function answer(returned) return handling("return " .. returned):answer("POST /x") end
     assert.same(
       { "bytes", "text\0" },
@@ -151,13 +148,13 @@ describe("a handler", function()
     )
   end)
 
-  it("keeps an empty object one, from JSON to JSON", function()
+  it("preserves an empty JSON object from the request to the response", function()
     local node = handling "return 200, (request:json())"
     assert.equal("\x81\xa1a\x80", node:answer("POST /x", '{"a":{}}').body)
     assert.equal("\x81\xa1a\x90", node:answer("POST /x", '{"a":[]}').body)
   end)
 
-  it("gives headers, one or several of a name", function()
+  it("can set response headers, and repeat a header", function()
     local answer = handling [[return 200, "<p>", { ["content-type"] = "text/html", ["x-n"] = 7,
       ["set-cookie"] = { "a=1", "b=2" } }]]:answer("POST /x")
     assert.equal("text/html", answer.headers["content-type"])
@@ -170,8 +167,8 @@ describe("a handler", function()
   end)
 end)
 
-describe("propose and query", function()
-  it("look like calls: the handler waits, others run meanwhile", function()
+describe("cluster.propose and cluster.query", function()
+  it("suspend the handler until the reply, while other handlers run", function()
     local node = serving [[
       routes["POST /add/:name"] = function(r)
         local one = cluster.propose("add", { name = r.params.name, by = 1 })
@@ -196,7 +193,7 @@ describe("propose and query", function()
     assert.equal(0, #node.waiting)
   end)
 
-  it("hand on name, arguments and options", function()
+  it("pass the name, the arguments and the options to the cluster", function()
     local node = serving [[
       routes["POST /p"] = function()
         cluster.propose("put", { 1, "\xff", { x = 1.5 } }, { timeout = 1.25, session = 7, sequence = 8 })
@@ -229,27 +226,24 @@ describe("propose and query", function()
     )
   end)
 
-  it(
-    "encode arguments canonically: the log's payload is the same for the same table",
-    function()
-      local node = serving [[
+  it("encode equal tables as the same bytes, whatever order they were filled in", function()
+    local node = serving [[
       routes["POST /p"] = function(r)
         local t = {}
         for name in r.query.order:gmatch "%w+" do t[name] = #name end
         t[3], t[-1] = "three", "minus"
         return 200, cluster.propose("put", t)
       end]]
-      node:request("POST /p?order=a+bb+c+dd")
-      node:request("POST /p?order=dd+c+bb+a")
-      assert.equal(node.waiting[1].body, node.waiting[2].body)
-      assert.equal(
-        "\x92\xa3put\x86\xff\xa5minus\x03\xa5three\xa1a\x01\xa2bb\x02\xa1c\x01\xa2dd\x02",
-        node.waiting[1].body
-      )
-    end
-  )
+    node:request("POST /p?order=a+bb+c+dd")
+    node:request("POST /p?order=dd+c+bb+a")
+    assert.equal(node.waiting[1].body, node.waiting[2].body)
+    assert.equal(
+      "\x92\xa3put\x86\xff\xa5minus\x03\xa5three\xa1a\x01\xa2bb\x02\xa1c\x01\xa2dd\x02",
+      node.waiting[1].body
+    )
+  end)
 
-  it("give nil for a result that is nil, without an error", function()
+  it("return nil without an error if the result is nil", function()
     local node =
       handling 'return 200, { select("#", cluster.query("get")), (cluster.query("get")) == nil }'
     local exchange = node:request("POST /x")
@@ -258,7 +252,7 @@ describe("propose and query", function()
     assert.same({ 1, true }, node.answers[exchange].value)
   end)
 
-  it("give nil and an error value when something went wrong", function()
+  it("return nil and an error value if the request fails", function()
     local node = handling [[
       local result, err = cluster.propose("put")
       return cluster.http_status(err), { none = result == nil, err = err, text = tostring(err) }]]
@@ -298,45 +292,42 @@ describe("propose and query", function()
     assert.equal("overloaded", failed("overloaded", "not a table").value.err.code)
   end)
 
-  it(
-    "refuse an unknown consistency as the client's mistake, other misuse as the handler's",
-    function()
-      local node = handling [[
+  it("return bad_request for an unknown consistency, and raise for other misuse", function()
+    local node = handling [[
       local result, err = cluster.query("get", nil, { consistency = request.query.consistency })
       return cluster.http_status(err), { err }]]
-      local answer = node:answer("POST /x?consistency=wild")
-      assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })
-      for _, call in ipairs {
-        'cluster.propose("x", nil, { consistency = "stale" })',
-        'cluster.query("x", nil, { key = "a" })',
-        'cluster.query("x", nil, { time = 1 })',
-        'cluster.admin("x", nil, { 1 })',
-        "cluster.session { attempt = 1 }",
-        "cluster.propose()",
-        "cluster.propose({})",
-        'cluster.propose("x", nil, 1)',
-        'cluster.propose("x", print)',
-        'cluster.propose("x", { a = { b = function() end } })',
-        'cluster.propose("x", nil, { timeout = -1 })',
-        'cluster.propose("x", nil, { timeout = "soon" })',
-        'cluster.propose("x", nil, { session = 1.5 })',
-        'cluster.propose("x", { [1.5] = 1 })',
-        'local t = {} t.t = t cluster.propose("x", t)',
-      } do
-        local misuse = handling(call .. " return 200")
-        assert.equal(500, misuse:answer("POST /x").status, call)
-        assert.equal(0, #misuse.waiting, call)
-        assert.truthy(
-          misuse:logged("api.lua:4:"),
-          "the log names the line: " .. tostring(misuse.lines[1])
-        )
-      end
+    local answer = node:answer("POST /x?consistency=wild")
+    assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })
+    for _, call in ipairs {
+      'cluster.propose("x", nil, { consistency = "stale" })',
+      'cluster.query("x", nil, { key = "a" })',
+      'cluster.query("x", nil, { time = 1 })',
+      'cluster.admin("x", nil, { 1 })',
+      "cluster.session { attempt = 1 }",
+      "cluster.propose()",
+      "cluster.propose({})",
+      'cluster.propose("x", nil, 1)',
+      'cluster.propose("x", print)',
+      'cluster.propose("x", { a = { b = function() end } })',
+      'cluster.propose("x", nil, { timeout = -1 })',
+      'cluster.propose("x", nil, { timeout = "soon" })',
+      'cluster.propose("x", nil, { session = 1.5 })',
+      'cluster.propose("x", { [1.5] = 1 })',
+      'local t = {} t.t = t cluster.propose("x", t)',
+    } do
+      local misuse = handling(call .. " return 200")
+      assert.equal(500, misuse:answer("POST /x").status, call)
+      assert.equal(0, #misuse.waiting, call)
       assert.truthy(
-        nodes[#nodes - 5]:logged(".a.b: a function is not plain data"),
-        nodes[#nodes - 5].lines[1]
+        misuse:logged("api.lua:4:"),
+        "the log names the line: " .. tostring(misuse.lines[1])
       )
     end
-  )
+    assert.truthy(
+      nodes[#nodes - 5]:logged(".a.b: a function is not plain data"),
+      nodes[#nodes - 5].lines[1]
+    )
+  end)
 
   it("may be called within pcall and within the script's own coroutines", function()
     local node = handling [[
@@ -366,7 +357,7 @@ describe("propose and query", function()
     assert.same({ { "a", "b", "c" }, 2, "end", "dead" }, node.answers[exchange].value)
   end)
 
-  it("cannot wait where nothing can: while loading, in start, in a sort", function()
+  it("raise an error while api.lua loads, in api.start, and in a sort comparator", function()
     local node =
       handling 'table.sort({ 1, 2, 3 }, function() return cluster.query("x") end) return 200'
     assert.equal(500, node:answer("POST /x").status)
@@ -380,7 +371,7 @@ describe("propose and query", function()
     assert.truthy(text:find("while a request is handled", 1, true), text)
   end)
 
-  it("know the cluster besides", function()
+  it("belong to a module that also has status, members, http_status and log", function()
     assert.same(
       { { role = "leader", term = 7 }, { { id = "n1" }, { id = "n2" } } },
       value_of "return 200, { cluster.status(), cluster.members() }"
@@ -403,8 +394,8 @@ describe("propose and query", function()
   end)
 end)
 
-describe("relay", function()
-  it("answers with the very bytes of the result, and leaves later calls as they are", function()
+describe("cluster.relay", function()
+  it("responds with the exact bytes of the result, and does not affect later calls", function()
     local node = handling(
       'local status, body = cluster.relay("put", { 1 }) return status, body, '
         .. 'cluster.query "head"'
@@ -422,7 +413,7 @@ describe("relay", function()
     )
   end)
 
-  it("answers an error with its status", function()
+  it("responds to an error with that error's HTTP status", function()
     local node, err =
       handling 'return cluster.relay "put"', { code = "timeout", message = "late" }
     for code, status in pairs { timeout = 504, rejected = 409 } do
@@ -438,8 +429,8 @@ describe("relay", function()
   end)
 end)
 
-describe("a handler that misbehaves", function()
-  it("by raising answers 500 without a word about where; the log has the traceback", function()
+describe("a handler", function()
+  it("that raises an error responds with 500, and only the log has the details", function()
     local node = serving [[
       local function deep() error "secret reason" end
       routes["POST /x"] = function() deep() end]]
@@ -460,7 +451,7 @@ describe("a handler that misbehaves", function()
     assert.truthy(line:find("api.lua:5: in", 1, true), line)
   end)
 
-  it("after waiting, or with any value, is the same", function()
+  it("that raises any other value after a wait also responds with 500", function()
     for body, logged in pairs {
       ['cluster.propose("x") error { code = 7, message = "thing" }'] = "7: thing",
       ['cluster.propose("x") error { code = "odd", print }'] = "failed: odd | stack",
@@ -478,7 +469,7 @@ describe("a handler that misbehaves", function()
     end
   end)
 
-  it("by raising an error with a code answers that, and logs nothing", function()
+  it("that raises an error with a code responds with that error, and logs nothing", function()
     for raised, expected in pairs {
       ['{ code = "sold_out", status = 410, message = "none left", left = 0 }'] = {
         410,
@@ -517,7 +508,7 @@ describe("a handler that misbehaves", function()
     end
   end)
 
-  it("by returning what is not a response answers 500", function()
+  it("that returns an invalid response responds with 500", function()
     for returned, logged in pairs {
       ["nil"] = "not nil",
       ["'200'"] = "not 200",
@@ -543,7 +534,7 @@ describe("a handler that misbehaves", function()
     end
   end)
 
-  it("by yielding on its own answers 500", function()
+  it("that calls coroutine.yield itself responds with 500", function()
     local node = handling "coroutine.yield(1, 2, 3) return 200"
     assert.equal(500, node:answer("POST /x").status)
     assert.truthy(node:logged("not by yielding"))
@@ -552,19 +543,19 @@ describe("a handler that misbehaves", function()
   local endless = {
     ["a loop"] = "while true do end",
     ["a loop in pcall"] = "while true do pcall(function() while true do end end) end",
-    ["a loop in xpcall with a loop for a handler"] = "local function f() while true do end "
+    ["a loop in xpcall with a loop as its message handler"] = "local function f() while true do end "
       .. "end while true do "
       .. "xpcall(f, f) end",
     ["a loop in a coroutine"] = "while true do coroutine.wrap(function() while true "
       .. "do end end)() end",
     ["a loop in a coroutine in pcall"] = "while true do pcall(coroutine.wrap(function() "
       .. "pcall(function() while true do end end) end)) end",
-    ["a loop that closes with a loop"] = "local x <close> = setmetatable({}, { __close = "
+    ["a loop with another loop in __close"] = "local x <close> = setmetatable({}, { __close = "
       .. "function() while true do end end }) while true do end",
     ["recursion through pcall"] = "local function f() pcall(f) pcall(f) end f()",
   }
   for name, body in pairs(endless) do
-    it("by computing without end is interrupted: " .. name, function()
+    it("that computes without end is interrupted: " .. name, function()
       local node = handling(body)
       local started = os.clock()
       assert.equal(500, node:answer("POST /x").status)
@@ -574,7 +565,7 @@ describe("a handler that misbehaves", function()
     end)
   end
 
-  it("says in the log that it was interrupted, and where", function()
+  it("that is interrupted is logged with the reason and the line", function()
     local node = handling "while true do pcall(function() while true do end end) end"
     node:answer("POST /x")
     assert.truthy(
@@ -584,7 +575,7 @@ describe("a handler that misbehaves", function()
     assert.truthy(node:logged("api.lua:4: in"), node.lines[1])
   end)
 
-  it("counts its time between waits, not in all", function()
+  it("gets a new time limit after each wait", function()
     local node = handling [[
       local n = 0
       for i = 1, 6 do
@@ -599,7 +590,7 @@ describe("a handler that misbehaves", function()
     assert.equal(200, node.answers[exchange].status, node.lines[1])
   end)
 
-  it("by taking all memory fails alone", function()
+  it("that runs out of memory does not affect later requests", function()
     local node = serving [[
       routes["POST /x"] = function() local s = ("x"):rep(1 << 20) while true do s = s .. s end end
       routes["GET /fine"] = function() return 200, "fine" end]]
@@ -619,8 +610,8 @@ describe("a handler that misbehaves", function()
   )
 end)
 
-describe("a client that has gone", function()
-  it("is not answered, and its handler ends where it waits", function()
+describe("a pending request", function()
+  it("gets no response after its client disconnects, and its handler is closed", function()
     local node = serving [[
       routes["POST /x"] = function()
         local guard <close> = setmetatable({}, { __close = function() cluster.log("info", "closed") end })
@@ -641,37 +632,34 @@ describe("a client that has gone", function()
     assert.is_nil(node.answers[gone])
   end)
 
-  it(
-    "leaves nothing to those who come after: ten thousand come, and go in any order",
-    function()
-      local node = serving(
-        'routes["POST /x/:n"] = function(r) return 200, (cluster.propose("p", '
-          .. "r.params.n)) end"
-      )
-      local begun = {}
-      for i = 1, 10000 do
-        begun[i] = node:request("POST /x/" .. i)
-      end
-      for i = 1, 10000 do
-        if i % 3 == 0 then node.vm:cancel(begun[i]) end
-      end
-      local waiting = node.waiting
-      node.waiting = {}
-      for i = #waiting, 1, -1 do
-        node.waiting[1] = waiting[i]
-        node:reply(waiting[i].arguments)
-      end
-      for i = 1, 10000 do
-        if i % 3 == 0 then
-          assert.is_nil(node.answers[begun[i]])
-        else
-          assert.equal(tostring(i), node.answers[begun[i]].body)
-        end
+  it("is not affected by the cancellation of others, among 10,000 requests", function()
+    local node = serving(
+      'routes["POST /x/:n"] = function(r) return 200, (cluster.propose("p", '
+        .. "r.params.n)) end"
+    )
+    local begun = {}
+    for i = 1, 10000 do
+      begun[i] = node:request("POST /x/" .. i)
+    end
+    for i = 1, 10000 do
+      if i % 3 == 0 then node.vm:cancel(begun[i]) end
+    end
+    local waiting = node.waiting
+    node.waiting = {}
+    for i = #waiting, 1, -1 do
+      node.waiting[1] = waiting[i]
+      node:reply(waiting[i].arguments)
+    end
+    for i = 1, 10000 do
+      if i % 3 == 0 then
+        assert.is_nil(node.answers[begun[i]])
+      else
+        assert.equal(tostring(i), node.answers[begun[i]].body)
       end
     end
-  )
+  end)
 
-  it("may go while everything is closed", function()
+  it("gets no response if the VM is closed", function()
     local node = handling 'cluster.propose("x") return 200'
     node:request("POST /x")
     node:request("POST /x")
@@ -681,13 +669,13 @@ describe("a client that has gone", function()
 end)
 
 describe("an app", function()
-  it("may be without an api.lua", function()
+  it("does not need an api.lua", function()
     local node = node_of.new { ["fsm.lua"] = "return {}" }
     assert.is_nil((node:request("GET /")))
     node:close()
   end)
 
-  it("is refused with a field that is misspelled; one of its own is only told", function()
+  it("is rejected for a misspelled field of api.lua, and warned of an unknown one", function()
     for text, wanted in pairs {
       ["{ route = {} }"] = "an api has no `route`: it has `routes`",
       ["{ Routes = {} }"] = "it has `routes`",
@@ -709,7 +697,7 @@ describe("an app", function()
     end
   end)
 
-  it("requires its own modules, installed ones and the library", function()
+  it("can require its own modules, Lua's modules and Moonclave's from api.lua", function()
     local node = node_of.new {
       ["api.lua"] = [[
         local util, deep, lib = require "util", require "lib.deep", require "lib"
@@ -726,7 +714,7 @@ describe("an app", function()
     node:close()
   end)
 
-  it("is told to start, with its config, and to stop", function()
+  it("has api.start called with its config, and api.stop at the end", function()
     local text = [[
       local log = require "moonclave.cluster".log
       return {
@@ -739,7 +727,7 @@ describe("an app", function()
     assert.same({ "info: start n1", "info: stop" }, node.lines)
   end)
 
-  it("that does not load leaves the one before in place, and says where it is wrong", function()
+  it("that fails to load reports the cause, and the previous api.lua keeps serving", function()
     local node =
       node_of.new 'return { routes = { ["GET /"] = function() return 200, "old" end } }'
     for text, reason in pairs {
@@ -763,11 +751,9 @@ describe("an app", function()
     node:close()
   end)
 
-  it(
-    "is replaced at once: new requests go to the new one, handlers under way end in the old",
-    function()
-      local function version(n)
-        return ([[
+  it("serves new requests at once after a deploy, while old handlers finish", function()
+    local function version(n)
+      return ([[
         local cluster = require "moonclave.cluster"
         n = (n or 0) + %d
         return {
@@ -775,23 +761,22 @@ describe("an app", function()
                      ["GET /"] = function() cluster.query("x") return 200, { n, (require "util") } end },
           stop = function() cluster.log("info", "stop %d") end,
         }]]):format(n, n, n)
-      end
-      local node = node_of.new { ["api.lua"] = version(1), ["util.lua"] = "return 'one'" }
-      local under_way = node:request("GET /")
-      assert(node:load { ["api.lua"] = version(2), ["util.lua"] = "return 'two'" })
-      assert.same({ "info: stop 1" }, node.lines)
-      local new = node:request("GET /")
-      assert.is_nil((node:request("GET /1")))
-      assert.equal(2, node:answer("GET /2").value)
-      assert(node:load { ["api.lua"] = version(3), ["util.lua"] = "return 'three'" })
-      node:reply(0)
-      node:reply(0)
-      assert.same({ 1, "one" }, node.answers[under_way].value)
-      assert.same({ 2, "two" }, node.answers[new].value)
-      assert(node:load {})
-      assert.is_nil((node:request("GET /3")))
-      node:close()
-      assert.same({ "info: stop 1", "info: stop 2", "info: stop 3" }, node.lines)
     end
-  )
+    local node = node_of.new { ["api.lua"] = version(1), ["util.lua"] = "return 'one'" }
+    local under_way = node:request("GET /")
+    assert(node:load { ["api.lua"] = version(2), ["util.lua"] = "return 'two'" })
+    assert.same({ "info: stop 1" }, node.lines)
+    local new = node:request("GET /")
+    assert.is_nil((node:request("GET /1")))
+    assert.equal(2, node:answer("GET /2").value)
+    assert(node:load { ["api.lua"] = version(3), ["util.lua"] = "return 'three'" })
+    node:reply(0)
+    node:reply(0)
+    assert.same({ 1, "one" }, node.answers[under_way].value)
+    assert.same({ 2, "two" }, node.answers[new].value)
+    assert(node:load {})
+    assert.is_nil((node:request("GET /3")))
+    node:close()
+    assert.same({ "info: stop 1", "info: stop 2", "info: stop 3" }, node.lines)
+  end)
 end)

@@ -1,8 +1,8 @@
--- A handler that sets a global raises, unless api.lua lists the global.
+-- A handler that sets a global raises an error, unless api.globals lists that global.
 local shell = require "support.shell"
 local support = require "script.api.support"
 
-describe("a global", function()
+describe("a global of api.lua", function()
   local node
   after_each(function() node:close() end)
 
@@ -19,12 +19,12 @@ describe("a global", function()
 
   for what, row in pairs {
     ["that is new"] = { "", "n = tonumber(request.query.n)" },
-    ["that exists since loading"] = { "n = 0", "n = tonumber(request.query.n)" },
-    ["that start has set"] = { "function api.start() n = 0 end", "n = nil" },
+    ["that was set while loading"] = { "n = 0", "n = tonumber(request.query.n)" },
+    ["that api.start has set"] = { "function api.start() n = 0 end", "n = nil" },
     ["in a coroutine of the handler"] = { "", "coroutine.wrap(function() n = 1 end)()" },
     ["in another file"] = { "", "require 'aid'()", "\n\nreturn function() n = 1 end" },
   } do
-    it(what .. " raises at the line that sets it", function()
+    it(what .. " raises an error at the line that sets it", function()
       assert.equal(500, serve(table.unpack(row)).status)
       assert.truthy(node:logged((row[3] and "aid" or "api") .. ".lua:3: n is a global"))
     end)
@@ -52,7 +52,7 @@ describe("a global", function()
     )
   end)
 
-  it("is listed by its name", function()
+  it("must be listed by name in api.globals", function()
     node = support.new()
     assert.matches(
       "api.globals is a list of names",

@@ -1,5 +1,5 @@
--- api.lua's ways of having a command done once: the request's Idempotency-Key, keys of its own,
--- sessions.
+-- The ways in which api.lua has a command applied exactly once: the request's Idempotency-Key, a
+-- key that the handler chooses, and sessions.
 local base = require "native.base"
 local sessions = require "native.sessions"
 local support = require "script.api.support"
@@ -23,7 +23,7 @@ after_each(function()
   end
 end)
 
--- The kind, session and sequence of the request that waits longest, which is answered.
+-- Answers the oldest pending request, and returns its kind, session, sequence and name.
 local function step(node, value, code)
   local request = node:reply(value, code)
   return { request.kind, request.session, request.sequence, request.name }
@@ -52,23 +52,20 @@ describe("a request with an Idempotency-Key", function()
     ["POST /type"] = function() cluster.propose("a", {}, { key = 7 }) end,
   ]]
 
-  it(
-    "has each of its commands done once: the first under the key, the others by their number",
-    function()
-      local node = node_with(api)
-      local request = node:request("POST /two", "", { ["idempotency-key"] = "abc" })
-      local first = node:reply(1)
-      assert.are.same(key("abc"), { first.kind, first.session, first.sequence })
-      local query = node:reply(2)
-      assert.are.same({ "query", 0, 0 }, { query.kind, query.session, query.sequence })
-      local second = node:reply(3)
-      assert.are.same(key("abc", 1), { second.kind, second.session, second.sequence })
-      assert.are.equal(2000, second.timeout_ms)
-      assert.are.same({ 1, 3 }, node.answers[request].value)
-    end
-  )
+  it("sends its first command under the key, and numbers the later commands", function()
+    local node = node_with(api)
+    local request = node:request("POST /two", "", { ["idempotency-key"] = "abc" })
+    local first = node:reply(1)
+    assert.are.same(key("abc"), { first.kind, first.session, first.sequence })
+    local query = node:reply(2)
+    assert.are.same({ "query", 0, 0 }, { query.kind, query.session, query.sequence })
+    local second = node:reply(3)
+    assert.are.same(key("abc", 1), { second.kind, second.session, second.sequence })
+    assert.are.equal(2000, second.timeout_ms)
+    assert.are.same({ 1, 3 }, node.answers[request].value)
+  end)
 
-  it("gives a number to the next command until a command has a final reply", function()
+  it("reuses a command's number for the next command unless the reply was final", function()
     local node = node_with(api)
     for _, case in ipairs {
       { "timeout", 0 },
@@ -92,14 +89,14 @@ describe("a request with an Idempotency-Key", function()
     end
   end)
 
-  it("tells the cluster what each command was made from", function()
+  it("sends hashes of the request and of the inputs with each command", function()
     local node = node_with(api .. [[
       ["POST /each"] = function()
         for item = 1, 2 do cluster.propose("a", { item = item }) end
         return 204
       end,
     ]])
-    -- The hashes of the command after the query.
+    -- Returns the hashes that are sent with the second command, which follows the query.
     local function hashes(line, body, headers, result)
       headers["idempotency-key"] = "abc"
       node:request(line, body, headers)
@@ -131,11 +128,11 @@ describe("a request with an Idempotency-Key", function()
     node:request("POST /each", "", { ["idempotency-key"] = "abc" })
     local refused, instead = node:reply(error_of "unavailable", "unavailable"), node:reply(1)
     assert.are.equal(refused.session, instead.session)
-    -- so neither gets the reply to the other
+    -- The inputs differ, so neither command can get the other's reply.
     assert.are_not.equal(refused.inputs_hash, instead.inputs_hash)
   end)
 
-  it("means the same with quotes around it, and nothing to a request without one", function()
+  it("may quote or pad the key, and a request without a key sends plain commands", function()
     local node = node_with(api)
     for _, text in ipairs { "abc", '"abc"', "  abc\t", ' "abc" ' } do
       node:request("POST /two", "", { ["idempotency-key"] = text })
@@ -148,7 +145,7 @@ describe("a request with an Idempotency-Key", function()
     assert.are.same({ "command", 0, 0, "a" }, step(node, 1))
   end)
 
-  it("leaves a command alone that says otherwise", function()
+  it("does not apply the key to a command that has its own key or session", function()
     local node = node_with(api)
     node:request("POST /own", "", { ["idempotency-key"] = "abc" })
     local own = node:reply(1)
@@ -159,7 +156,7 @@ describe("a request with an Idempotency-Key", function()
     assert.are.same(key "abc", { default.kind, default.session, default.sequence })
   end)
 
-  it("is refused where the key is none", function()
+  it("is rejected if the key is empty or too long, as is an invalid key option", function()
     local node = node_with(api)
     for _, text in ipairs { "", '""', ("x"):rep(256) } do
       local answer = node:answer("POST /two", "", { ["idempotency-key"] = text })
@@ -196,7 +193,7 @@ describe("cluster.session", function()
     ["POST /bad"] = function() cluster.session { attempts = 0 } end,
   ]]
 
-  it("opens one, and numbers its commands", function()
+  it("opens a session, and numbers its commands", function()
     local node = node_with(api)
     local request = node:request "POST /one"
     local opened = node:reply(OPENED)
@@ -210,7 +207,7 @@ describe("cluster.session", function()
     assert.are.same({ result = 5 }, node.answers[request].value)
   end)
 
-  it("sends a command again, under its number, until there is an outcome", function()
+  it("retries a command with the same sequence number until it has an outcome", function()
     local node = node_with(api)
     local request = node:request "POST /one?attempts=5"
     node:reply(OPENED)
@@ -222,7 +219,7 @@ describe("cluster.session", function()
     assert.are.same({ result = 9 }, node.answers[request].value)
   end)
 
-  it("gives up after its attempts, and tells what is known", function()
+  it("gives up after max attempts, and returns timeout if the outcome is unknown", function()
     for _, case in ipairs {
       { { "unavailable", "unavailable", "unavailable" }, "unavailable" },
       { { "unavailable", "timeout", "unavailable" }, "timeout" },
@@ -246,7 +243,7 @@ describe("cluster.session", function()
     end
   end)
 
-  it("takes what the app says for the outcome, whatever it calls it", function()
+  it("treats a rejection by the app as the outcome, even if its code is timeout", function()
     local node = node_with(api)
     local request = node:request "POST /one"
     node:reply(OPENED)
@@ -254,7 +251,7 @@ describe("cluster.session", function()
     assert.are.same({ code = "timeout", message = "as told" }, node.answers[request].value)
   end)
 
-  it("does not take the app's 429 for the outcome if an earlier attempt may be done", function()
+  it("returns timeout for the app's 429 if an earlier attempt may have been applied", function()
     for status, code in pairs { [429] = "timeout", [410] = "mine" } do
       local node = node_with(api)
       local request = node:request "POST /one"
@@ -265,7 +262,7 @@ describe("cluster.session", function()
     end
   end)
 
-  it("that cannot be opened says why", function()
+  it("returns the error if the session cannot be opened", function()
     local node = node_with(api)
     local request = node:request "POST /one"
     step(node, error_of "overloaded", "overloaded")
@@ -274,7 +271,7 @@ describe("cluster.session", function()
     assert.is_truthy(node:logged "attempts must be a whole number, at least 1")
   end)
 
-  it("has no more commands under way than replies are kept", function()
+  it("has no more commands in flight than the cluster keeps replies for", function()
     local node = node_with(api)
     local requests = { node:request "POST /shared" }
     node:reply(OPENED)
@@ -285,7 +282,7 @@ describe("cluster.session", function()
     assert.are.equal("overloaded", node.answers[requests[4]].value.code)
     local second = table.remove(node.waiting, 2)
     node.vm:reply(second.request_id, "ok", base.pack(2))
-    local more = node:request "POST /shared" -- 1 is still under way: 4 would push its reply out
+    local more = node:request "POST /shared" -- 1 is still in flight: 4 would evict its reply
     assert.are.equal("overloaded", node.answers[more].value.code)
     assert.are.same({ "command", 42, 1, "add" }, step(node, 1))
     more = node:request "POST /shared"
@@ -294,7 +291,7 @@ describe("cluster.session", function()
     assert.are.same({ result = 4 }, node.answers[more].value)
   end)
 
-  it("forgets those whose client went away", function()
+  it("no longer counts a command as in flight after its client disconnects", function()
     local node = node_with(api)
     node:request "POST /shared"
     node:reply(OPENED)
@@ -309,7 +306,7 @@ describe("cluster.session", function()
     assert.are.same({ "command", 42, 12 }, { last.kind, last.session, last.sequence })
   end)
 
-  it("renews with what it has, and closes", function()
+  it("acknowledges its replies when it renews, and rejects commands once closed", function()
     local node = node_with(api)
     node:request "POST /shared"
     node:reply(OPENED)

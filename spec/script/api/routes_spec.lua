@@ -1,4 +1,4 @@
--- Which handler a request goes to.
+-- Routes: which handler serves a request, and which patterns are rejected when api.lua loads.
 local expect = require "support.expect"
 local node_of = require "script.api.support"
 
@@ -65,27 +65,24 @@ describe("a route", function()
     { "GET /kv/one?key=two", "GET /kv/:key", key = "one" },
   }
 
-  it(
-    "is found by its literals first, then by its parameters, in whatever order they were given",
-    function()
-      for seed = 1, 10 do
-        local node = serving(shuffled(patterns, seed))
-        for _, case in ipairs(cases) do
-          local answer = node:answer(case[1])
-          assert.equal(200, answer.status)
-          assert.equal(case[2], answer.value.route, case[1])
-          local params = {}
-          for name, value in pairs(case) do
-            if type(name) == "string" then params[name] = value end
-          end
-          assert.same(params, answer.value.params, case[1])
+  it("matches literals before parameters, in whatever order it was declared", function()
+    for seed = 1, 10 do
+      local node = serving(shuffled(patterns, seed))
+      for _, case in ipairs(cases) do
+        local answer = node:answer(case[1])
+        assert.equal(200, answer.status)
+        assert.equal(case[2], answer.value.route, case[1])
+        local params = {}
+        for name, value in pairs(case) do
+          if type(name) == "string" then params[name] = value end
         end
-        node:close()
+        assert.same(params, answer.value.params, case[1])
       end
+      node:close()
     end
-  )
+  end)
 
-  it("must name what the node itself answers, to come before it", function()
+  it("overrides a built-in path only if it names that path's literal segments", function()
     local node = serving {
       "GET /*all",
       "GET /:name",
@@ -106,33 +103,30 @@ describe("a route", function()
     node:close()
   end)
 
-  it(
-    "that is not there is the caller's to answer: 404, or 405 where the path is known",
-    function()
-      local node = serving(patterns)
-      for _, line in ipairs {
-        "GET /nothing",
-        "GET /kv/",
-        "GET /kv/a/b",
-        "GET /files",
-        "GET /kv//cas",
-        "GET //",
-        "GET *",
-      } do
-        local exchange, path_known = node:request(line)
-        assert.is_nil(exchange, line)
-        assert.is_false(path_known, line)
-      end
-      for _, line in ipairs { "POST /kv", "DELETE /kv/one", "get /kv", "HEAD /kv/one/cas" } do
-        local exchange, path_known = node:request(line)
-        assert.is_nil(exchange, line)
-        assert.is_true(path_known, line)
-      end
-      node:close()
+  it("that does not exist is reported to the server, with whether the path is known", function()
+    local node = serving(patterns)
+    for _, line in ipairs {
+      "GET /nothing",
+      "GET /kv/",
+      "GET /kv/a/b",
+      "GET /files",
+      "GET /kv//cas",
+      "GET //",
+      "GET *",
+    } do
+      local exchange, path_known = node:request(line)
+      assert.is_nil(exchange, line)
+      assert.is_false(path_known, line)
     end
-  )
+    for _, line in ipairs { "POST /kv", "DELETE /kv/one", "get /kv", "HEAD /kv/one/cas" } do
+      local exchange, path_known = node:request(line)
+      assert.is_nil(exchange, line)
+      assert.is_true(path_known, line)
+    end
+    node:close()
+  end)
 
-  it("with a broken escape in a parameter or the query is a bad request", function()
+  it("responds with 400 to an invalid escape in a parameter or in the query", function()
     local node = serving(patterns)
     for _, line in ipairs {
       "GET /kv/%",
@@ -171,14 +165,14 @@ describe("loading routes", function()
     return text
   end
 
-  it("refuses two that match the same requests", function()
+  it("rejects two routes that match the same requests", function()
     local text = refused { "GET /kv/:key", "GET /kv/:name", "PUT /kv/:key" }
     assert.truthy(text:find('"GET /kv/:key" and "GET /kv/:name"', 1, true), text)
     refused { "GET /a", "GET  /a" }
     refused { "GET /a/*x", "GET /a/*y" }
   end)
 
-  it("refuses what is malformed, and says why", function()
+  it("rejects a malformed pattern with the reason", function()
     for pattern, reason in pairs {
       ["/kv"] = "begins with a method",
       ["get /kv"] = "begins with a method",
@@ -204,11 +198,11 @@ describe("loading routes", function()
   end)
 
   it(
-    "tells the same one of several mistakes each time",
+    "always reports the same one of several mistakes",
     function() refused { "GET", "PUT x", "GET /:a/:a", "nonsense", "GET /fine" } end
   )
 
-  it("refuses what is not a function, and names that are not strings", function()
+  it("rejects a handler that is not a function, and a pattern that is not a string", function()
     for api, reason in pairs {
       ["return { routes = { ['GET /a'] = 1 } }"] = "is not a function",
       ["return { routes = { 1 } }"] = "named by a string",

@@ -1,5 +1,5 @@
--- The node as the API VM sees it, played by a spec: requests are collected, replies given when the
--- spec says so.
+-- A fake node for the API VM. It collects the VM's requests to the cluster, and the spec decides
+-- when and how each is answered.
 local base = require "native.base"
 local apivm = require "native.apivm"
 
@@ -8,8 +8,8 @@ M.__index = M
 
 function M.bundle(files) return base.pack { version = 1, hash = 0, files = base.object(files) } end
 
--- An API VM that serves `api` (the text of api.lua, or a table of files). Nothing is loaded without
--- one.
+-- Returns an API VM that serves `api`, which is the text of api.lua or a table of files. If `api`
+-- is nil, nothing is loaded.
 function M.new(api, config)
   local node = setmetatable({ waiting = {}, answers = {}, lines = {}, exchange = 0 }, M)
   node.vm = apivm.new {
@@ -34,15 +34,15 @@ function M.new(api, config)
   return node
 end
 
--- true; or nil, code, text
+-- Loads an app. Returns true, or nil, the error's code and its text.
 function M:load(api, config)
   local files = type(api) == "table" and api or { ["api.lua"] = api }
   files["fsm.lua"] = files["fsm.lua"] or "return {}"
   return self.vm:load(M.bundle(files), base.pack(config))
 end
 
--- Begins a request: "GET /path?query". Returns its number, or nil and whether the path is known.
--- `own`: what else is said of the request.
+-- Begins a request such as "GET /path?query". Returns its number, or nil and whether the path is
+-- known. `own` holds further fields of the request.
 function M:request(line, body, headers, own)
   local method, path, query = line:match "^(%S+) ([^?]*)%??(.*)$"
   local list = {}
@@ -50,29 +50,26 @@ function M:request(line, body, headers, own)
     list[#list + 1] = { name = name, value = value }
   end
   self.exchange = self.exchange + 1
-  local served, path_known = self.vm:serve(
-    self.exchange,
-    {
-      method = method,
-      path = path,
-      query = query,
-      body = body or "",
-      headers = list,
-      address = own and own.address,
-      literals = own and own.literals,
-    }
-  )
+  local served, path_known = self.vm:serve(self.exchange, {
+    method = method,
+    path = path,
+    query = query,
+    body = body or "",
+    headers = list,
+    address = own and own.address,
+    literals = own and own.literals,
+  })
   if not served then return nil, path_known end
   return self.exchange
 end
 
--- The answer to a request that waits for nothing.
+-- Returns the response to a request whose handler does not wait.
 function M:answer(line, body, headers, own)
   local exchange = assert(self:request(line, body, headers, own), "no route")
   return assert(self.answers[exchange], "not answered yet")
 end
 
--- Replies to the request that has waited longest.
+-- Replies to the oldest pending request to the cluster.
 function M:reply(value, code)
   local request = assert(table.remove(self.waiting, 1), "nothing waits")
   self.vm:reply(request.request_id, code or "ok", base.pack(value))

@@ -3,8 +3,8 @@ local base = require "native.base"
 local apivm = require "native.apivm"
 local support = require "script.api.support"
 
--- Loads api.lua on a node that has the secret KEY. Returns why it does not load, or else what it
--- has printed.
+-- Loads api.lua on a node that has the secret KEY. Returns the error if it does not load, and
+-- otherwise the last line that it has printed.
 local function outcome(api)
   local printed
   local vm = apivm.new {
@@ -42,7 +42,7 @@ describe("moonclave.cookie", function()
   end)
 
   it(
-    "refuses what a browser would drop or misread",
+    "rejects a cookie that a browser would drop or misread",
     function()
       refuses(CALL, {
         ['"a;b", ""'] = "api.lua:1: moonclave.cookie: a name is",
@@ -58,7 +58,7 @@ describe("moonclave.cookie", function()
 end)
 
 describe("api.cors", function()
-  it("must be what browsers can match, and safe", function()
+  it("is rejected if browsers could not match it, or if it is unsafe", function()
     refuses("return { cors = %s }", {
       ["true"] = "must list origins",
       ['{ origins = "*" }'] = "origins must be a table",
@@ -77,7 +77,7 @@ describe("api.cors", function()
 end)
 
 describe("api.secrets", function()
-  it("gives the node's values, and stand-ins where there is no node", function()
+  it("provides the node's secrets, and placeholders if there is no node", function()
     local api = 'print(moonclave.secret "%s") return { secrets = { "KEY", "ELSEWHERE" } }'
     assert.equal("value", outcome(api:format "KEY"))
     assert.matches("^a stand%-in for ELSEWHERE", outcome(api:format "ELSEWHERE"))
@@ -99,7 +99,7 @@ end)
 
 describe("moonclave.crypto without a worker", function()
   it(
-    "hashes a password without waiting",
+    "verifies a password synchronously",
     function()
       assert.equal(
         "true",

@@ -11,7 +11,7 @@ local function state_after(body, options)
 end
 
 describe("a Lua table that is assigned into the state", function()
-  it("keeps the first write of get-or-create", function()
+  it("receives later writes, as in the get-or-create idiom", function()
     local code, balance, machine = support.run(
       [[
       state.accounts = {}
@@ -32,7 +32,7 @@ describe("a Lua table that is assigned into the state", function()
   end)
 
   it(
-    "is that table of the state, with everything inside it",
+    "becomes that table of the state, as do the tables nested in it",
     function()
       assert.same(
         { x = { inner = { n = 3 }, list = { 1, 2 } } },
@@ -51,7 +51,7 @@ describe("a Lua table that is assigned into the state", function()
   )
 
   it(
-    "may be the arguments of the command",
+    "may be the command's own arguments",
     function()
       assert.same(
         { doc = { tags = { "a", "b" }, at = 2 } },
@@ -82,7 +82,7 @@ describe("a Lua table that is assigned into the state", function()
     end
   end)
 
-  it("goes on with a walk that began before", function()
+  it("can still be iterated by a loop that began before the assignment", function()
     for _, walk in ipairs { "pairs", "range", "ipairs" } do
       assert.equal(
         6,
@@ -95,7 +95,7 @@ describe("a Lua table that is assigned into the state", function()
   end)
 
   it(
-    "stays a Lua table if the state refuses it",
+    "stays a Lua table if the assignment fails",
     function()
       assert.same(
         { 1, "function" },
@@ -108,7 +108,7 @@ describe("a Lua table that is assigned into the state", function()
     end
   )
 
-  it("is refused if it would lose a metamethod, or is a metatable itself", function()
+  it("is rejected if it would lose a metamethod, or is a metatable itself", function()
     for _, event in ipairs { "__eq", "__tostring", "__newindex" } do
       assert.matches(
         "a table with a metatable is not plain data",
@@ -130,50 +130,44 @@ describe("a Lua table that is assigned into the state", function()
     )
   end)
 
-  it(
-    "is refused if its metatable is only a tag, which getmetatable would no longer return",
-    function()
-      assert.matches(
-        "a table with a metatable is not plain data",
-        (
-          failure(
-            "local p = setmetatable({}, Point) state.p = p return getmetatable(p) == Point",
-            { before = "local Point = {}" }
-          )
+  it("is rejected if it has a metatable that only serves as a tag", function()
+    assert.matches(
+      "a table with a metatable is not plain data",
+      (
+        failure(
+          "local p = setmetatable({}, Point) state.p = p return getmetatable(p) == Point",
+          { before = "local Point = {}" }
         )
       )
-      assert.matches("a table with a metatable is not plain data", (failure [[
+    )
+    assert.matches("a table with a metatable is not plain data", (failure [[
       local meta = setmetatable({ __index = { n = 1 } }, {})
       local t = setmetatable({}, meta)
       state.meta = meta
       return t.n]]))
-    end
-  )
+  end)
 
-  it(
-    "cannot be changed if the app made it while it loaded, and the error names copy",
-    function()
-      local options = { before = "local DEFAULTS = { tags = {} }" }
-      assert.same(
-        { t = { tags = {} } },
-        state_after("state.t = DEFAULTS assert(state.t == DEFAULTS)", options)
-      )
-      assert.matches(
-        "store copy(t)",
-        (failure("state.t = DEFAULTS state.t.tags[1] = 1", options)),
-        1,
-        true
-      )
-      assert.same(
-        { t = { tags = { 1 } } },
-        state_after("state.t = copy(DEFAULTS) state.t.tags[1] = 1", options)
-      )
-    end
-  )
+  it("stays frozen if the app created it while loading, and the error names copy", function()
+    local options = { before = "local DEFAULTS = { tags = {} }" }
+    assert.same(
+      { t = { tags = {} } },
+      state_after("state.t = DEFAULTS assert(state.t == DEFAULTS)", options)
+    )
+    assert.matches(
+      "store copy(t)",
+      (failure("state.t = DEFAULTS state.t.tags[1] = 1", options)),
+      1,
+      true
+    )
+    assert.same(
+      { t = { tags = { 1 } } },
+      state_after("state.t = copy(DEFAULTS) state.t.tags[1] = 1", options)
+    )
+  end)
 end)
 
-describe("a table in two places", function()
-  it("gets a later write in both", function()
+describe("a table in two places of the state", function()
+  it("shows a later write of the same command in both places", function()
     local both = { a = { inner = { n = 2 } }, b = { inner = { n = 2 } } }
     for _, body in ipairs {
       "local t = { inner = { n = 1 } } state.a, state.b = t, t t.inner.n = 2",
@@ -188,7 +182,7 @@ describe("a table in two places", function()
     )
   end)
 
-  it("is whole in a result, a timer's arguments and a copy", function()
+  it("appears in full in a result, in a timer's arguments and in a copy", function()
     local code, reply, machine = support.run [[
       if command.kept then state.seen = command return end
       state.a = { n = 1 }
@@ -202,7 +196,7 @@ describe("a table in two places", function()
     assert.same({ kept = { n = 1 } }, machine:state().seen)
   end)
 
-  it("has its expiries in both, and each place keeps its own", function()
+  it("shares the expiries of its keys, but each place has its own expiry", function()
     local _, _, machine = support.run [[
       state.a = { x = 1, y = 2 }
       state.b = state.a
@@ -221,7 +215,7 @@ describe("a table in two places", function()
     assert.same({ a = { n = 2 }, b = { n = 1 } }, machine:state())
   end)
 
-  it("may be within itself for a while, but not at the end", function()
+  it("may contain itself during a command, but not when the command ends", function()
     assert.same(
       { a = {} },
       state_after "state.a = {} state.a.me = state.a assert(state.a.me.me) state.a.me = nil"
@@ -233,7 +227,7 @@ describe("a table in two places", function()
   end)
 
   it(
-    "cannot grow the state without bounds",
+    "cannot grow the state beyond what the step limit allows",
     function()
       assert.matches(
         "command_steps_max",
@@ -357,7 +351,7 @@ describe("random commands", function()
         if step and step() then step = nil end
         if not step and seed % 50 == 0 then step = snapshot(machine, fsm.bundle(files)) end
       end
-      -- The state refuses a Lua table with a cycle at once, although the command might have removed
+      -- The state rejects a Lua table with a cycle at once, although the command might have removed
       -- the cycle later.
       local counts = (
         "%d commands: %d equal, %d refused for a cycle in the state, "

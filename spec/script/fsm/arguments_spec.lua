@@ -27,7 +27,7 @@ describe("declared arguments", function()
     return told(machine:apply({ index = 2 }, name, arguments))
   end
 
-  it("come as what they are to be, also from text, which is all that an address has", function()
+  it("are converted to their types, also from the strings of a URL", function()
     assert.same({ from = 10, to = -3 }, ask("range", { from = "10", to = "-3" }))
     assert.equal("integer", math.type(ask("range", { from = "10" }).from))
     assert.equal("integer", math.type(ask("range", { from = 10.0 }).from))
@@ -41,13 +41,13 @@ describe("declared arguments", function()
     )
   end)
 
-  it("may be left out; null leaves one out, but where anything is wanted", function()
+  it("may be omitted, and null counts as omitted unless the type is any", function()
     assert.same({}, ask "range")
     assert.same({ to = 1 }, ask("range", { from = fsm.null, to = 1 }))
     assert.same({ value = fsm.null }, apply("add", { value = fsm.null, key = fsm.null }))
   end)
 
-  it("are refused where they are of another type, with what was wanted", function()
+  it("are rejected if they have another type, and the error names the right one", function()
     for message, arguments in pairs {
       ["range: the argument 'from' must be an integer, not the text \"ten\""] = { from = "ten" },
       ["range: the argument 'to' must be an integer, not the text \"010\""] = { to = "010" },
@@ -83,7 +83,7 @@ describe("declared arguments", function()
     )
   end)
 
-  it("are refused where there is none of that name", function()
+  it("are rejected if a name is unknown, and the error lists the known names", function()
     assert.equal(
       "bad_request: range has no argument 'form': it takes from and to",
       ask("range", { form = 1, to = 2, z = 1 })
@@ -102,7 +102,7 @@ describe("declared arguments", function()
     )
   end)
 
-  it("are refused for the first wrong type by name, before any unknown name", function()
+  it("report the first wrong type in name order, before any unknown name", function()
     for _ = 1, 20 do -- Each machine has another order of keys.
       local code, reply =
         support.machine(SOURCE):query("add", { a = 1, value = 1, options = 1, on = 1, key = 1 })
@@ -113,19 +113,19 @@ describe("declared arguments", function()
     end
   end)
 
-  it("hold for the command and for the query of their name", function()
+  it("apply to both the command and the query of that name", function()
     assert.same({ by = 2 }, apply("add", { by = "2" }))
     assert.same({ by = 2 }, ask("add", { by = "2" }))
   end)
 
   it(
-    "are anything where nothing is declared",
+    "do not restrict a command that has no declaration",
     function()
       assert.same({ from = "10", any = { 1 } }, apply("free", { from = "10", any = { 1 } }))
     end
   )
 
-  it("are themselves checked as the app loads", function()
+  it("are validated when the app loads", function()
     for arguments, message in pairs {
       ["{ get = { a = 'integer' } }"] = "fsm.lua: arguments.get: there is no command and no "
         .. "query of that name",
@@ -204,20 +204,14 @@ describe("arguments with options", function()
     return reply.message
   end
 
-  it(
-    "may be required, and a mistyped name is reported before the one that is missing",
-    function()
-      assert.equal("order: the argument 'id' is missing: give an integer", ask "order")
-      assert.equal(
-        "order: the argument 'id' is missing: give an integer",
-        ask("order", { id = fsm.null })
-      )
-      assert.equal(
-        "order has no argument 'di': it takes id and lines",
-        ask("order", { di = 1 })
-      )
-    end
-  )
+  it("may be required, and a misspelled name is reported before a missing one", function()
+    assert.equal("order: the argument 'id' is missing: give an integer", ask "order")
+    assert.equal(
+      "order: the argument 'id' is missing: give an integer",
+      ask("order", { id = fsm.null })
+    )
+    assert.equal("order has no argument 'di': it takes id and lines", ask("order", { di = 1 }))
+  end)
 
   it("get their defaults, also nested ones, and each call gets its own copy", function()
     for index = 2, 3 do
@@ -233,7 +227,7 @@ describe("arguments with options", function()
     assert.same({ tags = { "old", "new" }, on = true, page = { limit = 3 } }, kept)
   end)
 
-  it("keep to their ranges, which include both ends", function()
+  it("must be within min and max, inclusive", function()
     for _, share in ipairs { 0, 1.5, "0.5" } do
       assert.equal(tonumber(share), ask("fit", { share = share }).share)
     end
@@ -245,7 +239,7 @@ describe("arguments with options", function()
     assert.matches("must be an integer of at most", ask("fit", { big = (1 << 62) + 2 }))
   end)
 
-  it("have lengths in characters, or in bytes if they are not text", function()
+  it("have their length measured in characters, or in bytes if they are not UTF-8", function()
     local function item(text) return ask("order", { id = 1, lines = { { item = text } } }) end
     local wrong =
       "order: the argument 'lines[1].item' must be a string of 1 to 3 characters, not one of "
@@ -255,7 +249,7 @@ describe("arguments with options", function()
     assert.equal(wrong .. 5, item "a\x80\x80\x80\x80")
   end)
 
-  it("may be one of several values", function()
+  it("may be restricted to a list of values", function()
     assert.same({ size = "l", floor = 2 }, ask("fit", { size = "l", floor = "2" }))
     assert.equal(
       [[fit: the argument 'size' must be "s", "m" or "l", not the text "xl"]],
@@ -267,7 +261,7 @@ describe("arguments with options", function()
     )
   end)
 
-  it("may be lists and nested tables, whose errors name the place", function()
+  it("may be lists and nested tables, and errors give the path to the wrong value", function()
     assert.same(
       { numbers = { 1, 2 }, things = { fsm.null } },
       ask("fit", { numbers = { "1", 2 }, things = { fsm.null } })

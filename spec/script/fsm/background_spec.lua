@@ -36,7 +36,7 @@ local function same_with_every_limit(calls, settings)
   end
 end
 
-describe("a long command has the result of a single call", function()
+describe("a command that is repeated in the background has the same result", function()
   for title, code in pairs {
     ["if it writes"] = WORK .. "return state.holder.big.k7",
     ["if it catches errors"] = "return { pcall(function() " .. WORK .. " end) }",
@@ -49,7 +49,7 @@ describe("a long command has the result of a single call", function()
     ["if it returns a large table"] = "return state.holder",
     ["if it stores one table many times"] = "local t = { 1 } for _ = 1, 10 do t = { t, "
       .. "t } end state.t = t",
-    ["if it stores a value that is refused"] = "local t = { type } for _ = 1, "
+    ["if it stores a value that is rejected"] = "local t = { type } for _ = 1, "
       .. "10 do t = { t, t } end "
       .. "t[3] = t return { pcall(function() state.t = t end) }",
     ["if it runs out of steps"] = "while true do state.n = state.n + 1 end",
@@ -62,7 +62,7 @@ describe("a long command has the result of a single call", function()
     end)
   end
 
-  it("in a batch, whose earlier commands are done once", function()
+  it("in a batch, whose earlier commands are applied only once", function()
     local add =
       { "RUN", false, 0, "state.n = state.n + 1 return { state.n, math.random(1 << 30) }" }
     same_with_every_limit(
@@ -76,7 +76,7 @@ describe("a long command has the result of a single call", function()
     )
   end)
 
-  it("in a timer, which fires once, and for a large table that expires", function()
+  it("in a timer, which fires once, as does the expiry of a large table", function()
     for _, code in ipairs {
       ("ctx.every(50, 'RUN', %q)"):format(WORK .. "state.n = state.n + 1"),
       "expire(state, 'holder', 1050)",
@@ -91,7 +91,7 @@ describe("a long command has the result of a single call", function()
 end)
 
 describe("a short call", function()
-  it("is made once, however large the state is", function()
+  it("runs only in the foreground, however large the state is", function()
     local machine = new(2500)
     assert.equal(
       "ok",
@@ -112,7 +112,7 @@ describe("a short call", function()
 end)
 
 describe("a call whose steps are slow", function()
-  it("leaves the foreground after its time", function()
+  it("moves to the background when it exceeds the foreground's time limit", function()
     local machine = new()
     machine:set_run_limits(1 << 40, false, 1)
     assert.equal("ok", (machine:query("RUN", "for _ = 1, 1000000 do end")))
@@ -121,7 +121,7 @@ describe("a call whose steps are slow", function()
 end)
 
 describe("a query in the background", function()
-  it("ends when it is interrupted, also within a function in C", function()
+  it("ends when it is interrupted, even within a C function", function()
     local machine =
       new(nil, { command_steps_max = 100000000000, query_steps_max = 100000000000 })
     machine:set_run_limits(2500, true)

@@ -24,7 +24,7 @@ end
 local function command(code) return { "RUN", false, 3, code } end
 local function query(code) return { "RUN", true, 3, code } end
 
--- The result for these pairs of a code and a value.
+-- Returns the bytes of a batch's result for these pairs of a code and a value.
 local function result(...)
   local bytes = ""
   for _, pair in ipairs { ... } do
@@ -38,7 +38,7 @@ local function apply(machine, ...)
 end
 
 describe("a batch", function()
-  it("gives each call its own transaction, and the database", function()
+  it("gives each call its own transaction and its database number", function()
     local refused = { code = "no", message = "no" }
     assert.equal(
       result({ OK, 3 }, { REJECTED, refused }, { OK, 1 }),
@@ -51,7 +51,7 @@ describe("a batch", function()
     )
   end)
 
-  it("lets no query write, and has no commands when it is a query", function()
+  it("lets no query write, and runs no commands if it is sent as a query", function()
     local machine = load()
     assert.equal(FAILED, apply(machine, query "state.a = 1"):byte())
     assert.equal(
@@ -61,23 +61,20 @@ describe("a batch", function()
     assert.equal(result { OK, 0 }, apply(machine, query "return count(state)"))
   end)
 
-  it(
-    "ends after much work, a spent budget or a large result, and leaves the rest undone",
-    function()
-      for _, code in ipairs {
-        "for _ = 1, 50000 do local _ = state.a end",
-        "for _ = 1, 10100000 do end",
-        "while true do end",
-        "return ('x'):rep(1 << 20)",
-      } do
-        local machine = load(nil, { command_steps_max = 11000000 })
-        apply(machine, command "state.a = 1", command(code), command "state.a = 2")
-        assert.equal(result { OK, 1 }, apply(machine, query "return state.a"))
-      end
+  it("skips its remaining calls after much work, a step limit or a large result", function()
+    for _, code in ipairs {
+      "for _ = 1, 50000 do local _ = state.a end",
+      "for _ = 1, 10100000 do end",
+      "while true do end",
+      "return ('x'):rep(1 << 20)",
+    } do
+      local machine = load(nil, { command_steps_max = 11000000 })
+      apply(machine, command "state.a = 1", command(code), command "state.a = 2")
+      assert.equal(result { OK, 1 }, apply(machine, query "return state.a"))
     end
-  )
+  end)
 
-  it("refuses only the call that does not fit into the state", function()
+  it("rejects only the call that does not fit into the state", function()
     local machine = load(nil, { state_bytes_max = 5000 })
     apply(machine, command "state.large = ('x'):rep(3000)")
     local replies =
@@ -85,19 +82,13 @@ describe("a batch", function()
     assert.same({ STATE_FULL, result { OK, 7 } }, { replies:byte(), replies:sub(-2) })
   end)
 
-  it(
-    "has other random numbers for each call and each seed, and the same on every node",
-    function()
-      local draw = query "return math.random(0) | 1 << 63"
-      local twice = apply(load(), draw, draw)
-      assert.not_equal(twice:sub(1, 10), twice:sub(11))
-      assert.equal(twice, apply(load(), draw, draw))
-      assert.not_equal(
-        twice,
-        select(2, load():apply({ seed = 1 }, "$redis", { 1, draw, draw }))
-      )
-    end
-  )
+  it("has different random numbers for each call and seed, the same on every node", function()
+    local draw = query "return math.random(0) | 1 << 63"
+    local twice = apply(load(), draw, draw)
+    assert.not_equal(twice:sub(1, 10), twice:sub(11))
+    assert.equal(twice, apply(load(), draw, draw))
+    assert.not_equal(twice, select(2, load():apply({ seed = 1 }, "$redis", { 1, draw, draw })))
+  end)
 
   it("ends at a call that is malformed", function()
     assert.equal(result { OK, 1 }, apply(load(), query "return 1", { "RUN" }, query "return 2"))
@@ -106,7 +97,7 @@ describe("a batch", function()
 end)
 
 describe("ctx.denied", function()
-  it("has the names that come with a call, during that call only", function()
+  it("holds the denied names of a call, during that call only", function()
     local call = command "return ctx.denied or false"
     assert.equal(
       result({ OK, { FLUSHALL = true } }, { OK, false }),
@@ -116,7 +107,7 @@ describe("ctx.denied", function()
 end)
 
 describe("fsm.redis", function()
-  it("is refused with the name of a wrong row", function()
+  it("is rejected with the name of the invalid entry", function()
     for _, row in ipairs {
       "RUN = 'write'",
       "RUN = { 'query', arity = 0 }",

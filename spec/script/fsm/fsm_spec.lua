@@ -1,3 +1,5 @@
+-- The basics of a state machine: loading an app, commands, queries, rejections, failures and
+-- logging.
 local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
@@ -52,7 +54,7 @@ describe("a state machine", function()
   end)
 
   it(
-    "makes its first state from the config",
+    "creates its initial state from the config",
     function()
       assert.same(
         { items = {}, limit = 10 },
@@ -61,7 +63,7 @@ describe("a state machine", function()
     end
   )
 
-  it("refuses with the app's own error", function()
+  it("rejects a command with the error that the app returns", function()
     machine:apply({ index = 7 }, "put", { key = "a", value = 1 })
     local code, reply = machine:apply(
       { index = 8 },
@@ -80,42 +82,36 @@ describe("a state machine", function()
     assert.same({ code = "full", message = "full" }, reply)
   end)
 
-  it(
-    "refuses likewise where an error with a code is raised; what else is raised has failed",
-    function()
-      local raised = support.machine(support.app [[
+  it("treats a raised error with a code as a rejection, and any other as a failure", function()
+    local raised = support.machine(support.app [[
       state.changed = true
       local function deep()
         error(command.own or { code = "sold_out", status = 410, message = "none left", of = state.list })
       end
       pcall(error, { code = "caught" })
       deep()]])
-      local code, reply = raised:apply({ index = 7 }, "run")
-      assert.equal("rejected", code)
-      assert.same({ code = "sold_out", status = 410, message = "none left" }, reply)
-      assert.same({}, raised:state())
-      for _, own in ipairs { { message = "no code" }, { code = 7 }, "a text" } do
-        code, reply = raised:apply({ index = 8 }, "run", { own = own })
-        assert.same({ "command_failed", "command_failed" }, { code, reply.code })
-      end
-      assert.equal(
-        "rejected",
-        (support.machine(support.app "error { code = 'x' }"):query "run")
-      )
-      code, reply = support.run "error { status = 404, message = 'no such job' }"
-      assert.same(
-        { "rejected", { code = "rejected", status = 404, message = "no such job" } },
-        { code, reply }
-      )
-      code, reply = support.run "error { code = 'x', print = range }"
-      assert.equal("command_failed", code)
-      assert.truthy(reply.message:find("a function is not plain data", 1, true), reply.message)
-      code, reply = support.run "state.t = { 1, 2 } error { code = 'x', of = state.t }"
-      assert.same({ "rejected", { 1, 2 } }, { code, reply.of })
+    local code, reply = raised:apply({ index = 7 }, "run")
+    assert.equal("rejected", code)
+    assert.same({ code = "sold_out", status = 410, message = "none left" }, reply)
+    assert.same({}, raised:state())
+    for _, own in ipairs { { message = "no code" }, { code = 7 }, "a text" } do
+      code, reply = raised:apply({ index = 8 }, "run", { own = own })
+      assert.same({ "command_failed", "command_failed" }, { code, reply.code })
     end
-  )
+    assert.equal("rejected", (support.machine(support.app "error { code = 'x' }"):query "run"))
+    code, reply = support.run "error { status = 404, message = 'no such job' }"
+    assert.same(
+      { "rejected", { code = "rejected", status = 404, message = "no such job" } },
+      { code, reply }
+    )
+    code, reply = support.run "error { code = 'x', print = range }"
+    assert.equal("command_failed", code)
+    assert.truthy(reply.message:find("a function is not plain data", 1, true), reply.message)
+    code, reply = support.run "state.t = { 1, 2 } error { code = 'x', of = state.t }"
+    assert.same({ "rejected", { 1, 2 } }, { code, reply.of })
+  end)
 
-  it("leaves nothing behind when a command raises or refuses", function()
+  it("rolls back a command that raises an error or is rejected", function()
     machine:apply({ index = 7 }, "put", { key = "a", value = 1 })
     local bytes, hash = machine:encode(), machine:hash()
     local code, reply = machine:apply({ index = 8 }, "half")
@@ -133,14 +129,14 @@ describe("a state machine", function()
     assert.equal(hash, machine:hash())
   end)
 
-  it("answers nil for a command that returns nothing", function()
+  it("replies with nil for a command that returns nothing", function()
     local code, reply, bytes = machine:apply({ index = 7 }, "nothing")
     assert.equal("ok", code)
     assert.is_nil(reply)
     assert.equal("\xc0", bytes)
   end)
 
-  it("does not change in a query", function()
+  it("fails a query that tries to change the state", function()
     local hash = machine:hash()
     local code, reply = machine:query("write")
     assert.equal("command_failed", code)
@@ -149,7 +145,7 @@ describe("a state machine", function()
     assert.same({ items = {}, limit = 3 }, select(2, machine:query("all")))
   end)
 
-  it("knows its commands and queries by name", function()
+  it("lists its commands and queries, and rejects unknown names", function()
     local code, reply = machine:apply({ index = 7 }, "get")
     assert.equal("no_such_command", code)
     assert.same({ code = "no_such_command", message = "the app has no command 'get'" }, reply)
@@ -165,7 +161,7 @@ describe("a state machine", function()
     assert.same({ false, false }, { machine:has "init" })
   end)
 
-  it("refuses bodies that are not [name, arguments]", function()
+  it("rejects bodies that are not [name, arguments]", function()
     for _, body in ipairs {
       "",
       "\x01",
@@ -193,7 +189,7 @@ describe("a state machine", function()
     assert.equal("ok", (machine:apply_bytes({ index = 7 }, "\x92\xa7nothing\xc0")))
   end)
 
-  it("gives the stamps of the entry, and chance that follows the seed", function()
+  it("gives a command the entry's fields in ctx, and random numbers from its seed", function()
     local body = "return { ctx.index, ctx.term, ctx.time, ctx.session, ctx.random(1000000), "
       .. "math.random(1000000) }"
     local function run(entry) return support.value(body, { entry = entry }) end
@@ -207,7 +203,7 @@ describe("a state machine", function()
     assert.equal("fsm.lua:3: ctx cannot be changed", (support.failure "ctx.index = 1"))
   end)
 
-  it("draws numbers within their limits", function()
+  it("returns random numbers within the requested range", function()
     assert.is_true(support.value [[
       for i = 1, 1000 do
         local a, b, c = math.random(), math.random(3), math.random(-2, 2)
@@ -218,7 +214,7 @@ describe("a state machine", function()
     assert.matches("interval is empty", (support.failure "return math.random(2, 1)"))
   end)
 
-  it("writes what it logs to the node's log", function()
+  it("sends the output of log and print to the node's log", function()
     local _, _, logged = support.run [[log("a", 1, nil, {}, 1.5) log() print("b", null, nil)]]
     assert.equal("a 1 nil {} 1.5\n\nb null nil\n", logged:logged())
   end)
@@ -229,14 +225,14 @@ describe("a state machine", function()
     return other:logged():sub(1, -2)
   end
 
-  it("logs a table as Lua, alike whether it is in the state or not", function()
+  it("logs a table in Lua syntax, whether or not the table is in the state", function()
     local value = [[{ 1, "a\n\"\255", { x = 0/0 }, [7] = null, name = "é", ["a b"] = false }]]
     local text = [[{ 1, "a\n\"\xff", { x = nan }, [7] = null, ["a b"] = false, name = "é" }]]
     assert.equal(text, (logged("log " .. value)))
     assert.equal("{ t = " .. text .. " }", (logged("state.t = " .. value .. " print(state)")))
   end)
 
-  it("logs what is not plain data without failing", function()
+  it("logs values that are not plain data without failing", function()
     for body, text in pairs {
       ["local t = { f = log } t.t = t log(t)"] = "{ f = function, t = { a cycle } }",
       ["state.t = {} state.t.t = state.t log(state) state.t = nil"] = "{ t = { t = { a cycle } } }",
@@ -248,37 +244,34 @@ describe("a state machine", function()
     assert.equal("{ 1 }", (logged("log { 1 }", { before = "pairs, tostring = nil, nil" })))
   end)
 
-  it(
-    "logs only the start of a large value, for steps that do not depend on the size of the state",
-    function()
-      assert.equal("{ { { { { { ... } } } } } }", (logged "log { { { { { { { 1 } } } } } } }"))
-      assert.equal(
-        '{ "x' .. ("é"):rep(49) .. '"... }',
-        (logged "log { 'x' .. ('é'):rep(5000) }")
+  it("logs only the start of a large value, at a cost independent of its size", function()
+    assert.equal("{ { { { { { ... } } } } } }", (logged "log { { { { { { { 1 } } } } } } }"))
+    assert.equal(
+      '{ "x' .. ("é"):rep(49) .. '"... }',
+      (logged "log { 'x' .. ('é'):rep(5000) }")
+    )
+    local function of_list(count)
+      local other = support.machine(
+        support.app "for i = 1, command.count do state[i] = { i } end log(state)"
       )
-      local function of_list(count)
-        local other = support.machine(
-          support.app "for i = 1, command.count do state[i] = { i } end log(state)"
-        )
-        other:apply({ index = 2 }, "run", { count = count })
-        other:logged()
-        other:steps() -- starts another peak
-        other:apply({ index = 3 }, "run", { count = 0 })
-        return { other:logged(), other:steps() }
-      end
-      assert.matches("^{ { 1 }, { 2 }, .*{ 25 }, %.%.%. }\n$", of_list(100)[1])
-      assert.same(of_list(100), of_list(20000))
+      other:apply({ index = 2 }, "run", { count = count })
+      other:logged()
+      other:steps() -- starts another peak
+      other:apply({ index = 3 }, "run", { count = 0 })
+      return { other:logged(), other:steps() }
     end
-  )
+    assert.matches("^{ { 1 }, { 2 }, .*{ 25 }, %.%.%. }\n$", of_list(100)[1])
+    assert.same(of_list(100), of_list(20000))
+  end)
 end)
 
-describe("loading", function()
+describe("loading an app", function()
   local function check(source, config, settings)
     local files = type(source) == "table" and source or { ["fsm.lua"] = source }
     return fsm.check(fsm.bundle(files), config, settings)
   end
 
-  it("says what is wrong, and where", function()
+  it("reports each mistake with its cause and position", function()
     local cases = {
       ["return 1"] = "fsm.lua must return a table with `commands`",
       ["return {}"] = "fsm.lua must return a table with `commands`",
@@ -313,7 +306,7 @@ describe("loading", function()
     assert.equal("ok", (check "return { commands = {} }"))
   end)
 
-  it("takes modules from the app's folder, each once", function()
+  it("runs each required module of the app once", function()
     local machine = support.machine {
       ["fsm.lua"] = [[
         local a, b = require "lib.a", require "b"
@@ -331,7 +324,7 @@ describe("loading", function()
     assert.matches("^a.lua:2: ", text)
   end)
 
-  it("does not run modules later", function()
+  it("is the only time when a module can run", function()
     local machine = support.machine {
       ["fsm.lua"] = "return { commands = { run = function() return require('la' .. 'te') end } }",
       ["late.lua"] = "return 1",
@@ -343,7 +336,7 @@ describe("loading", function()
     )
   end)
 
-  it("needs an fsm.lua", function()
+  it("fails without an fsm.lua", function()
     local code, text = check { ["api.lua"] = "return {}" }
     assert.equal("script_error", code)
     assert.equal("the app has no fsm.lua", text)
@@ -353,7 +346,7 @@ end)
 describe("two nodes", function()
   -- Their Lua states have different seeds and addresses; one of them also answers queries in
   -- between.
-  it("agree to the byte on states and replies", function()
+  it("produce identical bytes for their states and replies", function()
     local source = [[
       local fsm = { commands = {}, queries = {} }
       function fsm.init() return { list = {}, map = {} } end
@@ -393,7 +386,7 @@ describe("two nodes", function()
 end)
 
 describe("null in arguments", function()
-  it("is a value in maps and in lists", function()
+  it("is preserved in maps and in lists", function()
     local machine =
       support.machine "return { commands = { put = function(_, c) return c.doc end } }"
     for i, doc in ipairs {

@@ -1,5 +1,5 @@
--- Lists in the state: their ends cost the same at every length, and no script can see how they are
--- stored.
+-- Lists in the state: a change at either end costs the same at every length, and no script can see
+-- how a list is stored.
 local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
@@ -24,34 +24,31 @@ end
 
 describe("a long list", function()
   for _, element in ipairs { "i", "{ n = i }", "{ { i } }" } do
-    it(
-      "takes few steps and little memory at its ends, in the foreground: " .. element,
-      function()
-        local machine = filled(20000, element)
-        run(machine, "l.name = 'queue' expire(l, 15000, 5000)")
-        machine:configure {
-          command_steps_max = 10000,
-          state_bytes_max = 1 << 30,
-        }
-        machine:set_run_limits(10000)
-        for _, code in ipairs {
-          "table.remove(l, 1)",
-          "table.insert(l, 1, 0)",
-          "table.insert(l, 1, table.remove(l))",
-          "table.insert(l, table.remove(l, 1))",
-          "l[1] = nil l[1] = 0",
-          "l[9000] = nil l[9000] = 0",
-          "l[i], l[20000 + i] = nil, 0 assert(next(l) == i + 1 and #l == 0)",
-        } do
-          run(machine, ("for i = 1, 20 do %s end"):format(code))
-        end
-        assert.equal(0, machine:set_run_limits(10000))
-        assert.same({ 5000, 20001 }, run(machine, "return { expires(l, 15000), count(l) }"))
+    it("is changed at either end in few steps, with elements such as " .. element, function()
+      local machine = filled(20000, element)
+      run(machine, "l.name = 'queue' expire(l, 15000, 5000)")
+      machine:configure {
+        command_steps_max = 10000,
+        state_bytes_max = 1 << 30,
+      }
+      machine:set_run_limits(10000)
+      for _, code in ipairs {
+        "table.remove(l, 1)",
+        "table.insert(l, 1, 0)",
+        "table.insert(l, 1, table.remove(l))",
+        "table.insert(l, table.remove(l, 1))",
+        "l[1] = nil l[1] = 0",
+        "l[9000] = nil l[9000] = 0",
+        "l[i], l[20000 + i] = nil, 0 assert(next(l) == i + 1 and #l == 0)",
+      } do
+        run(machine, ("for i = 1, 20 do %s end"):format(code))
       end
-    )
+      assert.equal(0, machine:set_run_limits(10000))
+      assert.same({ 5000, 20001 }, run(machine, "return { expires(l, 15000), count(l) }"))
+    end)
   end
 
-  it("keeps tables, links and expiries with its elements while they move", function()
+  it("moves the nested tables, links and expiries together with its elements", function()
     local machine = filled(5, "{ n = i }")
     run(
       machine,
@@ -74,37 +71,31 @@ describe("a long list", function()
     )
   end)
 
-  it(
-    "can lose its first element when the state is full, though the other keys then weigh more",
-    function()
-      local machine = filled(20000, "i")
-      machine:configure { state_bytes_max = machine:bytes() }
-      assert.equal(
-        "state_full",
-        (machine:apply({ time = 1000 }, "run", "l[1] = nil l.more = true"))
-      )
-      run(machine, "l[1] = nil")
-    end
-  )
+  it("can lose its first element in a full state, though its keys then count more", function()
+    local machine = filled(20000, "i")
+    machine:configure { state_bytes_max = machine:bytes() }
+    assert.equal(
+      "state_full",
+      (machine:apply({ time = 1000 }, "run", "l[1] = nil l.more = true"))
+    )
+    run(machine, "l[1] = nil")
+  end)
 
-  it(
-    "does not let a full state grow by the weight that the keys lose when a gap is closed",
-    function()
-      local machine = filled(1000, "i")
-      machine:configure { state_bytes_max = machine:bytes() }
-      local function status(code) return (machine:apply({ time = 1000 }, "run", code)) end
-      assert.equal("state_full", status "l[1] = nil l[1] = ('x'):rep(10000)")
-      run(machine, "l[1] = nil")
-      assert.equal("state_full", status "l[1] = ('x'):rep(10000)")
-      assert.equal("state_full", status "l[1] = 1 state.more = ('x'):rep(10000)")
-      run(machine, "l[1] = 1")
-    end
-  )
+  it("cannot grow a full state by the bytes that closing a gap saves on its keys", function()
+    local machine = filled(1000, "i")
+    machine:configure { state_bytes_max = machine:bytes() }
+    local function status(code) return (machine:apply({ time = 1000 }, "run", code)) end
+    assert.equal("state_full", status "l[1] = nil l[1] = ('x'):rep(10000)")
+    run(machine, "l[1] = nil")
+    assert.equal("state_full", status "l[1] = ('x'):rep(10000)")
+    assert.equal("state_full", status "l[1] = 1 state.more = ('x'):rep(10000)")
+    run(machine, "l[1] = 1")
+  end)
 end)
 
 describe("the iterator of pairs", function()
   it(
-    "is next for any other arguments than its table and its last key",
+    "behaves like next when it is called with another table or key",
     function()
       assert.same(
         { 1, 2, 1, 2, 3, "a", "a", "x", "b" },
@@ -193,60 +184,57 @@ describe("random commands on lists of records", function()
     end
   end
 
-  it(
-    "do what they do in plain Lua, and take the same steps on a machine that was restored",
-    function()
-      local file <close> =
-        assert(io.open(package.searchpath("script.fsm.lists_program", package.path)))
-      local files = { ["fsm.lua"] = FSM, ["program.lua"] = file:read "a" }
-      local program, bundle, machine =
-        require "script.fsm.lists_program", fsm.bundle(files), support.machine(files)
-      local model, twin, write, missed = machine:state(), support.machine(files), nil, {}
-      for seed = 1, COMMANDS do
-        local where, hash, bytes = "seed " .. seed, machine:hash(), machine:bytes()
-        if seed % 3 == 0 then
-          local _, refusal = machine:apply({ time = 1000 }, "fail", -seed)
-          assert.same(
-            { "no", hash, bytes },
-            { refusal.message, machine:hash(), machine:bytes() },
-            where
-          )
-        end
-        local function outcome(of)
-          of:steps()
-          local status, reply = of:apply({ time = 1000 }, "run", seed)
-          return {
-            status = status,
-            reply = reply,
-            steps = of:steps(),
-            hash = of:hash(),
-            bytes = of:bytes(),
-          }
-        end
-        local found = outcome(machine)
-        assert.same(found, outcome(twin), where)
-        assert.same(program(model, seed, plain), found.reply, where)
-        model = copy(model)
-        local stored = machine:state()
-        if not contains(model, stored) or not contains(stored, model) then
-          assert.same(model, stored, where)
-        end
-
-        missed[#missed + 1] = seed
-        if not write then
-          write, missed = snapshot(machine, bundle), {}
-        end
-        local restored = write(1 << seed % 14)
-        if restored then
-          for _, earlier in ipairs(missed) do
-            restored:apply({ time = 1000 }, "run", earlier)
-          end
-          twin, write = restored, nil
-        end
+  it("give the results of plain Lua, and take the same steps after a restore", function()
+    local file <close> =
+      assert(io.open(package.searchpath("script.fsm.lists_program", package.path)))
+    local files = { ["fsm.lua"] = FSM, ["program.lua"] = file:read "a" }
+    local program, bundle, machine =
+      require "script.fsm.lists_program", fsm.bundle(files), support.machine(files)
+    local model, twin, write, missed = machine:state(), support.machine(files), nil, {}
+    for seed = 1, COMMANDS do
+      local where, hash, bytes = "seed " .. seed, machine:hash(), machine:bytes()
+      if seed % 3 == 0 then
+        local _, refusal = machine:apply({ time = 1000 }, "fail", -seed)
+        assert.same(
+          { "no", hash, bytes },
+          { refusal.message, machine:hash(), machine:bytes() },
+          where
+        )
       end
-      machine:advance { time = 2000 }
-      twin:advance { time = 2000 }
-      assert.same({ 0, machine:hash() }, { machine:expiries(), twin:hash() })
+      local function outcome(of)
+        of:steps()
+        local status, reply = of:apply({ time = 1000 }, "run", seed)
+        return {
+          status = status,
+          reply = reply,
+          steps = of:steps(),
+          hash = of:hash(),
+          bytes = of:bytes(),
+        }
+      end
+      local found = outcome(machine)
+      assert.same(found, outcome(twin), where)
+      assert.same(program(model, seed, plain), found.reply, where)
+      model = copy(model)
+      local stored = machine:state()
+      if not contains(model, stored) or not contains(stored, model) then
+        assert.same(model, stored, where)
+      end
+
+      missed[#missed + 1] = seed
+      if not write then
+        write, missed = snapshot(machine, bundle), {}
+      end
+      local restored = write(1 << seed % 14)
+      if restored then
+        for _, earlier in ipairs(missed) do
+          restored:apply({ time = 1000 }, "run", earlier)
+        end
+        twin, write = restored, nil
+      end
     end
-  )
+    machine:advance { time = 2000 }
+    twin:advance { time = 2000 }
+    assert.same({ 0, machine:hash() }, { machine:expiries(), twin:hash() })
+  end)
 end)

@@ -74,7 +74,7 @@ describe("a module", function()
     end
   )
 
-  it("is called within a command, where a refusal undoes only the call", function()
+  it("can be called within a command, and a rejection rolls back only that call", function()
     local machine = new(A)
     local function run(code) return reply(machine, "run", code) end
     assert.same({ 1, 3, 3 }, run "return { a.add(), fsm.call('a.add', { n = 2 }), a.sum() }")
@@ -108,7 +108,7 @@ describe("a module", function()
   end)
 
   it(
-    "is ready for the app's init",
+    "can be called from the app's init",
     function()
       assert.same(
         { a = { sum = 7 }, own = 7, _modules = { a = 1 } },
@@ -134,7 +134,7 @@ describe("a module", function()
     [A .. "fsm.on_deploi = log"] = "nothing reads `on_deploi`: write `on_deploy`",
   } do
     it(
-      "is refused: " .. expected,
+      "is rejected with the error: " .. expected,
       function()
         assert.matches(expected, (select(2, fsm.new():load(app(uses), {}, { index = 1 }))))
       end
@@ -172,7 +172,7 @@ describe("a deploy of an app with modules", function()
   end)
 
   it(
-    "goes back to a plain app only if no module is left, or if its migrate takes their data over",
+    "returns to a plain app only if no module is left, or migrate takes over the data",
     function()
       local function to_plain(machine, fields)
         local plain = fsm.bundle { ["fsm.lua"] = "return { commands = {}, " .. fields .. " }" }
@@ -197,7 +197,7 @@ describe("a deploy of an app with modules", function()
     end
   )
 
-  it("adds a module to a plain app, but not over the app's data", function()
+  it("adds a module to a plain app, unless its name clashes with the app's data", function()
     local machine =
       support.machine "return { commands = {}, init = function() return { a = { 5 } } end }"
     assert.matches("the new module a needs state.a", deploy(machine, A))
@@ -210,7 +210,7 @@ describe("a deploy of an app with modules", function()
     assert.same({ a = { sum = 0 }, c = { 5 }, _modules = { a = 1 } }, machine:state())
   end)
 
-  it("runs on_deploy each time, which may change the state or refuse", function()
+  it("runs on_deploy each time, which may change the state or reject the deploy", function()
     local machine = new(A)
     local HOOK =
       'function M.on_deploy(s) s.sum = s.sum + 1 if s.sum > 2 then return nil, "enough" end end'

@@ -1,4 +1,5 @@
--- The hook for tools, and the profile and the coverage that are counted with it.
+-- The observer hook that the debugger and the profiler use, and the profiles and coverage that are
+-- collected with it.
 local calls = require "moonclave.observe.calls"
 local coverages = require "moonclave.observe.coverage"
 local flame = require "moonclave.observe.flame"
@@ -12,7 +13,7 @@ local function machine_of(source, settings)
   return machine
 end
 
--- Returns the profile of the command `run`, and what it has answered.
+-- Returns the profile of the command `run`, and the command's outcome.
 local function profiled(source, settings, arguments)
   local profile = profiles.new()
   profile.index = 7
@@ -28,8 +29,8 @@ local function app(body)
 end
 
 describe("an observed command", function()
-  -- Each error names the line of the last tick, and these loops have a line for nearly each
-  -- instruction.
+  -- Each error names the line of the last tick. These loops have a line for nearly every
+  -- instruction, so the line shows where the command stopped.
   local LINES = ("n = n + 1\n"):rep(37)
   local ENDLESS = {
     instructions = "while true do\n" .. LINES .. "end",
@@ -49,7 +50,7 @@ describe("an observed command", function()
   }
 
   for name, body in pairs(ENDLESS) do
-    it("runs out of steps at the same instruction: " .. name, function()
+    it("runs out of steps at the same instruction as an unobserved one: " .. name, function()
       local places = {}
       for steps = 50000, 110000, 7000 do
         local settings = { command_steps_max = steps }
@@ -61,7 +62,7 @@ describe("an observed command", function()
     end)
   end
 
-  it("runs out of steps and of stack as any other", function()
+  it("runs out of steps and of stack with the same reply as an unobserved one", function()
     for body, message in pairs {
       ["local t = {} while true do t[#t + 1] = {} end"] = "steps",
       ["local function f() return 1 + f() end f()"] = "stack overflow",
@@ -73,7 +74,7 @@ describe("an observed command", function()
     end
   end)
 
-  it("ends as usual if the handler raises, and the error follows", function()
+  it("completes if the observer raises an error, which is raised again afterwards", function()
     local machine, events, answer = machine_of(app "state.n = 1 return 5"), 0, nil
     assert.error_matches(function()
       fsm.observe(function(event)
@@ -107,7 +108,7 @@ return { commands = { run = function(state)
   state.text = ("<"):rep(80000)
 end } }]]
 
-  it("gives steps to the stack that runs, through errors, recursion and tail calls", function()
+  it("attributes steps to the right stack, through errors, recursion and tail calls", function()
     local large = {}
     for stack, steps in pairs(profiled(SOURCE):stacks()) do
       if steps >= 1000 then large[stack:gsub(" fsm.lua:%d+", "")] = steps // 1000 end
@@ -121,7 +122,7 @@ end } }]]
     }, large)
   end)
 
-  it("adds up by call, function and line", function()
+  it("sums the steps by call, function and line", function()
     local profile = profiled(SOURCE)
     local report, functions, sum, folded = profile:report(), {}, 0, 0
     for _, row in ipairs(report.functions) do
@@ -146,7 +147,7 @@ end } }]]
     assert.is_true(report.steps - sum < 100)
   end)
 
-  it("counts what the budget counts", function()
+  it("counts the same steps as the step limit does", function()
     local body = app "for i = 1, 3000 do state[i] = { i } end"
     local steps = profiled(body).steps
     assert.equal("ok", (machine_of(body, { command_steps_max = steps }):apply({}, "run")))
@@ -156,7 +157,7 @@ end } }]]
     )
   end)
 
-  it("is drawn with boxes as wide as their steps", function()
+  it("is drawn as a flame graph whose boxes are as wide as their steps", function()
     local svg = flame.svg({ ["a;<b>"] = 30, ["a;c\xff"] = 10 }, "x & y")
     assert.matches(
       '<title>&lt;b&gt;: 30 steps, 75.0%%</title><rect x="10.0" y="40" width="885.0"',
@@ -171,7 +172,7 @@ end } }]]
 end)
 
 describe("coverage", function()
-  it("misses exactly the lines with code that has not run", function()
+  it("reports as missed exactly the lines whose code has not run", function()
     local source = [[
 local function unused() return 1 end -- missed
 local function sum(...)

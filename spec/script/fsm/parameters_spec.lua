@@ -3,18 +3,17 @@ local fsm = require "native.machine"
 
 -- Returns why an app with this query does not load, or nil.
 local function refusal(statement, arguments)
-  local code, text =
-    fsm.check(fsm.bundle {
-      ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
+  local code, text = fsm.check(fsm.bundle {
+    ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
     tables = { t = { columns = { k = "string", n = "integer", done = "boolean", raw = "bytes" }, key = { "k" } },
       other = { columns = { total = "string" }, key = { "total" } } },
     queries = { q = %q } } }]]):format(arguments, statement),
-    })
+  })
   return code ~= "ok" and text or nil
 end
 
 describe("a parameter of a named SELECT", function()
-  it("needs no declaration where any text of a URL is right or is refused", function()
+  it("needs no declared type where a string from a URL is correct or is rejected", function()
     for _, rest in ipairs {
       "WHERE k = :k AND n < 5 ORDER BY n LIMIT :limit OFFSET :skip",
       'WHERE T."k">=:k;',
@@ -28,32 +27,35 @@ describe("a parameter of a named SELECT", function()
     end
   end)
 
-  it("needs a declaration wherever text would silently match nothing or everything", function()
-    for _, statement in ipairs {
-      "SELECT n FROM t WHERE n + 0 = :x",
-      "SELECT n FROM t WHERE 0 + n = :x",
-      "SELECT n FROM t WHERE abs(n) = :x",
-      "SELECT n FROM t WHERE k = :n AND done = :x",
-      "SELECT max(1, :x)",
-      "SELECT k, sum(n) k FROM t GROUP BY 1 HAVING (k > :x)",
-      "SELECT k FROM (SELECT n + 1 AS k FROM t) WHERE k = :x",
-      "SELECT n + 1 AS total FROM t WHERE total = :x",
-      "SELECT n FROM t WHERE (n + 0, k) > (:x, :x)",
-      "SELECT n FROM t WHERE n < :x",
-      "SELECT n FROM t WHERE (_index, _number) > (:x, :x)",
-      "SELECT n FROM t WHERE k + 0 = :x",
-      "SELECT n FROM t WHERE 0 + k = :x",
-      "SELECT n FROM t WHERE length(k) = :x",
-    } do
-      assert.matches(
-        "^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments$",
-        refusal(statement) or statement
-      )
-      assert.is_nil(refusal(statement, '{ q = { x = "integer", n = "integer" } }'))
+  it(
+    "needs a declared type where a string would silently match nothing or everything",
+    function()
+      for _, statement in ipairs {
+        "SELECT n FROM t WHERE n + 0 = :x",
+        "SELECT n FROM t WHERE 0 + n = :x",
+        "SELECT n FROM t WHERE abs(n) = :x",
+        "SELECT n FROM t WHERE k = :n AND done = :x",
+        "SELECT max(1, :x)",
+        "SELECT k, sum(n) k FROM t GROUP BY 1 HAVING (k > :x)",
+        "SELECT k FROM (SELECT n + 1 AS k FROM t) WHERE k = :x",
+        "SELECT n + 1 AS total FROM t WHERE total = :x",
+        "SELECT n FROM t WHERE (n + 0, k) > (:x, :x)",
+        "SELECT n FROM t WHERE n < :x",
+        "SELECT n FROM t WHERE (_index, _number) > (:x, :x)",
+        "SELECT n FROM t WHERE k + 0 = :x",
+        "SELECT n FROM t WHERE 0 + k = :x",
+        "SELECT n FROM t WHERE length(k) = :x",
+      } do
+        assert.matches(
+          "^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments$",
+          refusal(statement) or statement
+        )
+        assert.is_nil(refusal(statement, '{ q = { x = "integer", n = "integer" } }'))
+      end
     end
-  end)
+  )
 
-  it("is refused if no argument could fit it", function()
+  it("is rejected if no argument could supply it", function()
     for rest, text in pairs {
       ["k = ?"] = "write the parameter ? with a name",
       ["k = @key"] = "write the parameter @key with a name",

@@ -1,4 +1,4 @@
--- Records are packed between commands (src/state/views.c). Scripts see no difference.
+-- Records are packed between commands (src/state/proxies.c). Scripts see no difference.
 local fsm = require "native.machine"
 
 local APP = [[

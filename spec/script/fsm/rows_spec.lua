@@ -53,7 +53,7 @@ local function restored(machine, bundle)
 end
 
 describe("fsm.sql", function()
-  it("is the first change of an app, before the rows of its init", function()
+  it("emits the schema as an app's first change, before the rows of init", function()
     local machine = new(
       't = { columns = { b = "string?", a = "integer" }, key = { "a" }, '
         .. 'indexes = { { "b", "a" } } }',
@@ -74,14 +74,14 @@ describe("fsm.sql", function()
     assert.same({ tables = schema, queries = {} }, machine:sql())
   end)
 
-  it("has one form, however its tables are tagged", function()
+  it("emits the same bytes, however the tables of the declaration are tagged", function()
     local plain = 't = { columns = { a = "integer" }, key = { "a" } }'
     local tagged = plain:gsub('{ "a" }', "moonclave.object %0, indexes = moonclave.object {}")
       .. " }, queries = {"
     assert.equal(select(2, new(plain):changes(1)), select(2, new(tagged):changes(1)))
   end)
 
-  it("leaves no trace in an app without it", function()
+  it("adds no changes and nothing to the hash if an app does not declare it", function()
     local plain = fsm.new()
     assert.equal("ok", plain:load(app(nil), {}))
     assert.same({ {}, "" }, { plain:changes(1) })
@@ -117,7 +117,7 @@ describe("fsm.sql", function()
     [T:format 'key = { "id" }' .. " }, queries = { q = 1"] = "sql.queries.q must be a string",
     [T:format 'key = { "id" }' .. " }, query = {"] = "sql has no option `query`",
   } do
-    it("is refused: " .. message, function()
+    it("is rejected with the error: " .. message, function()
       local code, text = fsm.new():load(app(tables), {})
       assert.equal("script_error", code)
       assert.matches(message, text, 1, true)
@@ -136,7 +136,7 @@ describe("ctx.sql.put", function()
   end)
 
   it(
-    "takes a table of the state, and null for a missing value",
+    "accepts a table of the state, and null for a missing value",
     function()
       assert.same(
         { entry_row(2, 1, "a", 1) },
@@ -200,7 +200,7 @@ describe("ctx.sql.put", function()
     end)
   end
 
-  it("refuses a row above 16 MiB, whatever the budgets", function()
+  it("rejects a row above 16 MiB, even if the other limits allow it", function()
     local machine = new(nil, {
       block_bytes_max = 64 << 20,
       command_steps_max = 1 << 30,
@@ -213,7 +213,7 @@ describe("ctx.sql.put", function()
   end)
 
   it(
-    "leaves nothing of a row whose error is caught",
+    "writes nothing of an invalid row whose error is caught",
     function()
       assert.same(
         { entry_row(2, 1, "a", 2) },
@@ -228,7 +228,7 @@ describe("ctx.sql.put", function()
     end
   )
 
-  it("is undone by a refusal, and is not for queries", function()
+  it("is rolled back if the command is rejected, and fails in a query", function()
     local machine, code = new(), "put('entries', { account = 'a', n = 1 }) return nil, 'no'"
     assert.same({ {}, "rejected" }, { table.unpack({ run(machine, code) }, 1, 2) })
     assert.matches("a query cannot write rows", select(2, machine:query("run", code)).message)
@@ -248,7 +248,7 @@ describe("ctx.sql.put", function()
     end
   )
 
-  it("counts in the budgets", function()
+  it("counts against the step limit", function()
     local code =
       "local row = { account = ('x'):rep(1000), n = 1 } for _ = 1, 2000 do put('entries', row) end"
     assert.equal(2000, #run(new(), code))
@@ -258,25 +258,22 @@ describe("ctx.sql.put", function()
     )
   end)
 
-  it(
-    "counts in the state's hash, also after a snapshot, and takes no memory of the state",
-    function()
-      local a, b = new(), new()
-      local bytes = a:bytes()
-      run(a, "put('entries', { account = 'a', n = 1 })")
-      run(b, "put('entries', { account = 'a', n = 2 })")
-      local copy = restored(a, app(ENTRIES))
-      assert.same({}, (copy:changes(1)))
-      for _, machine in ipairs { a, b, copy } do
-        run(machine, "put('entries', { account = 'a', n = 3 })", { index = 3 })
-      end
-      assert.not_equal(a:hash(), b:hash())
-      assert.same({ a:hash(), bytes }, { copy:hash(), a:bytes() })
+  it("changes the state's hash, also after a snapshot, but not the state's size", function()
+    local a, b = new(), new()
+    local bytes = a:bytes()
+    run(a, "put('entries', { account = 'a', n = 1 })")
+    run(b, "put('entries', { account = 'a', n = 2 })")
+    local copy = restored(a, app(ENTRIES))
+    assert.same({}, (copy:changes(1)))
+    for _, machine in ipairs { a, b, copy } do
+      run(machine, "put('entries', { account = 'a', n = 3 })", { index = 3 })
     end
-  )
+    assert.not_equal(a:hash(), b:hash())
+    assert.same({ a:hash(), bytes }, { copy:hash(), a:bytes() })
+  end)
 
   it(
-    "numbers the rows of timers and of a batch through, without those of failed commands",
+    "numbers the rows of timers and batches consecutively, skipping failed commands",
     function()
       local machine, put = new(), "put('entries', { account = 'a', n = %d }) %s"
       run(
@@ -318,7 +315,7 @@ describe("ctx.sql.delete", function()
     ["{}, { to = 'm' }"] = { DELETE, "entries", null, "m" },
   } do
     it(
-      "takes " .. arguments,
+      "accepts " .. arguments,
       function() assert.same({ change }, (run(new(), "delete('entries', " .. arguments .. ")"))) end
     )
   end
@@ -335,7 +332,7 @@ describe("ctx.sql.delete", function()
     ["{ account = 'a' }, { to = 'x' }"] = "entries.n must be an integer, but it is a string",
     ["{ account = 'a' }, { limit = 1 }"] = "a range has only `from` and `to`",
   } do
-    it("refuses " .. arguments, function()
+    it("rejects " .. arguments, function()
       local changes, _, reply =
         run(new(), "return select(2, pcall(delete, 'entries', " .. arguments .. "))")
       assert.same({}, changes)
@@ -353,23 +350,20 @@ describe("keep_ms", function()
     run(machine, "put('log', { id = 1 })", { index = index, time = time })
   end
 
-  it(
-    "deletes rows by their index once they are that old, never earlier, also after a snapshot",
-    function()
-      local original = new(LOG:format(1000000))
-      put(original, 2, 1)
-      put(original, 3, 1000)
-      put(original, 4, 1001)
-      for _, machine in ipairs { restored(original, app(LOG:format(1000000))), original } do
-        assert.same({ { EXPIRE, "log", 1 } }, expired(machine, 5, 1000999))
-        assert.same({ { EXPIRE, "log", 3 } }, expired(machine, 6, 1001000))
-        assert.same({ { EXPIRE, "log", 4 } }, expired(machine, 7, 1002000))
-        assert.same({}, expired(machine, 8, 1 << 50))
-      end
+  it("deletes rows once they are that old and never earlier, also after a snapshot", function()
+    local original = new(LOG:format(1000000))
+    put(original, 2, 1)
+    put(original, 3, 1000)
+    put(original, 4, 1001)
+    for _, machine in ipairs { restored(original, app(LOG:format(1000000))), original } do
+      assert.same({ { EXPIRE, "log", 1 } }, expired(machine, 5, 1000999))
+      assert.same({ { EXPIRE, "log", 3 } }, expired(machine, 6, 1001000))
+      assert.same({ { EXPIRE, "log", 4 } }, expired(machine, 7, 1002000))
+      assert.same({}, expired(machine, 8, 1 << 50))
     end
-  )
+  end)
 
-  it("takes a bounded part of the state", function()
+  it("needs a bounded amount of state, however many rows are written", function()
     local machine, bytes = new(LOG:format(1000)), {}
     for index = 2, 4001 do
       expired(machine, index, index * 10)
@@ -379,7 +373,7 @@ describe("keep_ms", function()
     assert.equal(bytes[1001], bytes[4001])
   end)
 
-  it("applies a new value to the existing rows", function()
+  it("applies to existing rows when a deploy changes it", function()
     local machine = new(LOG:format(1000))
     put(machine, 2, 0)
     assert.equal("ok", machine:upgrade(app(LOG:format(5000)), { index = 3, time = 500 }))
@@ -399,12 +393,12 @@ describe("keep_ms", function()
   end)
 end)
 
-describe("another version", function()
+describe("a new version of an app with SQL tables", function()
   local function changed(from, to) return (ENTRIES:gsub(from, to)) end
   local MIGRATE =
     "fsm.version = 2 function fsm.migrate(s, _, ctx) ctx.sql.put('log', { id = 1 }) %s return s end"
 
-  it("with the same schema changes nothing", function()
+  it("emits no changes if its schema is the same", function()
     local machine = new()
     local hash = machine:hash()
     assert.equal("ok", machine:upgrade(app(ENTRIES, "-- another"), { index = 2 }))
@@ -456,7 +450,7 @@ describe("another version", function()
       '"n", "account"'
     ),
   } do
-    it("is always refused: " .. message, function()
+    it("is rejected even with --drop-data: " .. message, function()
       local code, text = new():upgrade(app(tables), { index = 2, may_drop = true })
       assert.equal("script_error", code)
       assert.matches(message, text, 1, true)

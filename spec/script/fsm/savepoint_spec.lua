@@ -30,7 +30,7 @@ describe("a savepoint", function()
   )
 
   it(
-    "leaves handles and walks valid",
+    "leaves handles and iterators valid after a rollback",
     function()
       assert.same(
         { { n = 1 }, { n = 5 }, "z", true },
@@ -49,11 +49,9 @@ describe("a savepoint", function()
     end
   )
 
-  it(
-    "goes back to its beginning, not to the command's, for the records behind a long walk",
-    function()
-      local machine = support.machine(support.app(
-        [[
+  it("rolls records back to the savepoint, not further, even after a long loop", function()
+    local machine = support.machine(support.app(
+      [[
       -- The garbage makes the collector end handles, so that their records could be packed again.
       local function walk() for i = 3000, 1, -1 do state["k" .. i].n = #("x"):rep(2000) % 7 end end
       if command == "fill" then
@@ -65,15 +63,14 @@ describe("a savepoint", function()
       local sum = 0
       for _, record in pairs(state) do sum = sum + record.n end
       return sum]],
-        SAME
-      ))
-      machine:apply({ index = 2 }, "run", "fill")
-      assert.equal(6000, (select(2, machine:apply({ index = 3 }, "run", "walk"))))
-    end
-  )
+      SAME
+    ))
+    machine:apply({ index = 2 }, "run", "fill")
+    assert.equal(6000, (select(2, machine:apply({ index = 3 }, "run", "walk"))))
+  end)
 
   it(
-    "pays for the values that it puts back, because each one is a copy until the command ends",
+    "is charged for the values that it restores, which are copies",
     function()
       assert.matches(
         "command_steps_max",
@@ -90,7 +87,7 @@ describe("a savepoint", function()
   )
 
   it(
-    "pays for its copy of the expiries within removed tables",
+    "is charged for its copy of the expiries within removed tables",
     function()
       assert.matches(
         "command_steps_max",
@@ -133,7 +130,7 @@ describe("a savepoint", function()
     assert.same(outcome(machine), outcome(restored))
   end)
 
-  it("does not let a query write, and does not catch a spent budget", function()
+  it("does not let a query write, and does not catch the step limit", function()
     local machine = support.machine(
       support.app("return { moonclave.savepoint(rawset, same, state, 1, 1) }", SAME)
     )
@@ -150,9 +147,9 @@ describe("a savepoint", function()
   end)
 end)
 
--- One machine runs random changes, some of them in savepoints that fail. Another machine runs only
--- the others.
-describe("random changes in savepoints", function()
+-- One machine runs random changes, some of them in savepoints that fail. A second machine runs only
+-- the changes that are not rolled back.
+describe("random changes in savepoints that fail", function()
   local APP = [[
     local KEYS = { "a", "b", "c", 1, 2, 3, 5 }
     local function pick(t, n)
@@ -262,8 +259,7 @@ describe("a limited savepoint", function()
   local OPTIONS = { before = SAME, settings = { command_steps_max = 1000000 } }
 
   it(
-    "ends and undoes an endless loop or recursion, which no pcall in it catches, "
-      .. "and the command goes on",
+    "rolls back an endless loop or recursion despite pcall, and the command continues",
     function()
       local reply = value(
         [[
@@ -287,7 +283,7 @@ describe("a limited savepoint", function()
     end
   )
 
-  it("leaves the same steps on each node, wherever in a Lua table its limit falls", function()
+  it("uses the same steps on every node, even if it ends within a table copy", function()
     local app = support.app(
       [[
       local t = {}
@@ -306,7 +302,7 @@ describe("a limited savepoint", function()
   end)
 
   it(
-    "takes its steps from the command",
+    "counts against the command's step limit",
     function()
       assert.matches(
         "more than 1000000 steps %(command_steps_max",
@@ -322,9 +318,9 @@ describe("a limited savepoint", function()
   )
 end)
 
-describe("a stop", function()
+describe("moonclave.stop", function()
   it(
-    "passes pcall, xpcall, load and a savepoint, and ends at the innermost stoppable",
+    "unwinds pcall, xpcall, load and savepoints, up to the innermost stoppable",
     function()
       assert.same(
         { kept = true, closed = true, results = { 1, "nil", "later" } },

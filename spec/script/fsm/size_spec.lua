@@ -1,5 +1,5 @@
--- state_bytes_max: what would take the state past it is refused, alike everywhere, and nothing of
--- it stays.
+-- state_bytes_max: a command that would grow the state beyond the limit is rejected in the same way
+-- on every node, and changes nothing.
 local expect = require "support.expect"
 local fsm = require "native.machine"
 
@@ -35,7 +35,8 @@ local function machine_of(settings, config)
   return code == "ok" and machine or nil, code, text
 end
 
--- Commands one after the other until one is refused; its number and reply.
+-- Applies puts until one is rejected. Returns its number, its code, and its reply as a value and as
+-- bytes.
 local function fill(machine, size)
   for i = 1, 100000 do
     local code, reply, bytes = machine:apply(
@@ -49,7 +50,7 @@ local function fill(machine, size)
 end
 
 describe("a state that has reached state_bytes_max", function()
-  it("refuses what adds to it, says why and what to do, and is as before", function()
+  it("rejects a command that adds data, names the remedy, and stays unchanged", function()
     local machine = machine_of { state_bytes_max = MIB }
     local at, code, reply = fill(machine, 1000)
     local hash, bytes = machine:hash(), machine:bytes()
@@ -70,22 +71,19 @@ describe("a state that has reached state_bytes_max", function()
     assert.same({ hash, bytes }, { machine:hash(), machine:bytes() })
   end)
 
-  it(
-    "grows by the share that a command asks for with ctx.overdraw, and only in that command",
-    function()
-      local machine = machine_of { state_bytes_max = MIB }
-      fill(machine, 1000)
-      local function apply(name, arguments)
-        return (machine:apply({ index = 9000 }, name, arguments))
-      end
-      assert.equal("state_full", apply("overdraw", { percent = 10, size = MIB // 5 }))
-      assert.equal("command_failed", apply("overdraw", { percent = 101, size = 1 }))
-      assert.equal("ok", apply("overdraw", { percent = 10, size = MIB // 20 }))
-      assert.equal("state_full", apply("put", { key = "new", value = "v" }))
+  it("grows by the percentage given to ctx.overdraw, and only in that command", function()
+    local machine = machine_of { state_bytes_max = MIB }
+    fill(machine, 1000)
+    local function apply(name, arguments)
+      return (machine:apply({ index = 9000 }, name, arguments))
     end
-  )
+    assert.equal("state_full", apply("overdraw", { percent = 10, size = MIB // 5 }))
+    assert.equal("command_failed", apply("overdraw", { percent = 101, size = 1 }))
+    assert.equal("ok", apply("overdraw", { percent = 10, size = MIB // 20 }))
+    assert.equal("state_full", apply("put", { key = "new", value = "v" }))
+  end)
 
-  it("goes on with what deletes or does not grow, and can grow again then", function()
+  it("accepts commands that do not add data, and can grow again after a delete", function()
     local machine = machine_of { state_bytes_max = MIB }
     fill(machine, 1000)
     local function apply(name, arguments)
@@ -98,7 +96,7 @@ describe("a state that has reached state_bytes_max", function()
     assert.equal("state_full", apply("put", { key = "newer", value = ("v"):rep(1000) }))
   end)
 
-  it("also where the limit was lowered below what there is", function()
+  it("accepts commands that shrink it even if the limit was lowered below its size", function()
     local machine = machine_of()
     for i = 1, 100 do
       machine:apply({ index = 1 + i }, "put", { key = "k" .. i, value = ("v"):rep(1000) })
@@ -113,7 +111,7 @@ describe("a state that has reached state_bytes_max", function()
     assert.is_true(machine:bytes() > 50000)
   end)
 
-  it("answers with the same bytes on a machine that comes out of a snapshot", function()
+  it("gives the same replies on a machine that was restored from a snapshot", function()
     local settings = { state_bytes_max = MIB }
     local machine, other = machine_of(settings), fsm.new(settings)
     local bundle = fsm.bundle { ["fsm.lua"] = APP }
@@ -154,7 +152,7 @@ describe("one command", function()
   it("cannot copy more small tables than its steps allow", function()
     local machine = machine_of(settings)
     local function apply(name, arguments) return (machine:apply({ index = 2 }, name, arguments)) end
-    -- What is in them is little: the memory is that of the tables themselves.
+    -- The tables are empty, so nearly all of the memory is their own overhead.
     assert.equal("ok", (machine:apply({ index = 2 }, "list", { count = 40000 })))
     assert.equal("ok", apply("copy", { from = "list", to = "one" }))
     assert.is_true(machine:bytes() > 16 * MIB)
@@ -164,7 +162,7 @@ describe("one command", function()
     assert.equal("ok", apply("double"))
   end)
 
-  it("cannot add more than the whole state may take, whatever it deletes", function()
+  it("cannot add more than state_bytes_max in total, whatever it deletes", function()
     local machine = machine_of { state_bytes_max = MIB }
     local hash = machine:hash()
     local code, reply = machine:apply({ index = 2 }, "churn", { count = 4000 })
@@ -188,14 +186,14 @@ describe("one command", function()
   end)
 end)
 
-describe("what rebuilds a state", function()
-  it("is refused by the same limit: an init", function()
+describe("state_bytes_max", function()
+  it("limits the state that init creates", function()
     local text =
       expect.failure("script_error", machine_of({ state_bytes_max = MIB }, { fill = 2 * MIB }))
     assert.matches("^more than state_bytes_max, 1048576 bytes, would be added at once", text)
   end)
 
-  it("a migrate", function()
+  it("limits the state that migrate leaves", function()
     local machine = machine_of { state_bytes_max = MIB }
     fill(machine, 1000)
     local hash = machine:hash()
@@ -226,7 +224,7 @@ describe("what rebuilds a state", function()
     )
   end)
 
-  it("a backup's state, while it comes", function()
+  it("limits the state of a backup while that state is being received", function()
     local bundle = fsm.bundle { ["fsm.lua"] = APP }
     local source = machine_of()
     for i = 1, 2000 do

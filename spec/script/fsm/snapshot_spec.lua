@@ -1,4 +1,5 @@
--- A state machine's state as bytes while it goes on, and a machine made out of them.
+-- Snapshots of a state machine: writing one while commands are applied, and restoring a machine
+-- from one.
 local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
@@ -70,7 +71,7 @@ local function restore(machine, bytes, hash, last, piece)
 end
 
 describe("a state machine's snapshot", function()
-  it("is the state of one moment, whatever is applied meanwhile", function()
+  it("holds the state of one moment, whatever is applied while it is written", function()
     local machine = machine_with(300)
     local wanted, hash = machine:encode(), machine:hash()
     local bytes, reported = written(machine, 64, function(step)
@@ -90,31 +91,28 @@ describe("a state machine's snapshot", function()
     assert.are_not.equal(hash, machine:hash())
   end)
 
-  it(
-    "makes a machine that answers everything as the one before, however the pieces fall",
-    function()
-      for _, piece in ipairs { 1, 7, 1000, 1 << 20 } do
-        local machine = machine_with(200)
-        local bytes, hash = written(machine, 1 << 20)
-        local other = fsm.new()
-        assert.same({ "ok", nil, #bytes }, { restore(other, bytes, hash, last_of(200), piece) })
-        assert.equal(machine:encode(), other:encode())
-        assert.equal(machine:hash(), other:hash())
-        for _, query in ipairs { "drawn", "luck" } do
-          assert.same({ machine:query(query) }, { other:query(query) })
-        end
-        local again = { index = 900, term = 3, time = 5000, seed = 9 }
-        assert.same(
-          { machine:apply(again, "put", { key = "k5", value = 1 }) },
-          { other:apply(again, "put", { key = "k5", value = 1 }) }
-        )
-        assert.equal(1, other:state().inits)
-        assert.same({ true, false }, { other:has "put" })
+  it("restores an equivalent machine, however its bytes are split into pieces", function()
+    for _, piece in ipairs { 1, 7, 1000, 1 << 20 } do
+      local machine = machine_with(200)
+      local bytes, hash = written(machine, 1 << 20)
+      local other = fsm.new()
+      assert.same({ "ok", nil, #bytes }, { restore(other, bytes, hash, last_of(200), piece) })
+      assert.equal(machine:encode(), other:encode())
+      assert.equal(machine:hash(), other:hash())
+      for _, query in ipairs { "drawn", "luck" } do
+        assert.same({ machine:query(query) }, { other:query(query) })
       end
+      local again = { index = 900, term = 3, time = 5000, seed = 9 }
+      assert.same(
+        { machine:apply(again, "put", { key = "k5", value = 1 }) },
+        { other:apply(again, "put", { key = "k5", value = 1 }) }
+      )
+      assert.equal(1, other:state().inits)
+      assert.same({ true, false }, { other:has "put" })
     end
-  )
+  end)
 
-  it("replaces what a machine had, and ends a snapshot that was being written", function()
+  it("replaces a machine's state, and ends a snapshot that it was writing", function()
     local machine, other = machine_with(50), machine_with(9)
     local bytes, hash = written(machine, 1 << 20)
     other:snapshot_begin()
@@ -124,7 +122,7 @@ describe("a state machine's snapshot", function()
     assert.equal(bytes, (written(other, 100)))
   end)
 
-  it("may be begun again before it is all there", function()
+  it("can be restored again after an incomplete restore", function()
     local bytes, hash = written(machine_with(20), 1 << 20)
     local other = fsm.new()
     assert.equal("ok", (other:restore_begin(fsm.bundle { ["fsm.lua"] = APP }, INIT)))
@@ -133,7 +131,7 @@ describe("a state machine's snapshot", function()
     assert.equal(hash, other:hash())
   end)
 
-  it("is refused where it is damaged, cut short, or another one's", function()
+  it("is rejected if it is damaged, is truncated, or has the wrong hash", function()
     local bytes, hash = written(machine_with(20), 1 << 20)
     for _, case in ipairs { { bytes:sub(1, -2), hash }, { bytes, hash + 1 }, { "\xC0", hash } } do
       local code, text = restore(fsm.new(), case[1], case[2], last_of(20))
@@ -144,13 +142,13 @@ describe("a state machine's snapshot", function()
     assert.same({ "ok", nil, #bytes }, { code, text, used })
   end)
 
-  it("of code that does not load says why", function()
+  it("fails to restore with the script's error if its app does not load", function()
     local code, text = fsm.new():restore_begin(fsm.bundle { ["fsm.lua"] = "error 'no'" }, INIT)
     assert.equal("script_error", code)
     assert.matches("no", text)
   end)
 
-  it("loads its code again, however small the budget has become since", function()
+  it("can be restored even if the limits are now too low to load its app", function()
     local code = [[
       local text = ("x"):rep(200000)
       for _ = 1, 20000 do text = text end
@@ -165,7 +163,7 @@ describe("a state machine's snapshot", function()
     assert.equal("ok", (other:restore_begin(fsm.bundle { ["fsm.lua"] = code }, INIT)))
     assert.equal("ok", (other:restore_feed(bytes)))
     assert.equal("ok", (other:restore_finish(INIT, hash)))
-    machine:configure(small) -- as the one that has been there all the time
+    machine:configure(small) -- a node that was never restored
     for _, one in ipairs { machine, other } do
       assert.equal("command_failed", (one:apply({ index = 9 }, "spin")))
       local told, length = one:apply({ index = 10 }, "idle")
@@ -174,7 +172,7 @@ describe("a state machine's snapshot", function()
     assert.equal(machine:hash(), other:hash())
   end)
 
-  it("keeps the budget that was set", function()
+  it("leaves the configured step limit in force after a restore", function()
     local machine = fsm.new()
     machine:configure { command_steps_max = 5000 }
     local bytes, hash = written(support.machine "return { commands = {} }", 100)

@@ -1,4 +1,5 @@
--- Another app and state in place of a machine's own: whole, at once, or not at all.
+-- Staged restores: another app and state are received while the machine keeps running, and then
+-- replace its own atomically.
 local fsm = require "native.machine"
 
 local function app(version, body)
@@ -38,88 +39,81 @@ local function written(machine)
   return bytes, hash
 end
 
-describe("a state that is staged", function()
-  it(
-    "takes the place of the one there is, with its code; what is applied meanwhile "
-      .. "goes on until then",
-    function()
-      local old, young = app(1), app(2, "function fsm.queries.extra() return true end")
-      local source = machine_with(young, 30)
-      local bytes, hash = written(source)
-      local machine = machine_with(old, 5)
-      assert.equal("ok", (machine:stage_begin(young, INIT)))
-      local used = 0
-      for at = 1, #bytes, 11 do
-        local code, taken = machine:stage_feed(bytes:sub(at, at + 10))
-        assert.equal("ok", code)
-        used = used + taken
-        assert.equal(
-          "ok",
-          (
-            machine:apply(
-              { index = 10 + at, time = 2000 },
-              "put",
-              { key = "meanwhile", value = at }
-            )
+describe("a staged state", function()
+  it("replaces the current state and app at once, and commands run until then", function()
+    local old, young = app(1), app(2, "function fsm.queries.extra() return true end")
+    local source = machine_with(young, 30)
+    local bytes, hash = written(source)
+    local machine = machine_with(old, 5)
+    assert.equal("ok", (machine:stage_begin(young, INIT)))
+    local used = 0
+    for at = 1, #bytes, 11 do
+      local code, taken = machine:stage_feed(bytes:sub(at, at + 10))
+      assert.equal("ok", code)
+      used = used + taken
+      assert.equal(
+        "ok",
+        (
+          machine:apply(
+            { index = 10 + at, time = 2000 },
+            "put",
+            { key = "meanwhile", value = at }
           )
         )
-        assert.equal(1, machine:state().version)
-        assert.same({ false, false }, { machine:has "extra" })
-      end
-      assert.equal(#bytes, used)
-      -- what is behind it is not its own
-      assert.same({ "ok", 0 }, { "ok", select(2, machine:stage_feed "\1") })
-      assert.equal("ok", (machine:stage_take(young, INIT, LAST, hash)))
-      machine:stage_end()
-      assert.is_false(machine:stage_sweep()) -- what it had was little
-      assert.equal(bytes, machine:encode())
-      assert.equal(hash, machine:hash())
-      assert.same({ false, true }, { machine:has "extra" })
-      -- it was loaded with the same stamps
-      assert.same({ source:query "drawn" }, { machine:query "drawn" })
-      local _, when = machine:query "when"
-      assert.same({ 90, 9000 }, { when[1], when[2] })
-      local code, result = machine:apply(
-        { index = 91, time = 9001 },
-        "put",
-        { key = "a", value = 1 }
       )
-      assert.same({ "ok", { 91, 9001 } }, { code, result })
-      assert.equal("ok", (machine:stage_begin(old, INIT))) -- and again
+      assert.equal(1, machine:state().version)
+      assert.same({ false, false }, { machine:has "extra" })
+    end
+    assert.equal(#bytes, used)
+    -- Bytes after the end of the state are not consumed.
+    assert.same({ "ok", 0 }, { "ok", select(2, machine:stage_feed "\1") })
+    assert.equal("ok", (machine:stage_take(young, INIT, LAST, hash)))
+    machine:stage_end()
+    assert.is_false(machine:stage_sweep()) -- the old state was small
+    assert.equal(bytes, machine:encode())
+    assert.equal(hash, machine:hash())
+    assert.same({ false, true }, { machine:has "extra" })
+    -- The app was loaded with the same entry, so it has drawn the same random number.
+    assert.same({ source:query "drawn" }, { machine:query "drawn" })
+    local _, when = machine:query "when"
+    assert.same({ 90, 9000 }, { when[1], when[2] })
+    local code, result = machine:apply(
+      { index = 91, time = 9001 },
+      "put",
+      { key = "a", value = 1 }
+    )
+    assert.same({ "ok", { 91, 9001 } }, { code, result })
+    assert.equal("ok", (machine:stage_begin(old, INIT))) -- a second restore can begin
+    machine:stage_end()
+  end)
+
+  it("changes nothing if it is abandoned or damaged, or if its app does not load", function()
+    local bundle = app(1)
+    local bytes, hash = written(machine_with(bundle, 9))
+    local machine = machine_with(bundle, 3)
+    local before, drawn = machine:encode(), { machine:query "drawn" }
+    local code, text = machine:stage_begin(app(2, "error 'no'"), INIT)
+    assert.equal("script_error", code)
+    assert.matches("no", text)
+    for _, case in ipairs { { bytes:sub(1, -2), hash }, { bytes, hash + 1 } } do
+      assert.equal("ok", (machine:stage_begin(bundle, INIT)))
+      assert.equal("ok", (machine:stage_feed(case[1])))
+      code, text = machine:stage_take(bundle, INIT, LAST, case[2])
+      assert.equal("corrupt", code)
+      assert.matches("^the state's bytes: ", text)
       machine:stage_end()
     end
-  )
+    assert.equal("ok", (machine:stage_begin(bundle, INIT)))
+    assert.equal("corrupt", (machine:stage_feed "\xC0"))
+    machine:stage_end()
+    machine:stage_end() -- a second call does nothing
+    assert.equal(before, machine:encode())
+    assert.same(drawn, { machine:query "drawn" })
+    assert.equal("ok", (machine:stage_begin(bundle, INIT)))
+    machine:stage_feed(bytes) -- the staged state is freed with the machine
+  end)
 
-  it(
-    "leaves everything as it was where it is given up, damaged, or its code does not load",
-    function()
-      local bundle = app(1)
-      local bytes, hash = written(machine_with(bundle, 9))
-      local machine = machine_with(bundle, 3)
-      local before, drawn = machine:encode(), { machine:query "drawn" }
-      local code, text = machine:stage_begin(app(2, "error 'no'"), INIT)
-      assert.equal("script_error", code)
-      assert.matches("no", text)
-      for _, case in ipairs { { bytes:sub(1, -2), hash }, { bytes, hash + 1 } } do
-        assert.equal("ok", (machine:stage_begin(bundle, INIT)))
-        assert.equal("ok", (machine:stage_feed(case[1])))
-        code, text = machine:stage_take(bundle, INIT, LAST, case[2])
-        assert.equal("corrupt", code)
-        assert.matches("^the state's bytes: ", text)
-        machine:stage_end()
-      end
-      assert.equal("ok", (machine:stage_begin(bundle, INIT)))
-      assert.equal("corrupt", (machine:stage_feed "\xC0"))
-      machine:stage_end()
-      machine:stage_end() -- harmless
-      assert.equal(before, machine:encode())
-      assert.same(drawn, { machine:query "drawn" })
-      assert.equal("ok", (machine:stage_begin(bundle, INIT)))
-      machine:stage_feed(bytes) -- and is freed with the machine
-    end
-  )
-
-  it("releases what it replaces a little at a time", function()
+  it("frees the state that it replaces in small steps", function()
     local bundle = app(
       1,
       [[
@@ -132,17 +126,17 @@ function fsm.commands.fill(state) for i = 1, 3000 do state['n' .. i] = { { i }, 
     machine:stage_feed(bytes)
     assert.equal("ok", (machine:stage_take(bundle, INIT, LAST, hash)))
     machine:stage_end()
-    local turns = 1
+    local sweeps = 1
     while machine:stage_sweep() do
-      turns = turns + 1
-      machine:apply({ index = 100 + turns }, "put", { key = "k" .. turns, value = turns })
+      sweeps = sweeps + 1
+      machine:apply({ index = 100 + sweeps }, "put", { key = "k" .. sweeps, value = sweeps })
     end
-    assert.equal(12, turns) -- 3000 * (1 + 1 + 1 + 1) and 2 keys, 1024 at a time
-    assert.equal(turns, machine:state()["k" .. turns])
+    assert.equal(12, sweeps) -- 3000 * (1 + 1 + 1 + 1) and 2 keys, 1024 at a time
+    assert.equal(sweeps, machine:state()["k" .. sweeps])
     assert.is_false(machine:stage_sweep())
   end)
 
-  it("may be the first that a machine ever has", function()
+  it("can be the first state of a machine", function()
     local bundle = app(1)
     local bytes, hash = written(machine_with(bundle, 9))
     local machine = fsm.new()

@@ -1,10 +1,11 @@
+-- The state as a script sees it: reading, iterating, assigning, copying, null, and results.
 local printer = require "moonclave.cli.printer"
 local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 
 describe("a table of the state", function()
   it(
-    "has the manners of a Lua table",
+    "supports type, length and indexing like a Lua table",
     function()
       assert.same(
         { "table", 3, "b", 10, 3, 3, true, 0 },
@@ -18,7 +19,7 @@ describe("a table of the state", function()
   )
 
   it(
-    "walks in key order, by pairs, ipairs and next",
+    "is iterated in key order by pairs, ipairs and next",
     function()
       assert.same(
         { { 1, 2, 9, "", "a", "b" }, { 1, 2 }, { 1, "one" }, "nil" },
@@ -33,7 +34,7 @@ describe("a table of the state", function()
     end
   )
 
-  it("gets an iterator from pairs that goes by its arguments, as a plain table does", function()
+  it("has a pairs iterator that follows its arguments, as a plain table does", function()
     for _, made in ipairs {
       "local t = { a = 1, b = 2 }",
       "state.t = { a = 1, b = 2 } local t = state.t",
@@ -57,7 +58,7 @@ describe("a table of the state", function()
   end)
 
   it(
-    "may change while it is walked",
+    "may be changed while it is iterated",
     function()
       assert.same(
         { { "a", "c", "d", "x" }, {} },
@@ -74,7 +75,7 @@ describe("a table of the state", function()
     end
   )
 
-  it("scans ranges", function()
+  it("can be iterated by prefix, bounds and direction with range", function()
     assert.same(
       { { "ab", "ac" }, { "c", "b" }, { "a", "ab", "ac" }, { "ab", "ac", "b" } },
       value [[
@@ -121,7 +122,7 @@ describe("a table of the state", function()
   end)
 
   it(
-    "keeps tables themselves when a list is sorted, shifted or has one removed",
+    "keeps the identity of its elements through sort, insert and remove",
     function()
       assert.same(
         { true, true, { "c", "b" }, "a", "table" },
@@ -141,7 +142,7 @@ describe("a table of the state", function()
   )
 
   it(
-    "is the same handle for the length of a command",
+    "compares equal to itself throughout a command",
     function()
       assert.same(
         { true, true, false },
@@ -153,9 +154,9 @@ describe("a table of the state", function()
   )
 end)
 
-describe("assignment", function()
+describe("an assignment to the state", function()
   it(
-    "changes nothing where the table is there already",
+    "changes nothing if the same table is already at that key",
     function()
       assert.same(
         { true, 1 },
@@ -165,7 +166,7 @@ describe("assignment", function()
   )
 
   it(
-    "keeps every plain value",
+    "preserves every kind of plain value",
     function()
       assert.same(
         { true, "integer", "float", "-0.0", "inf", "nan", "", "\0\255" },
@@ -177,7 +178,7 @@ describe("assignment", function()
     end
   )
 
-  it("refuses everything else at the line that tried, with what and where", function()
+  it("rejects other values, with the line, the path and the reason", function()
     for code, message in pairs {
       ["state.x = log"] = "a function is not plain data",
       ["state.x = { a = { log } }"] = ".a[1]: a function is not plain data",
@@ -209,7 +210,7 @@ describe("assignment", function()
     )
   end)
 
-  it("names the same reason whatever order the VM keeps a table in", function()
+  it("reports the same error in whatever order Lua stores a table's keys", function()
     local messages = {}
     for _ = 1, 20 do
       local message = failure(
@@ -222,7 +223,7 @@ describe("assignment", function()
   end)
 
   it(
-    "changes nothing when it is refused",
+    "changes nothing if it is rejected",
     function()
       assert.same(
         { x = 1 },
@@ -286,7 +287,7 @@ describe("the JSON type of a table", function()
     end
   end)
 
-  it("stays an object if the app has said so, or if it has had a key", function()
+  it("stays an object if the app has tagged it, or if it has had a key", function()
     assert.equal(
       '{} {"1":7}',
       json_after("state.t = moonclave.object {}", "state.t[#state.t + 1] = 7")
@@ -301,7 +302,7 @@ describe("the JSON type of a table", function()
     )
   end)
 
-  it("is still open in a copy of a plain {}", function()
+  it("is still undecided in a copy of a plain {}", function()
     assert.equal(
       "[{}] [{}] [[7]]",
       json_after("state.t = { {} }", "state.t = copy(state.t)", "table.insert(state.t[1], 7)")
@@ -309,7 +310,7 @@ describe("the JSON type of a table", function()
     assert.equal("{}", printer.json(value "state.t = {} return copy(state.t)"))
   end)
 
-  it("is what the client has sent", function()
+  it("is the type that the client has sent", function()
     local object = require("moonclave.fsm").object
     local _, _, machine =
       support.run("state.t = command", { arguments = { {}, object {}, object { 1 } } })
@@ -317,7 +318,7 @@ describe("the JSON type of a table", function()
   end)
 
   it(
-    "does not stand in the way of a metatable",
+    "does not prevent a script from setting a metatable",
     function()
       assert.same(
         { "nil", 7 },
@@ -331,7 +332,7 @@ describe("the JSON type of a table", function()
   )
 end)
 
-describe("a handle", function()
+describe("a handle to a table of the state", function()
   it(
     "cannot be kept for a later command",
     function()
@@ -343,7 +344,7 @@ describe("a handle", function()
   )
 
   it(
-    "takes what libraries make: copies with their metatables, and tables that have a tag",
+    "works with a library's deep copy, and accepts tables with a JSON tag",
     function()
       assert.same(
         { a = { 1 } },
@@ -360,7 +361,7 @@ describe("a handle", function()
     end
   )
 
-  it("hides what it is made of", function()
+  it("has no visible metatable, cannot be given one, and cannot be called", function()
     assert.equal("nil", value "return tostring(getmetatable(state))")
     assert.matches(
       "a table of the state has no metatable: give one to copy(t)",
@@ -371,7 +372,7 @@ describe("a handle", function()
     assert.matches("attempt to call a table value", (failure "state()"))
   end)
 
-  it("lets many tables be touched in one command", function()
+  it("is available for each of 3,000 tables in one command", function()
     local machine = support.machine(support.app [[
       for i = 1, 3000 do state["t" .. i] = { n = i } end
       local sum = 0
@@ -385,8 +386,8 @@ describe("a handle", function()
   end)
 end)
 
-describe("a table that was taken out of the state", function()
-  it("stays what it is: read, walked, measured, returned", function()
+describe("a table that was removed from the state", function()
+  it("can still be read, iterated, measured and returned", function()
     assert.same(
       { id = 7, tags = { "a", "b" } },
       value(
@@ -412,7 +413,7 @@ describe("a table that was taken out of the state", function()
   end)
 
   it(
-    "can be changed, and the state does not see it",
+    "can be changed without affecting the state",
     function()
       assert.same(
         { job = { id = 7, done = true, log = { "y", "x" } }, state = { n = 1 } },
@@ -428,7 +429,7 @@ describe("a table that was taken out of the state", function()
   )
 
   it(
-    "goes back in itself, and its holder goes on with it",
+    "can be stored again, and existing references to it stay valid",
     function()
       assert.same(
         { running = { k = { id = 7, at = 5, tags = { 1, 2 } } }, waiting = {} },
@@ -445,7 +446,7 @@ describe("a table that was taken out of the state", function()
     end
   )
 
-  it("swaps, and turns three round, as Lua does", function()
+  it("keeps its identity in a swap or a rotation of three, as in Lua", function()
     assert.same(
       { { n = 2, at = 1 }, { n = 1, at = 2 } },
       value [[
@@ -477,7 +478,7 @@ describe("a table that was taken out of the state", function()
   end)
 
   it(
-    "moves where it is copied first and deleted then",
+    "is moved if it was assigned elsewhere first",
     function()
       assert.same(
         { to = { k = { n = 1, at = 3 } }, from = {} },
@@ -493,7 +494,7 @@ describe("a table that was taken out of the state", function()
   )
 
   it(
-    "moves into a new table",
+    "is moved if it was first stored within a new table",
     function()
       assert.same(
         { from = {}, to = { k = { job = { n = 1, at = 3 } } } },
@@ -508,7 +509,7 @@ describe("a table that was taken out of the state", function()
     end
   )
 
-  it("never comes to be within itself, nor too deep", function()
+  it("can hold a copy of itself, but cannot be nested too deep", function()
     assert.same(
       { a = { me = { n = 1 }, n = 1 } },
       value [[
@@ -549,10 +550,10 @@ describe("a table that was taken out of the state", function()
   end)
 end)
 
-describe("copy", function()
+describe("the function copy", function()
   -- Each machine has its own seed for the hashes of strings, and so walks the original in another
   -- order.
-  it("has the same length on every node, also if the table has holes", function()
+  it("returns a table with the same length on every node, even with holes", function()
     local body = [[
       local lengths = {}
       for mask = 1, 255 do
@@ -569,7 +570,7 @@ describe("copy", function()
     end
   end)
 
-  it("gives a plain table of one's own, all the way down", function()
+  it("returns a deep copy that is a plain Lua table", function()
     assert.same(
       { { a = { 2 } }, { a = { 1 } }, 5, "x" },
       value [[
@@ -589,7 +590,7 @@ end)
 describe("null", function()
   local null = require("moonclave.fsm").null
 
-  it("is a value: in lists, in tables, in the state, in and out", function()
+  it("is preserved in arguments, in the state and in results", function()
     local _, reply, machine = support.run(
       "state.got = command.list return { command.list, #state.got, state.got }",
       { arguments = { list = { 1, null, 3, { a = null } } } }
@@ -600,7 +601,7 @@ describe("null", function()
     assert.same({ got = list }, machine:state())
   end)
 
-  it("is equal to itself, true, and says what it is", function()
+  it('equals itself, is truthy, and has the type "null"', function()
     assert.same(
       { true, true, "null", "null", false, true, 1 },
       value [[
@@ -612,7 +613,7 @@ describe("null", function()
     assert.matches("fsm.lua:3: null is a value without fields", (failure "return null + 1"))
   end)
 
-  it("leaves an argument out, and deletes nothing by itself", function()
+  it("counts as an omitted argument, and deletes nothing by itself", function()
     local arguments = { x = null, t = { x = null } }
     assert.same(
       { "nil", "null", 1 },
@@ -623,7 +624,7 @@ describe("null", function()
     )
   end)
 
-  it("has its own part in the hash", function()
+  it("hashes differently from false, 0, the empty string and {}", function()
     local hashes = {}
     for _, one in ipairs { "null", "false", "0", "''", "{}" } do
       local _, _, machine = support.run("state.x = " .. one)
@@ -641,7 +642,7 @@ describe("keys that JSON cannot tell apart", function()
   local twin =
     "the key 1 is there as an integer and as a string: in JSON both would have the same name"
 
-  it("are refused where they are written", function()
+  it("are rejected at the line that writes them", function()
     for code, where in pairs {
       ["state['1'] = 1 state[1] = 2"] = "",
       ["state[1] = 1 state['1'] = 2"] = "",
@@ -672,7 +673,7 @@ describe("keys that JSON cannot tell apart", function()
 end)
 
 describe("queries", function()
-  it("cannot write in any way", function()
+  it("cannot change the state in any way", function()
     for _, body in ipairs {
       "state.x = 1",
       "state.t.x = nil",
@@ -697,27 +698,24 @@ describe("queries", function()
   end)
 end)
 
-describe("results", function()
-  it(
-    "have an integer as the status of a refusal, also if it was computed as a float",
-    function()
-      for _, body in ipairs {
-        "error { code = 'busy', status = 858 / 2 }",
-        "return nil, { status = 429.0 }",
-      } do
-        local code, reply = support.run(body)
-        assert.same({ "rejected", "429" }, { code, tostring(reply.status) })
-      end
+describe("the result of a command", function()
+  it("has an integer status in a rejection, even if it was computed as a float", function()
+    for _, body in ipairs {
+      "error { code = 'busy', status = 858 / 2 }",
+      "return nil, { status = 429.0 }",
+    } do
+      local code, reply = support.run(body)
+      assert.same({ "rejected", "429" }, { code, tostring(reply.status) })
     end
-  )
+  end)
 
-  it("are a refusal for false and an error, as for nil", function()
+  it("is a rejection for `false, error`, as it is for `nil, error`", function()
     local code, reply, machine = support.run "state.x = 1 return false, { code = 'no' }"
     assert.same({ "rejected", "no", {} }, { code, reply.code, machine:state() })
     assert.is_false(value "return false")
   end)
 
-  it("are plain data, with tables of the state in them", function()
+  it("must be plain data, and may contain tables of the state", function()
     assert.same(
       { { n = 1 }, deep = { { n = 1 } } },
       value "state.a = { n = 1 } return { state.a, deep = { state.a } }"

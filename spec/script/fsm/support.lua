@@ -1,9 +1,9 @@
--- State machines from source text, for the specs of this folder.
+-- Creates state machines from source text.
 local fsm = require "native.machine"
 
 local support = {}
 
--- A machine over an app that is one chunk, or a table of files.
+-- Returns a machine that has loaded an app, which is the text of fsm.lua or a table of files.
 function support.machine(source, options)
   options = options or {}
   local files = type(source) == "table" and source or { ["fsm.lua"] = source }
@@ -13,8 +13,8 @@ function support.machine(source, options)
   return machine
 end
 
--- An app whose command `run` is the body given, with state, command and ctx in reach; query `run`
--- too.
+-- Returns an fsm.lua whose command and query `run` have this body. The body can use `state`,
+-- `command` and `ctx`.
 function support.app(body, before)
   return ([[
 %s
@@ -24,7 +24,7 @@ end
 return { commands = { run = run }, queries = { run = run } }]]):format(before or "", body)
 end
 
--- Runs the body as a command of a fresh machine: code, reply, the machine.
+-- Runs the body as a command on a new machine. Returns the code, the reply and the machine.
 function support.run(body, options)
   options = options or {}
   local machine = support.machine(support.app(body, options.before), options)
@@ -33,14 +33,14 @@ function support.run(body, options)
   return code, reply, machine
 end
 
--- What the body returns; raises when it fails.
+-- Returns the result of the body. Raises an error if the body fails.
 function support.value(body, options)
   local code, reply = support.run(body, options)
   if code ~= "ok" then error(code .. ": " .. tostring(reply.message), 2) end
   return reply
 end
 
--- The message the body fails with.
+-- Returns the message with which the body fails.
 function support.failure(body, options)
   local code, reply, machine = support.run(body, options)
   if code ~= "command_failed" then error("expected a failure, got " .. code, 2) end

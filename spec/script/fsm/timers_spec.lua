@@ -38,14 +38,14 @@ local function notes(time) return run("return state.notes", time) end
 describe("a timer", function()
   before_each(function() machine = new() end)
 
-  it("runs once, not early, in the order of times and then of ids", function()
+  it("runs once and never early, ordered by due time and then by id", function()
     run "ctx.at(1020, 'note', 'c') ctx.after(9.5, 'note', 'a') ctx.at(1010, 'note', 'b')"
     assert.same({}, notes(1009))
     assert.same({ "a 1010 1020", "b 1010 1020", "c 1020 1020" }, notes(1020))
     assert.equal(3, #notes(9999))
   end)
 
-  it("is cancelled once, and leaves no bytes behind", function()
+  it("can be cancelled once, which frees its bytes", function()
     run "ctx.cancel(ctx.after(1, 'note'))"
     local bytes = machine:bytes()
     assert.equal(2, run "return ctx.after(5, 'note', 'a')")
@@ -57,7 +57,7 @@ describe("a timer", function()
     assert.same({ {}, bytes }, { notes(2000), machine:bytes() })
   end)
 
-  it("is in the hash, is hidden from scripts, and is rolled back with its command", function()
+  it("counts in the hash, is hidden from scripts, and rolls back with its command", function()
     local hash, state = machine:hash(), run "return state"
     refused("ctx.after(1, 'note', 'a') error 'no'", "no")
     assert.equal(hash, machine:hash())
@@ -69,7 +69,7 @@ describe("a timer", function()
   end)
 
   it(
-    "that fails is spent and changes nothing; the next one has its own budget and random numbers",
+    "that fails is dropped, and the next timer has its own steps and random numbers",
     function()
       machine = new { command_steps_max = 10000 }
       run [[ctx.after(1, "run", "state.t.x = 1 while true do end")
@@ -84,19 +84,16 @@ describe("a timer", function()
     end
   )
 
-  it(
-    "that is periodic keeps its rhythm after a pause, survives a failure, and can cancel itself",
-    function()
-      run(
-        [[ctx.every(100, "note", "a") ctx.every(100, "run", "assert(ctx.time > 5050) ]]
-          .. [[ctx.cancel(ctx.timer)")]]
-      )
-      for _, step in ipairs { { 5050, 2 }, { 5099, 0 }, { 5100, 2 }, { 5200, 1 } } do
-        assert.equal(step[2], #machine:advance { time = step[1] })
-      end
-      assert.same({ "a 1100 5050", "a 5100 5100", "a 5200 5200" }, notes(5200))
+  it("that is periodic keeps its schedule after a pause or failure, until cancelled", function()
+    run(
+      [[ctx.every(100, "note", "a") ctx.every(100, "run", "assert(ctx.time > 5050) ]]
+        .. [[ctx.cancel(ctx.timer)")]]
+    )
+    for _, step in ipairs { { 5050, 2 }, { 5099, 0 }, { 5100, 2 }, { 5200, 1 } } do
+      assert.equal(step[2], #machine:advance { time = step[1] })
     end
-  )
+    assert.same({ "a 1100 5050", "a 5100 5100", "a 5200 5200" }, notes(5200))
+  end)
 
   it("counts against state_bytes_max", function()
     machine = new { state_bytes_max = 1 << 20 }
@@ -122,7 +119,7 @@ describe("a timer", function()
     assert.same({ {}, { 2000 }, { 2000 } }, { notes(260999), notes(261000), notes(400000) })
   end)
 
-  it("explains mistakes where it is set", function()
+  it("raises a clear error when it is set with invalid arguments or in a query", function()
     refused("ctx.after(1, 'nte')", "the app has no command 'nte'")
     refused("ctx.after(1, function() end)", "the name of a command expected")
     refused("ctx.after(1, 'note', { type })", "a function is not plain data")
@@ -165,7 +162,7 @@ describe("an expiry", function()
     ["local t = state.t state.t = nil state.u = t"] = { u = {} },
     ["ctx.at(2000, 'run', 'state.n = count(state.t)')"] = { t = {}, n = 0 },
   } do
-    it("after " .. code, function()
+    it("deletes the right keys after " .. code, function()
       run(code)
       assert.same(after, run("return state", 2000))
     end)
@@ -190,7 +187,7 @@ describe("an expiry", function()
     )
   end)
 
-  it("follows its table when a migrate makes that the whole state", function()
+  it("follows its table when a migrate makes that table the root of the state", function()
     local next =
       "fsm.version = 1 function fsm.migrate(state) state.t.u = state.u return state.t end"
     run "state.u = { 1, 2 } expire(state.u, 2, 2000)"
@@ -199,7 +196,7 @@ describe("an expiry", function()
     assert.same({ u = { 1 } }, run("return state", 2000))
   end)
 
-  it("is charged when it is copied", function()
+  it("costs steps when its table is copied", function()
     machine = new { command_steps_max = 500000 }
     run "for i = 1, 1000 do state.t[i] = i expire(state.t, i, 2000) end"
     refused("state[('x'):rep(100000)] = state.t", "command_steps_max")

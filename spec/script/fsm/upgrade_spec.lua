@@ -1,4 +1,4 @@
--- Another version of an app over the state of the one that runs: all of it, or nothing.
+-- Upgrades: a new version of an app takes over the state of the running version, atomically.
 local fsm = require "native.machine"
 
 local INIT = { index = 3, term = 2, time = 1000, seed = 77 }
@@ -37,7 +37,7 @@ local function put(machine, index, key, value)
   return code, result
 end
 
--- The machine that comes of this one's snapshot.
+-- Returns a machine that is restored from this machine's snapshot.
 local function restored(machine, bundle, entry, last)
   local hash = machine:snapshot_begin()
   local bytes = machine:snapshot_step(1 << 30)
@@ -58,8 +58,8 @@ end
 function fsm.queries.extra() return true end
 ]]
 
-describe("another version of the app", function()
-  it("makes the state over and serves from then on", function()
+describe("an upgrade of the app", function()
+  it("migrates the state, and then serves with the new code", function()
     local machine = machine_with(app(1), 5)
     local before = machine:hash()
     assert.same({ "ok", nil, 1, 4 }, { machine:upgrade(app(4, DOUBLES), DEPLOY) })
@@ -73,7 +73,7 @@ describe("another version of the app", function()
     assert.equal(7, machine:state().items.k1)
   end)
 
-  it("comes out of a snapshot as it is: code, chance and state", function()
+  it("gives the same code, random numbers and state after a snapshot is restored", function()
     local old, young = app(1), app(2, DOUBLES)
     local machine = machine_with(old, 5)
     machine:upgrade(young, DEPLOY)
@@ -84,52 +84,45 @@ describe("another version of the app", function()
     assert.not_same({ machine_with(old, 5):query "drawn" }, { machine:query "drawn" })
   end)
 
-  it(
-    "goes on as what comes out of a snapshot would, and migrate can leave nothing "
-      .. "outside the state",
-    function()
-      local keeping = app(2, "local kept function fsm.migrate(state) kept = 1 return state end")
-      assert.matches(
-        "'kept' is outside the state",
-        (select(2, machine_with(app(1), 2):upgrade(keeping, DEPLOY)))
-      )
-      local young = app(
-        2,
-        [[
+  it("continues like a restored node, since migrate keeps nothing outside the state", function()
+    local keeping = app(2, "local kept function fsm.migrate(state) kept = 1 return state end")
+    assert.matches(
+      "'kept' is outside the state",
+      (select(2, machine_with(app(1), 2):upgrade(keeping, DEPLOY)))
+    )
+    local young = app(
+      2,
+      [[
 function fsm.migrate(state) math.random() log "migrates" return state end
 function fsm.commands.keep(state) state.kept = math.random(1 << 40) end
 log "loads"]]
-      )
-      local machine = machine_with(app(1), 2)
-      assert.equal("ok", (machine:upgrade(young, DEPLOY)))
-      local other = restored(machine, young, DEPLOY, DEPLOY)
-      assert.same({ machine:query "chance" }, { other:query "chance" })
-      for _, one in ipairs { machine, other } do
-        one:apply({ index = 51, time = 6000, seed = 1 }, "keep", {})
-      end
-      assert.equal(other:hash(), machine:hash())
-      assert.equal("loads\nmigrates\n", machine:logged())
+    )
+    local machine = machine_with(app(1), 2)
+    assert.equal("ok", (machine:upgrade(young, DEPLOY)))
+    local other = restored(machine, young, DEPLOY, DEPLOY)
+    assert.same({ machine:query "chance" }, { other:query "chance" })
+    for _, one in ipairs { machine, other } do
+      one:apply({ index = 51, time = 6000, seed = 1 }, "keep", {})
     end
-  )
+    assert.equal(other:hash(), machine:hash())
+    assert.equal("loads\nmigrates\n", machine:logged())
+  end)
 
-  it(
-    "needs no migrate where it is newer, and none is called where the version is the same",
-    function()
-      local machine = machine_with(app(1), 3)
-      local before = machine:encode()
-      assert.same(
-        { "ok", nil, 1, 2 },
-        { machine:upgrade(app(2, "function fsm.queries.more() return 1 end"), DEPLOY) }
-      )
-      local later = { index = 51, term = 4, time = 5001, seed = 1 }
-      assert.same({ "ok", nil, 2, 2 }, { machine:upgrade(app(2, DOUBLES), later) })
-      assert.equal(before, machine:encode())
-      assert.same({ false, true }, { machine:has "extra" })
-      assert.same({ false, false }, { machine:has "more" })
-    end
-  )
+  it("needs no migrate for a newer version, and calls none for the same version", function()
+    local machine = machine_with(app(1), 3)
+    local before = machine:encode()
+    assert.same(
+      { "ok", nil, 1, 2 },
+      { machine:upgrade(app(2, "function fsm.queries.more() return 1 end"), DEPLOY) }
+    )
+    local later = { index = 51, term = 4, time = 5001, seed = 1 }
+    assert.same({ "ok", nil, 2, 2 }, { machine:upgrade(app(2, DOUBLES), later) })
+    assert.equal(before, machine:encode())
+    assert.same({ false, true }, { machine:has "extra" })
+    assert.same({ false, false }, { machine:has "more" })
+  end)
 
-  it("goes back only where it knows the way", function()
+  it("to an older version is rejected unless that version has a migrate", function()
     local machine = machine_with(app(5), 2)
     local code, text, from, to = machine:upgrade(app(4), DEPLOY)
     assert.same({ "script_error", 5, 4 }, { code, from, to })
@@ -141,11 +134,11 @@ log "loads"]]
     )
     assert.same({ "ok", nil, 5, 4 }, { machine:upgrade(app(4, DOUBLES), DEPLOY) })
     assert.equal(5, machine:state().from)
-    -- no number is 0
+    -- An app without a version has the version 0.
     assert.same({ "ok", nil, 4, 0 }, { machine:upgrade(app("nil", DOUBLES), DEPLOY) })
   end)
 
-  it("may put another table in the state's place", function()
+  it("may replace the root of the state with the table that migrate returns", function()
     local machine = machine_with(app(1), 3)
     machine:upgrade(
       app(2, "function fsm.migrate(state) return { items = state.items, new = { 1, 2 } } end"),
@@ -159,7 +152,7 @@ log "loads"]]
     assert.equal(machine:encode(), other:encode())
   end)
 
-  it("leaves app and state as they were where anything fails", function()
+  it("leaves the app and the state unchanged if any part of it fails", function()
     local old = app(1)
     local machine = machine_with(old, 4)
     local before, hash = machine:encode(), machine:hash()
@@ -214,7 +207,7 @@ log "loads"]]
     assert.equal(18, machine:state().items.k9)
   end)
 
-  it("says so in whole characters, however long it is", function()
+  it("truncates a long error message at a character boundary", function()
     local machine = machine_with(app(1), 1)
     for _, character in ipairs { "é", "€", "🌙" } do
       for before = 0, 3 do
@@ -230,7 +223,7 @@ log "loads"]]
     end
   end)
 
-  it("has a budget of its own for migrate, and none of it is left for commands", function()
+  it("has a separate step limit for migrate, which does not apply to commands", function()
     local machine = machine_with(app(1), 1)
     machine:configure { command_steps_max = 100000, migrate_steps_max = 10000000 }
     local body = "function fsm.migrate(state) for i = 1, 1e6 do end return state end "
@@ -241,7 +234,7 @@ log "loads"]]
     assert.is_truthy(failure.message:find("command_steps_max", 1, true))
   end)
 
-  it("leaves a snapshot that is being written what it was", function()
+  it("does not affect a snapshot that is being written", function()
     local machine = machine_with(app(1), 300)
     local bytes, hash = machine:encode(), machine:hash()
     assert.equal(hash, machine:snapshot_begin())
@@ -258,7 +251,7 @@ log "loads"]]
     assert.not_equal(bytes, machine:encode())
   end)
 
-  it("is nothing at all where this machine has no memory: the node must stop", function()
+  it("changes nothing and is an internal error if system memory runs out", function()
     local failures, nth = 0, 0
     repeat
       nth = nth + 7
@@ -270,7 +263,7 @@ log "loads"]]
         failures = failures + 1
         assert.equal("internal", code)
         assert.equal(hash, machine:hash())
-        assert.equal("internal", (put(machine, 51, "a", 1))) -- and for good
+        assert.equal("internal", (put(machine, 51, "a", 1))) -- permanently
       end
     until code == "ok"
     assert.is_true(failures > 10, failures)
@@ -298,7 +291,7 @@ end]])
     assert.same({ "ok", 51 }, { put(machine, 51, "a", 1) })
   end)
 
-  it("spends the same budget in the background, and says the same", function()
+  it("reaches the step limit with the same error in the background", function()
     local young =
       app(2, "function fsm.migrate(state) while true do state.n = (state.n or 0) + 1 end end")
     local machine = machine_with(app(1), 3)
@@ -314,7 +307,7 @@ end]])
     assert.equal(before, machine:encode())
   end)
 
-  it("can be interrupted, and everything is as before", function()
+  it("can be interrupted, and then changes nothing", function()
     local young = app(2, DOUBLES)
     local machine = machine_with(app(1), 5000)
     local before, hash = machine:encode(), machine:hash()
@@ -326,7 +319,7 @@ end]])
     assert.equal("ok", (machine:upgrade(young, DEPLOY)))
   end)
 
-  it("stops for good where memory runs out in the background", function()
+  it("is an internal error if system memory runs out in the background", function()
     local failures = 0
     local young = app(2, DOUBLES .. [[
 local migrate = fsm.migrate
@@ -350,7 +343,7 @@ end]])
     assert.is_true(failures > 20, failures)
   end)
 
-  it("can follow an app that did not load", function()
+  it("can follow an app that failed to load", function()
     local machine = fsm.new()
     assert.equal("script_error", (machine:load(app(1, "error 'broken'"), {}, INIT)))
     assert.equal(
@@ -362,7 +355,7 @@ end]])
     assert.same({ "ok", 51 }, { put(machine, 51, "a", 1) })
   end)
 
-  it("may come a thousand times", function()
+  it("can be repeated a thousand times", function()
     local machine = machine_with(app(1), 10)
     for i = 2, 1000 do
       local code, _, from, to = machine:upgrade(

@@ -1,4 +1,5 @@
--- Long walks over the state: a command takes no memory for the records that it has left behind.
+-- Long loops over the state: a command needs no memory for the records that it no longer
+-- references.
 local base = require "native.base"
 local support = require "script.fsm.support"
 
@@ -47,7 +48,7 @@ local function rest_of_snapshot(machine)
   return table.concat(pieces)
 end
 
-describe("a walk", function()
+describe("a loop over the state", function()
   local COUNT = 30000
   local machine
   setup(function() machine = filled(COUNT) end)
@@ -59,7 +60,7 @@ describe("a walk", function()
     "for _, r in next, state.map do",
     "for i = 1, #state.list do local r = state.map['k' .. i]",
   } do
-    it("visits more records than its memory could hold handles: " .. loop, function()
+    it("visits more records than query_memory_max could hold handles for: " .. loop, function()
       machine:configure { query_memory_max = MIB }
       assert.equal(
         COUNT * (COUNT + 1) // 2,
@@ -70,7 +71,7 @@ describe("a walk", function()
     end)
   end
 
-  it("sorts at a price for which the default steps suffice with 1,200,000 records", function()
+  it("can sort 1,200,000 records within the default query_steps_max", function()
     local function work(count) return count * math.log(count, 2) end
     local default = base.settings({}).query_steps_max
     machine:configure { query_steps_max = math.floor(default * work(10000) / work(1200000)) }
@@ -87,7 +88,7 @@ describe("a walk", function()
     )
   end)
 
-  it("pays for the handles that it holds", function()
+  it("counts the handles that it keeps against query_memory_max", function()
     machine:configure { query_memory_max = MIB }
     local code, reply = machine:query(
       "run",
@@ -100,7 +101,7 @@ describe("a walk", function()
     assert.matches("query_memory_max", reply.message)
   end)
 
-  it("finds the tables again that it holds, in variables or as keys", function()
+  it("preserves the identity of tables that it keeps in variables or as keys", function()
     machine:configure {}
     assert.equal(
       COUNT // 100,
@@ -117,7 +118,7 @@ describe("a walk", function()
     )
   end)
 
-  it("remembers that it has measured an empty table, which then becomes a list", function()
+  it("does not forget that an empty table was measured, so an append makes a list", function()
     machine:configure {}
     run(machine, "state.empty = {}")
     assert.equal(
@@ -138,7 +139,7 @@ describe("a walk", function()
   end)
 end)
 
-describe("the records that a command has changed and left behind", function()
+describe("records that a command has changed and no longer references", function()
   local CHANGES = [[
     for i, r in ipairs(state.list) do
       r.n, r.name, r.added = r.n + 1, nil, ("x"):rep(i % 50)
@@ -153,7 +154,7 @@ describe("the records that a command has changed and left behind", function()
   local HOLD =
     "local all = {} for _, t in pairs(state) do for _, r in pairs(t) do all[r] = true end end "
 
-  it("are the same as if it had held them all", function()
+  it("end up the same as if the command had kept references to all of them", function()
     local walking, holding = filled(4000), filled(4000)
     run(walking, CHANGES)
     run(holding, HOLD .. CHANGES)
@@ -162,7 +163,7 @@ describe("the records that a command has changed and left behind", function()
     assert.is_true(rest_of_snapshot(holding) == rest_of_snapshot(walking))
   end)
 
-  it("are restored when it fails, and do not reach a snapshot that is under way", function()
+  it("are rolled back on failure, and do not affect a snapshot in progress", function()
     local machine = filled(4000)
     local hash = machine:snapshot_begin()
     local before = rest_of_snapshot(machine)
@@ -184,7 +185,7 @@ describe("a list of the state that moves its elements", function()
     "table.move(l, 1, #l, 3)",
     "table.sort(l, function(a, b) return a.n % (i + 1) < b.n % (i + 1) end)",
   } do
-    it("needs no memory for them: " .. call, function()
+    it("gives the same order as plain Lua within 5 million steps: " .. call, function()
       local machine = filled(1000, { command_steps_max = 5000000, state_bytes_max = 1 << 30 })
       assert.is_true(run(
         machine,
@@ -201,7 +202,7 @@ describe("a list of the state that moves its elements", function()
     end)
   end
 
-  it("does table.move as Lua does, for all ranges, and can undo it", function()
+  it("does table.move as Lua does for all ranges, and can roll it back", function()
     local machine = filled(5)
     local hash = machine:hash()
     for first = 0, 6 do
@@ -227,7 +228,7 @@ describe("a list of the state that moves its elements", function()
   end)
 end)
 
-describe("the process", function()
+describe("the memory of the process", function()
   -- By default, AddressSanitizer keeps freed blocks, and adds large margins and a stack trace to
   -- each block.
   local LEAN =
@@ -242,7 +243,8 @@ describe("the process", function()
       print((peak() - before) // 100000)
     end]]
 
-  -- Returns by how many bytes for each of 100,000 records two commands raise the peak of memory.
+  -- Runs two commands, and returns by how many bytes per record each raises the peak memory of the
+  -- process. There are 100,000 records.
   local function growth(first, second)
     local path = os.tmpname()
     finally(function() os.remove(path) end)
@@ -254,16 +256,13 @@ describe("the process", function()
   end
   local function walk(body) return "for _, r in pairs(state.map) do " .. body .. " end" end
 
-  it(
-    "grows by nothing for a record that was read, and by its old value for one that was changed",
-    function()
-      local read, changed = growth(walk "local _ = r.n", walk "r.n = 0")
-      assert.is_true(read < 50, read)
-      assert.is_true(changed < 250, changed)
-    end
-  )
+  it("does not grow for a record that is read, and grows little for a changed one", function()
+    local read, changed = growth(walk "local _ = r.n", walk "r.n = 0")
+    assert.is_true(read < 50, read)
+    assert.is_true(changed < 250, changed)
+  end)
 
-  it("grows by no undo record for a number that was appended", function()
+  it("does not grow by an undo record for each number that is appended", function()
     local _, appended = growth("state.new = {}", "for i = 1, 100000 do state.new[i] = i end")
     assert.is_true(appended < 60, appended)
   end)

@@ -25,7 +25,7 @@ return { commands = { run = run } }]]
 
 local function machine(settings) return support.machine(APP, { settings = settings }) end
 
--- The script's result; "error: TEXT"; or "failed: TEXT" if the whole command has failed.
+-- Returns the script's result, or "error: TEXT", or "failed: TEXT" if the whole command has failed.
 local function outcome(of, text)
   local code, reply = of:apply({ index = 2, term = 1 }, "run", { text = text })
   if code ~= "ok" then return "failed: " .. reply.message end
@@ -45,7 +45,7 @@ describe("moonclave.lua51", function()
     )
   end)
 
-  it("lets a script reach nothing of the app", function()
+  it("prevents a script from changing the app's data or reaching its globals", function()
     local m = machine()
     for _, row in ipairs {
       { "app.shared().list[1] = 2 app.stored().n = 2 return app.stored().n", 1 },
@@ -92,7 +92,7 @@ describe("moonclave.lua51", function()
     end
   end)
 
-  it("lets a script keep nothing between calls", function()
+  it("prevents a script from keeping anything between calls", function()
     local m = machine()
     for _, text in ipairs {
       "x = 1",
@@ -113,7 +113,7 @@ describe("moonclave.lua51", function()
     assert.is_false(outcome(m, "return loadstring('return') == loadstring('return')"))
   end)
 
-  it("refuses the syntax of Lua 5.4", function()
+  it("rejects the syntax of Lua 5.4", function()
     local m = machine()
     for _, text in ipairs {
       "return 1 // 1",
@@ -136,7 +136,7 @@ describe("moonclave.lua51", function()
   end)
 
   it(
-    "never shows when memory is collected",
+    "hides garbage collection from a script",
     function()
       assert.equal(
         100,
@@ -218,7 +218,7 @@ describe("moonclave.lua51", function()
     end
   )
 
-  it("ends a script that spends its budget, whatever it catches", function()
+  it("ends a script that exceeds its step limit, even if the script catches errors", function()
     local m = machine {
       command_steps_max = 300000,
       block_bytes_max = 1 << 20,
@@ -263,7 +263,7 @@ describe("moonclave.lua51", function()
     assert.equal(5, outcome(m, "return 10 / 2"))
   end)
 
-  it("stops at any depth with an error", function()
+  it("raises an error for every kind of unbounded recursion or nesting", function()
     local m = machine()
     for _, text in ipairs {
       "local function f() return 1 + f() end f()",
@@ -283,8 +283,8 @@ describe("moonclave.lua51", function()
     )
   end)
 
-  describe("keeps compiled scripts without changing", function()
-    -- The lowest value of a setting with which a new machine runs the text.
+  describe("the cache of compiled scripts", function()
+    -- Returns the lowest value of a setting with which a new machine can run the text.
     local function lowest_limit(settings, name, low, high, text)
       while low < high do
         settings[name] = (low + high) // 2
@@ -297,7 +297,7 @@ describe("moonclave.lua51", function()
       return low
     end
 
-    it("their steps", function()
+    it("does not change the steps that a script takes", function()
       local text = ("local a = '%s' or 2 ^ 0.3 return 1"):format(("x"):rep(50000))
       local steps = lowest_limit({}, "command_steps_max", 20000, 200000, text)
       local enough, short =

@@ -1,3 +1,5 @@
+-- The limits of a call: steps, the size of a string, and the stack. Also what happens when the
+-- system runs out of memory.
 local support = require "script.fsm.support"
 local fsm = require "native.machine"
 
@@ -13,7 +15,8 @@ local many_steps = {
   block_bytes_max = 1024 * 1024,
 }
 
--- Fails on two machines alike, and the machine serves the next command.
+-- Asserts that the body fails with the same reply on two machines, and that each machine then
+-- serves another command. Returns the message.
 local function spent(body, settings)
   local options = { settings = settings or small }
   local fine = "return { commands = { fine = function() return 'fine' end,"
@@ -36,13 +39,13 @@ local function spent(body, settings)
   end
 end
 
-describe("steps", function()
-  it("end an endless loop", function()
+describe("the step limit", function()
+  it("ends an endless loop", function()
     assert.matches("^fsm.lua:3: " .. steps, spent "state.x = 1 while true do end")
     assert.matches("^fsm.lua:3: " .. steps, spent "local function f() return f() end f()")
   end)
 
-  it("cannot be caught", function()
+  it("raises an error that a script cannot catch", function()
     assert.matches(steps, spent "while true do pcall(function() while true do end end) end")
     assert.matches(
       steps,
@@ -72,7 +75,7 @@ describe("steps", function()
     )
   end)
 
-  it("count what C functions do", function()
+  it("counts the work of C functions", function()
     for _, body in ipairs {
       "local s = ('a'):rep(30) .. 'b' ; return s:find(('a*'):rep(20) .. 'c')",
       "local s = ('a'):rep(1000) ; for i = 1, 1e9 do local _ = s:find('b', 1, true) end",
@@ -110,7 +113,7 @@ describe("steps", function()
     end
   end)
 
-  it("count work that fails", function()
+  it("counts the work of operations that fail", function()
     for _, case in ipairs {
       { "t.me = t", "copy(t)" },
       { "t.me = t", "state.t = t" },
@@ -133,7 +136,7 @@ describe("steps", function()
     end
   end)
 
-  it("are renewed for every command", function()
+  it("starts again for every command", function()
     local machine =
       support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     for i = 1, 20 do
@@ -141,7 +144,7 @@ describe("steps", function()
     end
   end)
 
-  it("of a query have their own limit", function()
+  it("of a query is separate from that of a command", function()
     local machine = support.machine(
       support.app "for _ = 1, command do end",
       { settings = { command_steps_max = 10000, query_steps_max = 100000 } }
@@ -153,7 +156,7 @@ describe("steps", function()
     assert.matches("command_steps_max", select(2, machine:apply({}, "run", 90000)).message)
   end)
 
-  it("follow the replicated settings", function()
+  it("follows changes of the replicated setting", function()
     local machine =
       support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     machine:configure { command_steps_max = 100000 }
@@ -163,8 +166,8 @@ describe("steps", function()
   end)
 end)
 
-describe("memory", function()
-  it("ends a command that asks for one block too large", function()
+describe("a command", function()
+  it("fails if it builds a string larger than block_bytes_max", function()
     local message = "a string of more than 1048576 bytes (block_bytes_max). "
       .. "Handle the data in smaller pieces, "
       .. "or raise the limit with `moonclave config set block_bytes_max=...`"
@@ -199,7 +202,7 @@ describe("memory", function()
   end)
 
   it(
-    "that a command writes to the state is bounded by its steps",
+    "cannot write more to the state than its steps allow",
     function()
       assert.matches(
         steps,
@@ -208,7 +211,7 @@ describe("memory", function()
     end
   )
 
-  it("for the arguments of a command is charged before they are unpacked", function()
+  it("is charged for its arguments before they are unpacked", function()
     local tables = {}
     for i = 1, 20000 do
       tables[i] = {}
@@ -218,11 +221,11 @@ describe("memory", function()
   end)
 
   it(
-    "is not blamed when a command itself raises Lua's message for it",
+    'that raises "not enough memory" itself fails like any other',
     function() assert.equal("not enough memory", spent "error('not enough memory', 0)") end
   )
 
-  it("bounds results", function()
+  it("fails if its result is larger than block_bytes_max", function()
     local message = spent(
       "local s, t = ('x'):rep(100000), {} for i = 1, 20 do t[i] = s end return t",
       many_steps
@@ -231,10 +234,10 @@ describe("memory", function()
   end)
 end)
 
--- The system's refusal of memory is one node's alone. Here it comes at every single allocation in
--- turn, from there on for good; what the others would say is what a machine says that was never
--- refused.
-describe("exhaustion", function()
+-- Running out of system memory happens on one node only, so it must never decide an outcome. These
+-- tests make each allocation fail, one run at a time, together with all later allocations. A
+-- machine without failures stands for the other nodes.
+describe("running out of system memory", function()
   local app = support.app(
     [[
     state.list = state.list or {}
@@ -246,34 +249,31 @@ describe("exhaustion", function()
     "local big = ('x'):rep(2000)"
   )
 
-  it(
-    "at any allocation of a command is never a result, and never releases the machine",
-    function()
-      local sound = support.machine(app)
-      local _, expected = sound:apply({ index = 2 }, "run")
-      local refused, nth = 0, 0
-      repeat
-        nth = nth + 1
-        local machine = support.machine(app)
-        local before = machine:hash()
-        machine:fail_allocation(nth)
-        local code, reply = machine:apply({ index = 2 }, "run")
-        if code == "ok" then
-          assert.same(expected, reply)
-        else
-          assert.equal("internal", code, "allocation " .. nth)
-          assert.matches("no memory", reply.message)
-          assert.equal(before, machine:hash()) -- taken back
-          assert.equal("internal", (machine:apply({ index = 3 }, "run")))
-          assert.equal("internal", (machine:query "run"))
-          refused = refused + 1
-        end
-      until code == "ok"
-      assert.is_true(refused > 40, refused)
-    end
-  )
+  it("in a command is an internal error, as is every later call", function()
+    local healthy = support.machine(app)
+    local _, expected = healthy:apply({ index = 2 }, "run")
+    local failures, nth = 0, 0
+    repeat
+      nth = nth + 1
+      local machine = support.machine(app)
+      local before = machine:hash()
+      machine:fail_allocation(nth)
+      local code, reply = machine:apply({ index = 2 }, "run")
+      if code == "ok" then
+        assert.same(expected, reply)
+      else
+        assert.equal("internal", code, "allocation " .. nth)
+        assert.matches("no memory", reply.message)
+        assert.equal(before, machine:hash()) -- rolled back
+        assert.equal("internal", (machine:apply({ index = 3 }, "run")))
+        assert.equal("internal", (machine:query "run"))
+        failures = failures + 1
+      end
+    until code == "ok"
+    assert.is_true(failures > 40, failures)
+  end)
 
-  it("at any allocation of a query is not an answer", function()
+  it("in a query is an internal error", function()
     local nth = 0
     repeat
       nth = nth + 1
@@ -286,7 +286,7 @@ describe("exhaustion", function()
     assert.is_true(nth > 1)
   end)
 
-  it("at any allocation of loading is not taken for an app that does not load", function()
+  it("while loading an app is an internal error, not a script error", function()
     local nth, bundle = 0, fsm.bundle { ["fsm.lua"] = app }
     repeat
       nth = nth + 1
@@ -301,7 +301,7 @@ describe("exhaustion", function()
 end)
 
 describe("recursion", function()
-  it("that is too deep fails alike", function()
+  it("that is too deep fails with the same reply on every node", function()
     local default = {
       command_steps_max = 50000000,
       block_bytes_max = 16 * 1024 * 1024,

@@ -8,8 +8,8 @@ local MIB = 1 << 20
 local SMALL = { block_bytes_max = MIB }
 local ROOMY = { block_bytes_max = 16 * MIB }
 
--- Command and query `run` are the body, with the size `n`. So are the timer that `later` sets, and
--- `migrate`.
+-- The command and the query `run` execute BODY with the size `n`. So do the timer that `later`
+-- sets, and `migrate`.
 local APP = [[
 local lua51 = require "moonclave.lua51"
 local globals = lua51.globals {}
@@ -73,7 +73,7 @@ local function asked(name, ...)
   end
 end
 
--- Each runs before every command of its machine, and may return another machine with the same
+-- A history runs before every command of its machine, and may return another machine with the same
 -- state.
 local HISTORIES = {
   { "only commands", function() end },
@@ -98,7 +98,7 @@ local HISTORIES = {
   },
 }
 
--- The ways in which a body runs. Each returns all that a node shows of the outcome.
+-- The ways to run a body. Each returns everything that a node reveals about the outcome.
 local WAYS = {}
 
 function WAYS.command(machine, arguments)
@@ -123,9 +123,10 @@ function WAYS.migrate(machine, arguments, body)
   return text and text:match "^migrate from version %d+: (.*)" or code
 end
 
--- Finds the size at which the outcome of a case turns, and runs the sizes on both sides of it after
--- every history. case: body; limit, a pattern for the failure; low and high, sizes with the two
--- outcomes; settings; way; `setting`: the size is that setting's value, not the body's n.
+-- Finds the size at which the outcome of a case changes, and runs the sizes on both sides of it
+-- after every history. The case has `body`; `limit`, a pattern for the failure; `low` and `high`,
+-- two sizes with different outcomes; and optionally `settings` and `way`. If it has `setting`, the
+-- size is the value of that setting instead of the body's n.
 local function sweep(case)
   local bundle, way = bundle_of(case.body), WAYS[case.way or "command"]
   local function new_machine()
@@ -182,7 +183,7 @@ describe("a command that allocates has the same outcome at the step limit", func
   for _, case in ipairs {
     { "short strings", [[local t = {} for i = 1, 5000 do t[i] = "name " .. i end]] },
     {
-      "tables that shrink when the seed lets them",
+      "tables that may shrink, depending on the hash seed",
       [[
       local all = {}
       for i = 1, 60 do
@@ -194,7 +195,7 @@ describe("a command that allocates has the same outcome at the step limit", func
       end]],
     },
     {
-      "tables that are keys, and leave",
+      "tables that are added and removed as keys",
       [=[
       local set, list = {}, {}
       for i = 1, 3000 do
@@ -266,7 +267,7 @@ describe("a command that allocates has the same outcome at the step limit", func
   )
 end)
 
-describe("the limit of a block gives the same outcome", function()
+describe("a command has the same outcome on every node at block_bytes_max", function()
   local BLOCK = { block_bytes_max = 65536 }
 
   for _, body in ipairs {
@@ -290,7 +291,7 @@ describe("the limit of a block gives the same outcome", function()
   end
 end)
 
-describe("the limit of steps gives the same outcome", function()
+describe("a call has the same outcome on every node at the step limit", function()
   local function sweep_steps(body, way, setting)
     sweep {
       body = body,
@@ -341,7 +342,7 @@ describe("the limit of steps gives the same outcome", function()
 
   it("for migrate", function() sweep_steps("linger()", "migrate", "migrate_steps_max") end)
 
-  it("at the end of a batch", function()
+  it("for a batch that ends early", function()
     sweep {
       body = [[load(("-"):rep(100):rep(85000), "=") load(("-"):rep(n))]],
       way = "batch",
@@ -361,7 +362,7 @@ describe("the limit of steps gives the same outcome", function()
 end)
 
 describe("a table that cannot be stored for several reasons", function()
-  it("fails for the same one, whichever key Lua visits first", function()
+  it("fails for the same reason, whichever key Lua visits first", function()
     local body = [[
       local t = { wrong = function() end }
       for i = 1, 3 do t["k" .. i] = { ("x"):rep(50000) } end
@@ -377,7 +378,7 @@ describe("a table that cannot be stored for several reasons", function()
   end)
 end)
 
-describe("the limits of the stack give the same outcome", function()
+describe("a command has the same outcome on every node at the stack limit", function()
   local registers = ("x, "):rep(150)
 
   for _, case in ipairs {
@@ -428,7 +429,7 @@ describe("the limits of the stack give the same outcome", function()
   end
 
   it(
-    "whatever block_bytes_max is",
+    "for nested calls with a small block_bytes_max",
     function()
       sweep {
         body = "deep(n)",

@@ -55,7 +55,7 @@ describe("random programs", function()
   end)
 
   it(
-    "are told the first of two bad arguments of math.fmod",
+    "get an error about the first argument if both of math.fmod's are invalid",
     function()
       assert.matches("bad argument #1 to 'fmod'", (support.failure "math.fmod(nil, nil)"))
     end

@@ -1,8 +1,10 @@
+-- The globals and libraries of the sandbox: what is removed, what is frozen, and what is changed to
+-- be deterministic.
 local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 
-describe("what a state machine does not have", function()
-  it("says so when it is touched, with what to use instead", function()
+describe("the sandbox", function()
+  it("raises an error with an alternative when a script uses a removed function", function()
     for code, message in pairs {
       ["os.time()"] = "os.time() is not available in a state machine: use ctx.time",
       ["os.date '%F'"] = "os.date without a time is not available in a state machine: use ctx.time",
@@ -37,7 +39,7 @@ describe("what a state machine does not have", function()
     end
   end)
 
-  it("has what is left", function()
+  it("keeps the other standard functions", function()
     assert.same(
       { 3, 2, 1.5, 7, 2, 4.0, 3, "table", "number" },
       value [[
@@ -59,7 +61,7 @@ describe("globals", function()
     assert.equal(5, value("return x", { before = "x = 5" }))
   end)
 
-  it("do not leak by way of libraries, metatables or load", function()
+  it("cannot be changed through libraries, metatables or load", function()
     assert.matches(
       "the libraries of a state machine cannot be changed",
       (failure "string.x = 1")
@@ -96,8 +98,8 @@ describe("globals", function()
   end)
 end)
 
-describe("raw access", function()
-  it("passes metamethods over, on plain tables and on those of the state", function()
+describe("raw access, such as rawget and rawset,", function()
+  it("bypasses metamethods, and works on tables of the state", function()
     assert.same(
       { 1, "nil", 2, 3, true, false, 2 },
       value [[
@@ -111,7 +113,7 @@ describe("raw access", function()
     assert.matches("a function is not plain data", (failure "rawset(state, 'x', log)"))
   end)
 
-  it("opens no way around what is frozen", function()
+  it("cannot change frozen tables", function()
     assert.matches("the global 'x' cannot be set", (failure "rawset(_G, 'x', 1)"))
     assert.matches(
       "the libraries of a state machine cannot be changed",
@@ -129,7 +131,7 @@ describe("raw access", function()
 end)
 
 describe("a module of the app", function()
-  it("finds out what there is while it is loaded, as libraries do", function()
+  it("can test for optional functions and extend the libraries while it loads", function()
     local machine = support.machine {
       ["fsm.lua"] = [[
         local list = require "list"
@@ -164,7 +166,7 @@ describe("a module of the app", function()
     )
   end)
 
-  it("that cannot be loaded leaves the rest as strict as before", function()
+  it("that fails to load does not relax the sandbox for later commands", function()
     local machine = support.machine {
       ["fsm.lua"] = [[
         assert(not pcall(require, "lpeg") and not pcall(require, "broken"))
@@ -177,9 +179,9 @@ describe("a module of the app", function()
   end)
 end)
 
-describe("order", function()
+describe("the order of a Lua table", function()
   it(
-    "is by key in pairs: numbers, strings, booleans",
+    "in pairs is sorted by key: numbers, then strings, then booleans",
     function()
       assert.same(
         { "-1", "0.5", "1", "2", "10", "", "A", "a", "b", "false", "true" },
@@ -194,7 +196,7 @@ describe("order", function()
   )
 
   it(
-    "refuses keys without one",
+    "is an error in pairs if a key is a table",
     function()
       assert.equal(
         "fsm.lua:3: the keys of this table have no order that is the same on every node: "
@@ -205,7 +207,7 @@ describe("order", function()
   )
 
   it(
-    "lets pairs change the table: fields are cleared, new ones are not visited",
+    "is fixed when pairs begins: cleared keys are skipped, new ones not visited",
     function()
       assert.same(
         { "a", "c" },
@@ -218,7 +220,7 @@ describe("order", function()
   )
 
   it(
-    "respects __pairs",
+    "is decided by __pairs if the table has it",
     function()
       assert.equal(
         3,
@@ -231,7 +233,7 @@ describe("order", function()
     end
   )
 
-  it("is that of next, too", function()
+  it("is the same in next as in pairs", function()
     assert.same({ "a", 1 }, value "return { next({ b = 2, a = 1, c = 3 }) }")
     assert.is_true(value "return next({}) == nil and next({ 1 }, 1) == nil")
     assert.same(
@@ -251,7 +253,7 @@ describe("order", function()
     )
   end)
 
-  it("sorts stably, with and without a comparison", function()
+  it("after table.sort is stable, with and without a comparator", function()
     assert.same({ 1, 2, 3, 5, 8 }, value "local t = { 5, 3, 8, 1, 2 } table.sort(t) return t")
     assert.same(
       { "a1", "b1", "c1", "a2", "b2" },
@@ -276,8 +278,8 @@ describe("order", function()
   end)
 end)
 
-describe("texts", function()
-  it("carry no addresses", function()
+describe("strings in the sandbox", function()
+  it("never contain memory addresses", function()
     assert.same(
       { "table", "function", "table", "function", "nan", "nan" },
       value [[
@@ -304,15 +306,15 @@ describe("texts", function()
     assert.equal("from the table", (failure "error({ message = 'from the table' })"))
   end)
 
-  it("cuts a message that is too long, where a character ends", function()
+  it("are truncated at a character boundary if they are overlong error messages", function()
     local message = failure "error(('ä'):rep(5000), 0)"
     assert.is_true(#message < 4096 and #message > 4000)
     assert.is_truthy(utf8.len(message))
   end)
 end)
 
-describe("errors", function()
-  it("are caught and handled as ever", function()
+describe("errors in the sandbox", function()
+  it("are caught by pcall and xpcall as in standard Lua", function()
     assert.same(
       { false, "fsm.lua:3: x", true, 1, 2 },
       value [[
@@ -328,7 +330,7 @@ describe("errors", function()
     assert.matches("bad argument #2 to 'xpcall'", (failure "xpcall(log)"))
   end)
 
-  it("keep what a caught error had changed: only the command is atomic", function()
+  it("do not roll back changes if they are caught: only the command is atomic", function()
     local _, _, machine = support.run "pcall(function() state.a = 1 error 'x' end)"
     assert.same({ a = 1 }, machine:state())
   end)
@@ -348,8 +350,8 @@ local LATE_ASSIGNMENTS = {
   "moonclave.object(m).__NAME = v",
 }
 
-describe("a __call", function()
-  it("must be a function, so that no call goes round in circles", function()
+describe("a __call metamethod", function()
+  it("must be a function, so that it cannot form a cycle", function()
     local refused = "^[^\n]*:%d+: a __call must be a function"
     assert.matches(refused, (failure "local t = {} setmetatable(t, { __call = t })"))
     for _, way in ipairs(LATE_ASSIGNMENTS) do
@@ -363,18 +365,18 @@ describe("a __call", function()
   end)
 end)
 
-describe("collection", function()
-  it("cannot be observed", function()
+describe("garbage collection", function()
+  it("cannot be observed through __gc or __mode", function()
     assert.matches(
       "__gc is not available",
       (failure "setmetatable({}, { __gc = function() end })")
     )
-    -- all tables are strong
+    -- No table is weak.
     assert.is_nil(value "return getmetatable(setmetatable({}, { __mode = 'k' })).__mode")
     assert.equal(1, value "return setmetatable({}, { __index = { a = 1 } }).a")
   end)
 
-  it("cannot be observed through a __mode that comes after setmetatable", function()
+  it("cannot be observed through a __mode that is set after setmetatable", function()
     for _, way in ipairs(LATE_ASSIGNMENTS) do
       assert.is_true(
         value([[
@@ -407,7 +409,7 @@ describe("collection", function()
     end
   )
 
-  it("leaves other assignments as they are, to a metatable too", function()
+  it("is hidden without affecting other assignments, even to a metatable", function()
     assert.same(
       { "v", "v", 1, 2, 3, "k" },
       value [[
@@ -435,7 +437,7 @@ describe("collection", function()
 end)
 
 describe("the length of a Lua table", function()
-  it("is a border that follows from the contents alone", function()
+  it("is a border that depends only on the table's contents", function()
     assert.equal(
       4,
       value(
@@ -466,7 +468,7 @@ describe("the length of a Lua table", function()
     )
   end)
 
-  it("lies after small holes, and is a border among very large keys too", function()
+  it("skips small holes, and is a border even with very large keys", function()
     assert.same(
       { 3, 2 },
       value "return { #{ 1, nil, 3 }, select('#', table.unpack { nil, 'why' }) }"
@@ -490,7 +492,7 @@ describe("the length of a Lua table", function()
     end
   )
 
-  it("fails with Lua's own words, and assigns nothing then", function()
+  it("raises Lua's own error for a non-table, and leaves the target unchanged", function()
     assert.equal(
       "fsm.lua:3: attempt to get length of a nil value (local 't')",
       (failure "local t return #t")
@@ -513,8 +515,8 @@ describe("the length of a Lua table", function()
   end)
 end)
 
-describe("tables", function()
-  it("have the library as ever", function()
+describe("the table library of the sandbox", function()
+  it("behaves like Lua's own", function()
     assert.same({ 1, 9, 2, 3 }, value "local t = { 1, 2, 3 } table.insert(t, 2, 9) return t")
     assert.same({ 1, 3 }, value "local t = { 1, 2, 3 } table.remove(t, 2) return t")
     assert.equal(3, value "return table.remove { 1, 2, 3 }")

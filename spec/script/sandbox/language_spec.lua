@@ -1,4 +1,4 @@
--- Corners of the language that commands are written in, one row for each.
+-- Corner cases of the language that commands are written in, one row for each.
 local support = require "script.fsm.support"
 
 local app = [[
@@ -22,7 +22,7 @@ local function machine(body)
   return support.machine(files, { settings = { block_bytes_max = 65536 } })
 end
 
--- { what it returned }, or "CODE: MESSAGE" without the position.
+-- Returns { result }, or "CODE: MESSAGE" without the position.
 local function outcome(of)
   local code, reply, bytes = of:apply({ index = 2, term = 1 }, "run", { n = "5" })
   if code == "ok" then return type(reply) == "table" and #bytes == 1 and bytes or { reply } end
@@ -84,13 +84,13 @@ local commands = {
 }
 
 describe("the language of fsm.lua", function()
-  it("gives each command its outcome", function()
+  it("gives the expected outcome in each corner case", function()
     for _, row in ipairs(commands) do
       assert.same(row, { row[1], outcome(machine(row[1])) })
     end
   end)
 
-  it("refuses a mistyped field of fsm.lua, but not the app's own fields", function()
+  it("rejects a misspelled field of fsm.lua, but not the app's own fields", function()
     local source = "return { commands = {}, limits = {}, versions = {}, %s }"
     support.machine(source:format "")
     for _, field in ipairs {

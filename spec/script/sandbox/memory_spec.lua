@@ -156,7 +156,7 @@ describe("query_memory_max", function()
     assert.equal(900, (select(2, machine:query("run", 900))))
   end)
 
-  it("cannot be caught", function()
+  it("raises an error that a query cannot catch", function()
     local machine = machine_of("pcall(function() " .. HOLD .. " end) return 'caught'")
     assert.matches("query_memory_max", select(2, machine:query("run", 2000)).message)
   end)

@@ -7,8 +7,8 @@ local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 local INF, NAN = math.huge, 0 / 0
 
--- The function, its result, its arguments. The results are mpmath's with 400 bits; glibc 2.36
--- misses many of them.
+-- Each row has a function, its result and its arguments. The results were computed by mpmath with
+-- 400 bits; glibc 2.36 gets many of them wrong.
 local CASES = {
   { "acos", 1.9267879647186061, -0.34852 },
   { "acos", 2.8032618278019132, -0.94331 },
@@ -91,8 +91,8 @@ local CASES = {
 
 local function exact(x) return x ~= x and "nan" or ("%a"):format(x) end
 
--- Only the program has our `^`. It runs `body` as a part of fsm.lua or of another file; returns
--- "ok" or the complaint.
+-- The sandbox's `^` exists only in the real program. This runs `body` there, as a part of fsm.lua
+-- or of another file, and returns "ok" or the error output.
 local function in_program(body, file)
   local folder <close> = shell.folder()
   shell.write(
@@ -104,7 +104,7 @@ local function in_program(body, file)
   return code == 0 and "ok" or printed .. complaint
 end
 
-describe("mathematics", function()
+describe("floating-point math", function()
   it("is correctly rounded", function()
     local body, powers = "local c = command return math[c.name](c.x, c.y)", {}
     for _, case in ipairs(CASES) do
@@ -125,7 +125,7 @@ describe("mathematics", function()
   end)
 
   -- 10 ^ 23 is halfway between two doubles, and glibc takes the odd one.
-  it("holds for constants, strings, migrate and policies", function()
+  it("is correctly rounded for constants, strings, migrate and policies too", function()
     local power =
       "assert(10 ^ 23 == 1e23 and '10' ^ 23 == 1e23 and load 'return 10 ^ 23'() == 1e23)"
     assert.equal("ok", in_program(power))
@@ -150,7 +150,7 @@ describe("mathematics", function()
     )
   end)
 
-  it("is the C library's outside of machines", function()
+  it("comes from the C library outside of state machines", function()
     local source = "return ('%.17g '):format(10 ^ 23) .. 0 / 0 .. -(0 / 0)"
     local stock <close> = io.popen(('lua5.4 -e "io.write(load[[%s]]())"'):format(source))
     local expected = stock:read "a"
@@ -158,7 +158,7 @@ describe("mathematics", function()
     assert.equal(expected, load(source)())
   end)
 
-  it("is charged, except for exact powers", function()
+  it("costs steps, except for exact powers", function()
     local options = { settings = { command_steps_max = 100000 } }
     local loop = "for i = 1, 300 do local x = %s end return true"
     assert.is_true(value(loop:format "2 ^ i + i ^ 3 + i ^ 0.5 + i ^ -1", options))
@@ -180,8 +180,8 @@ describe("mathematics", function()
   end)
 end)
 
-describe("the libraries", function()
-  it("have one NaN", function()
+describe("the sandbox's libraries", function()
+  it("print and pack every NaN in the same way", function()
     for _, nan in ipairs { "0 / 0", "-(0 / 0)", "string.unpack('d', ('\\255'):rep(8))" } do
       local before = "local x = " .. nan .. " "
       assert.same(
@@ -205,7 +205,7 @@ describe("the libraries", function()
   end)
 
   it(
-    "have one literal for a subnormal number",
+    "format a subnormal number with %q as glibc does",
     function()
       assert.equal(
         "0x0.0000000000001p-1022 -0x0.8p-1022 0x0.00abp-1022 0x1p-1022 0x0p+0",
@@ -215,7 +215,7 @@ describe("the libraries", function()
   )
 
   it(
-    "pack with fixed sizes",
+    "use fixed sizes for the native options of string.pack",
     function()
       assert.equal(
         string.pack("<!8 b i16 i8 I8 I8 s8 s1", 1, 2, -3, 4, 5, "a", "b"),
@@ -224,7 +224,7 @@ describe("the libraries", function()
     end
   )
 
-  it("refuse formats that differ", function()
+  it("reject format specifications whose output differs between systems", function()
     for _, format in ipairs { "%#g", "%------d", "%#d", "%05s", "%.1c", "%100d", "%+x" } do
       assert.matches(
         ("invalid conversion specification: '%s'"):format(format),
@@ -236,7 +236,7 @@ describe("the libraries", function()
     assert.equal("+01.50 0x1 a  ", value "return ('%+06.2f %#x %-3.1s'):format(1.5, 1, 'ab')")
   end)
 
-  it("refuse stray bytes in utf8.codes", function()
+  it("reject stray continuation bytes in utf8.codes", function()
     local body = "local t = {} for _, code in utf8.codes '%s' do t[#t + 1] = code end return t"
     assert.same({ 97, 0xE9, 0x20AC, 0x10000 }, value(body:format "a\u{E9}\u{20AC}\u{10000}"))
     for _, text in ipairs { "\\x80", "a\\x80", "\u{20AC}\\x80b" } do

@@ -34,11 +34,11 @@ describe("a Lua on which the write guards catch nothing", function()
 
   for _, case in ipairs {
     { "a node with an app", "start app.lua --id n1 --addr 127.0.0.1:1 --peers n1=127.0.0.1:1" },
-    { "a node without one", "start --id n1 --addr 127.0.0.1:1" },
+    { "a node without an app", "start --id n1 --addr 127.0.0.1:1" },
     { "check", "check app.lua" },
     { "the simulator", "sim app.lua" },
   } do
-    it("is refused by " .. case[1], function()
+    it("is rejected by " .. case[1], function()
       local code, text = shell.run(
         "cd '%s' && timeout 60 env ASAN_OPTIONS=verify_asan_link_order=0 "
           .. "LD_PRELOAD=./unguarded.so '%s' %s",

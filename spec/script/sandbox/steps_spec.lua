@@ -4,7 +4,7 @@ local support = require "script.fsm.support"
 
 local function options(steps) return { settings = { command_steps_max = steps } } end
 
--- The least budget with which the body succeeds, to a thousand steps.
+-- Returns the lowest step limit with which the body succeeds, rounded up to a thousand.
 local function steps_of(body)
   local machine, fails, passes = support.machine(support.app(body)), 0, 4000
   while passes - fails > 1 do
@@ -98,7 +98,7 @@ describe("counting steps", function()
     assert.is_true(steps_of(body:format "z") > 1000000)
   end)
 
-  it("ends a command at the same step after any other", function()
+  it("ends a command at the same step, whatever call ran before it", function()
     local app = support.app "for _ = 1, command.rounds do end"
     local function maximum(before)
       local machine, rounds = support.machine(app, options(5000)), 4000
@@ -112,9 +112,9 @@ describe("counting steps", function()
   end)
 end)
 
-describe("changed code", function()
+describe("rewritten bytecode", function()
   it(
-    "goes on after an empty loop, whether that runs or not",
+    "continues after an empty loop, whether or not the loop iterates",
     function()
       assert.equal(
         4,
@@ -130,7 +130,7 @@ describe("changed code", function()
   )
 
   it(
-    "closes variables at a goto that leads back",
+    "closes to-be-closed variables at a backward goto",
     function()
       assert.same(
         { 1, 2, 3 },
@@ -148,7 +148,7 @@ describe("changed code", function()
     end
   )
 
-  it("may have 255 upvalues in a function", function()
+  it("supports a function with 255 upvalues", function()
     local outer, inner = numbered("a#", 150, ","), numbered("b#", 105, ",")
     assert.is_true(
       support.value(

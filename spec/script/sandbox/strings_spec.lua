@@ -1,4 +1,5 @@
--- The string functions that are our own, against those of the Lua that runs this spec.
+-- Compares the string functions that the sandbox reimplements with those of the Lua that runs this
+-- spec.
 local support = require "script.fsm.support"
 
 -- One machine evaluates expressions on values that it is given.
@@ -58,8 +59,8 @@ local function same(name, ...)
   end
 end
 
-describe("patterns", function()
-  it("match as the manual says", function()
+describe("the sandbox's patterns", function()
+  it("match as Lua's own do, for examples of each feature", function()
     for _, case in ipairs {
       { "hello world", "o w" },
       { "hello", "l+" },
@@ -108,7 +109,7 @@ describe("patterns", function()
     end
   end)
 
-  it("refuse what is malformed", function()
+  it("fail as Lua's own do if they are malformed", function()
     for _, pattern in ipairs {
       "[a",
       "[^",
@@ -135,7 +136,7 @@ describe("patterns", function()
     same("gsub", "x", "x", "%")
   end)
 
-  it("do the same as the stock ones on anything", function()
+  it("give the same results as Lua's own for random patterns and subjects", function()
     math.randomseed(11)
     local items = {
       "a",
@@ -179,7 +180,7 @@ describe("patterns", function()
     end
   end)
 
-  it("find all, and replace by functions and tables", function()
+  it("work as Lua's own do in gmatch, and in gsub with functions and tables", function()
     for _, case in ipairs {
       { "one two", "%a+" },
       { "k=v, x=y", "(%w)=(%w)" },
@@ -218,8 +219,8 @@ describe("patterns", function()
   end)
 end)
 
-describe("the other string functions", function()
-  it("do as the stock ones", function()
+describe("the sandbox's other string functions", function()
+  it("give the same results as Lua's own", function()
     same("rep", "ab", 3)
     same("rep", "ab", 3, ",")
     same("rep", "ab", 0)

@@ -1,8 +1,9 @@
--- No state outside the state (frozen.c), and repairs of compiled code (bytecode.c).
+-- An app can keep no data outside the state (frozen.c), and compiled code stays correct when it is
+-- rewritten (bytecode.c).
 local fsm = require "native.machine"
 local support = require "script.fsm.support"
 
-describe("what an app makes while it loads", function()
+describe("a value that an app creates while it loads", function()
   local BEFORE = "local list, empty, class = { 3, 1, 2 }, {}, { n = 7 } class.__index "
     .. "= class G = {} "
     .. "local object, keyed = setmetatable({}, { __index = {} }), { [empty] = 1 } "
@@ -65,7 +66,7 @@ describe("what an app makes while it loads", function()
     end)
   end
 
-  it("can be returned again and again, between tables that commands make", function()
+  it("can be returned repeatedly, in between tables that commands create", function()
     local machine = support.machine(
       support.app(
         "return REPLIES[command.n] or { n = command.n }",
@@ -83,7 +84,7 @@ describe("what an app makes while it loads", function()
   end)
 
   it(
-    "can be read, and what a command makes is free",
+    "can be read, and values that a command creates can be changed",
     function()
       assert.same(
         { 3, "312", 7, 8, 2, { 3, 1, 2, 4 }, { 3, 1, 2 }, true },
@@ -101,7 +102,7 @@ describe("what an app makes while it loads", function()
     end
   )
 
-  it("is refused at loading where a command or init writes to it", function()
+  it("makes loading fail if a command or init assigns to it directly", function()
     for source, expected in pairs {
       [support.app("n = n + 1", "local n = 0")] = "^fsm.lua:3: 'n' is outside the state.*Keep the "
         .. "value in `state`",
@@ -116,7 +117,7 @@ describe("what an app makes while it loads", function()
   end)
 end)
 
-describe("a class that completes itself", function()
+describe("a class that installs its metamethods at first use", function()
   local CLASSES = [[
     local Base = { name = "base" }
     function Base:new(object) self.__index = self return setmetatable(object, self) end
@@ -132,7 +133,7 @@ describe("a class that completes itself", function()
     local function hold(key, value) Shown[key] = function() return value end end
     local function look() return { Base.__index == nil, Shown.__errorToStringPatched == nil, Shown.__tostring() } end]]
 
-  it("works in each call, and is as it was loaded when the next call begins", function()
+  it("works in each call, and is reset before the next call begins", function()
     local machine = support.machine(
       ([[%s
       local function run(_, command)
@@ -156,7 +157,7 @@ describe("a class that completes itself", function()
 end)
 
 describe("compiled code", function()
-  it("has the constant of a bitwise operation on every path", function()
+  it("keeps the constant operand of a bitwise operation on every branch", function()
     local constants = {}
     for i = 1, 300 do
       constants[i] = i + 0.5
@@ -196,7 +197,7 @@ describe("compiled code", function()
     end
   end)
 
-  it("indexes an upvalue by a comparison, also in load", function()
+  it("can index an upvalue with the result of a comparison, also in load", function()
     local source = "local word = { [true] = 'big', [false] = 'small' } "
       .. "local function size(n) return word[n > 3] end local function set(n) word[n == "
       .. "1] = 'one' end "
@@ -206,7 +207,7 @@ describe("compiled code", function()
   end)
 
   it(
-    "closes the closing value of a loop at break",
+    "closes the closing value of a for loop at break",
     function()
       assert.is_true(support.value [[
       local closed = false
@@ -219,7 +220,7 @@ describe("compiled code", function()
   )
 
   it(
-    "keeps lines and names",
+    "keeps line numbers and variable names for error messages",
     function()
       assert.equal(
         "fsm.lua:703: attempt to index a nil value (local 'x')",
@@ -229,7 +230,7 @@ describe("compiled code", function()
   )
 
   it(
-    "is refused where the guards make a loop too long",
+    "is rejected if the write guards make a loop too long",
     function()
       assert.equal(
         "load:1: this block is too long: move parts of it into functions",
