@@ -154,8 +154,8 @@ local rows = {
 
 -- Adds a row, and shows it at once. It compares a field of `results.this` with that of
 -- `results[against]`, and does the same for `results.baseline`. If the baseline has its own
--- reference, that is `results["baseline " .. against]`. target: { min = ratio }, { max = ratio }, {
--- figure_max = n } or nil.
+-- reference, that is `results["baseline " .. against]`. `target` is { min = ratio },
+-- { max = ratio }, { figure_max = n } or nil.
 local function row(title, results, field, against, target)
   local function times(n) return n and kit.number(n) .. "x" or "" end
   local this, other = results.this, results[against]

@@ -206,8 +206,8 @@ function M.ask(client, call, deadline)
   return give_up(call)
 end
 
--- Sends a read-only request to all these addresses at once, without retries. Returns a list of {
--- result, err, seconds } in the order of the addresses. `params` are packed, or nil.
+-- Sends a read-only request to all these addresses at once, without retries. Returns one answer per
+-- address, in the same order, as { result, err, seconds }. `params` are packed, or nil.
 function M.ask_each(client, addresses, method, deadline, params)
   local requests, answers = {}, {}
   for i, address in ipairs(addresses) do

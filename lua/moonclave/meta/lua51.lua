@@ -32,8 +32,7 @@ function lua51.call(run, code, ...) end
 
 ---Makes a function such as `redis.call`, for lua51.globals. A script calls it with a name and
 ---arguments, which become `args` as in lua51.strings. If `rows[name]` has an `arity` that fits as
----in Redis, and
----`run.checked` is not set, it calls `row.run(run.state, args, run.ctx,
+---in Redis, and `run.checked` is not set, it calls `row.run(run.state, args, run.ctx,
 ---run.database)`; otherwise `other`. If `run.resp` is 2, the script gets these results directly: a
 ---string, an integer, nil (as false), a table with `ok`, and a list of strings and false, also from
 ---a field `map`. For other results and for errors it gets what `finish` returns.

@@ -336,7 +336,7 @@ local function parse(text)
   return { run = evaluate }, text
 end
 
--- ---- the prompt ----
+-- ---- reading commands ----
 
 function M:complete(text, at)
   local environment, fine, values, names = {}, pcall(look.locals, self.selected, 3, 100)

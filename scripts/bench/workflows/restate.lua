@@ -33,8 +33,7 @@ return function(packages)
         name, tostring(name == "n1"), table.concat(peers, ", ")
       cluster.write_file(node.data .. ".toml", (CONFIGURATION:gsub("%$([%w_]+)", node)))
       -- If the user's environment asks for backtraces, they stall Restate for so long that its
-      -- nodes
-      -- lose each other.
+      -- nodes lose each other.
       return "env", { "RUST_BACKTRACE=0", program, "--config-file", node.data .. ".toml" }
     end,
   }

@@ -11,7 +11,7 @@ local CONNECT_S = 5
 local FILL_S = 10 -- writing the keys fails after this long without progress
 local DRAIN_S = 8 -- the wait for the last answers, which is longer than a node lets a request wait
 local SHOW_S, BAR = 0.2, 20
--- the random digits of a value repeat after this many bytes, so that it does not compress well
+-- The random digits of a value repeat only after this many bytes, so that it compresses badly.
 local PERIOD = 65536
 
 local fail = cluster.fail
@@ -63,8 +63,8 @@ local function bar(share)
   return "[" .. ("#"):rep(full) .. ("."):rep(BAR - full) .. "]"
 end
 
--- Runs a phase until it is over, or for so many seconds, with a progress line on a terminal.
--- Returns whether the phase is over, the state, and how long it took.
+-- Runs a phase until it is over or `seconds` have passed, with a progress line on a terminal.
+-- Returns whether the phase is over, the state, and the elapsed time.
 local function run(options, phase, seconds, where)
   local began, shows = channel.clock(), tty.isatty(2)
   local over, state, passed
@@ -146,7 +146,7 @@ local function fill(options)
   until over
 end
 
--- Runs all phases. Returns the last state, and how long was measured.
+-- Runs all phases. Returns the last state, and the duration of the measurement.
 local function measure(options)
   connect(options)
   if options.reads > 0 then fill(options) end
@@ -173,8 +173,9 @@ local function measure(options)
   return options.load:close(), seconds
 end
 
--- Raises why no request has succeeded. To the load generator, a refused secret looks like a lost
--- connection, so this connects once more with the client library, which knows the difference.
+-- Raises an error that explains why no request has succeeded. To the load generator, a rejected
+-- secret looks like a lost connection, so this connects again with the client library, which can
+-- tell the difference.
 local function explain_failure(options, state)
   local address = options.servers[1].address
   for _, row in ipairs(state.errors) do
@@ -336,7 +337,7 @@ for processor time: --json shows how much it used.
     local token, why = credentials.get()
     if why then flags.usage("%s", why) end
     if options.http and token and not credentials.token then
-      -- HTTP is not encrypted: send no more than this run needs
+      -- HTTP is not encrypted, so send a token with only the role and lifetime that this run needs.
       local until_s = os.time() + options.warmup + options.seconds + 600
       token =
         require "moonclave.secret".token(credentials.secret_file, "write", "bench", until_s)

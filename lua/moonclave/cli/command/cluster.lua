@@ -25,7 +25,7 @@ local function names_at(address)
   end
 end
 
--- The names of modules have a dot.
+-- Sorts the app's own names before those of modules, which contain a dot.
 local function own_first(a, b)
   return (a:find "%." and "2" or "1") .. a < (b:find "%." and "2" or "1") .. b
 end

@@ -1,10 +1,10 @@
--- Tries the new version on a copy of the state in this process, and shows what it would change.
--- What the cluster would refuse is not sent. If the user agrees, the new version goes to the
--- leader.
+-- `moonclave deploy`: tries the new version on a copy of the state in this process, and shows what
+-- it would change. A version that the cluster would reject is not sent. If the user agrees, the new
+-- version goes to the leader.
 --
--- The request names the app that it replaces, the one it was tried on: if somebody else has
--- deployed in the meantime, the cluster refuses it. Deploying the same bundle twice does nothing,
--- so requests can be retried, and repeating the command reports an unknown outcome.
+-- The request names the app that it replaces, which is the app of the trial. If somebody else has
+-- deployed in the meantime, the cluster rejects the request. Deploying the same bundle twice does
+-- nothing, so requests can be retried, and repeating the command resolves an unknown outcome.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -19,10 +19,10 @@ local trials = require "moonclave.cli.deploy.trial"
 
 local PAUSE_S = 0.2
 
--- ---- what the cluster runs ----
+-- ---- the running app ----
 
--- Is `hash` that of the new version? An app that did not load never counts as the same, so it can
--- be deployed again.
+-- Returns true if `hash` is the new version's hash. An app that failed to load never counts as the
+-- same, so that it can be deployed again.
 local function is_same(found, hash)
   found.report.replaces = hash
   found.report.same = hash == found.report.hash and (found.status.app.error or "") == ""
@@ -53,7 +53,7 @@ local function begin_report(options, cluster)
   return found
 end
 
--- ---- what would change ----
+-- ---- the dry run ----
 
 local function check_source(found)
   local fine, lines = pcall(source.lines, found.contents)
@@ -61,7 +61,7 @@ local function check_source(found)
   table.move(lines, 1, #lines, #found.report.warnings + 1, found.report.warnings)
 end
 
--- The leader would refuse a SELECT that is not valid, so --force does not send it.
+-- The leader would reject an invalid SELECT, so even --force does not send it.
 local function check_selects(found, machine)
   for _, one in ipairs(selects.check(machine, found.contents)) do
     local text = ("fsm.lua%s: %s"):format(one.line > 0 and ":" .. one.line or "", one.text)
@@ -111,7 +111,7 @@ local function check_without_state(options, cluster, found)
   check_source(found)
 end
 
--- Shows what was found; raises if the app must not be sent.
+-- Prints the report. Raises an error if the app must not be sent.
 local function review(options, found)
   local report, trial = found.report, found.trial
   local refused, problem = report.refused, not options.force and report.problems[1]
@@ -145,10 +145,10 @@ local function review(options, found)
   )
 end
 
--- ---- to the cluster ----
+-- ---- sending the app ----
 
 -- A retry may succeed after these errors, and is harmless. The value is true if the deploy may have
--- been done.
+-- been applied.
 local RETRYABLE = {
   timeout = true,
   commit_unknown = true,
@@ -159,7 +159,7 @@ local RETRYABLE = {
   disk_full = false,
 }
 
--- Raises why the app was not deployed, as far as that is known.
+-- Raises an error that explains why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
   local text = err.message
   if err.code == "conflict" then
@@ -198,7 +198,7 @@ local function send(options, cluster, found)
   end
 end
 
--- Completes the report after the deploy. `answer.from` is nil if an earlier attempt had done it.
+-- Completes the report after the deploy. `answer.from` is nil if an earlier attempt was applied.
 local function describe_result(found, answer, unconfirmed)
   local report = found.report
   report.deployed, report.index, report.unconfirmed =

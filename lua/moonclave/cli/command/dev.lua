@@ -24,7 +24,7 @@ local OPEN =
 local dev = {}
 dev.__index = dev
 
--- Could a new cluster start with the app?
+-- Returns true if a new cluster could start with the app.
 function dev:loads()
   local fine, err = pcall(setup.read_app, self.options[1], self.options)
   if fine then return true end

@@ -2,9 +2,9 @@ local program = require "moonclave.program"
 
 local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 
--- Puts entries before those that Lua 5.4 has now; an empty entry stands for its default path. Only
--- 5.4 reads the variable with the version in its name, and it then ignores the one without, which
--- LuaJIT, Neovim and nginx read.
+-- Returns a shell command that prepends entries to a search path of Lua 5.4. An empty entry stands
+-- for the default path. The variable with the version in its name is used because only Lua 5.4
+-- reads it, so LuaJIT, Neovim and nginx, which read the unversioned variable, are not affected.
 local function list(name, entries)
   return ('export %s_5_4=%s";${%s_5_4:-${%s:-;}}"'):format(name, quoted(entries), name, name)
 end

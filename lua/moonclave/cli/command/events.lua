@@ -3,7 +3,7 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 
 local WAIT_S, AGAIN_S = 20, 1
--- a retry may succeed after these errors
+-- A retry may succeed after these errors.
 local RETRYABLE = { unavailable = true, timeout = true, overloaded = true }
 
 -- Formats an event, as in "2026-11-26T05:20:11.123Z n1 leader leader=n2 role=follower term=4".

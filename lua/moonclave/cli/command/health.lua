@@ -9,8 +9,8 @@ local function ask(cluster, address)
   return cluster.client:call("health", nil, { address = address, timeout = ANSWER_S })
 end
 
--- Is this problem listed already? Without `code`, this looks for any problem that makes the server
--- unusable.
+-- Returns true if this problem is already listed. Without `code`, looks for any problem that
+-- disables the server.
 local function is_listed(report, code, id)
   for _, problem in ipairs(report.problems) do
     if problem.id == id and (problem.code == code or not code and problem.disables) then
@@ -34,14 +34,14 @@ local function add_silent(report, code, id, disables, text, err)
   })
 end
 
--- Asks the leader through the node that answers, for a user who reaches only that one, as through a
--- tunnel.
+-- Asks the leader through the connected node, for a user who can reach only that node, for example
+-- through a tunnel.
 local function ask_through_node(cluster)
   local overview = cluster.client:call("cluster/overview", nil, cluster:where(ANSWER_S))
   return overview and type(overview.leader) == "table" and overview.leader.health
 end
 
--- Asks the leader that the node names; if that one does not lead any more, it may name another.
+-- Asks the leader that the node names. If that node is no longer the leader, it may name another.
 local function ask_leader(cluster, report)
   for _ = 1, 3 do
     if report.leads or report.leader_address == "" then break end
@@ -79,8 +79,8 @@ local function ask_members(cluster, report)
   return answers
 end
 
--- If the leader hears a member that cannot be reached from here, the fault is on this side: a
--- tunnel, or a resolver.
+-- Adds the members' answers to the report. If the leader can reach a member that this program
+-- cannot, the fault is local, such as a tunnel or a resolver.
 local function add_answers(report, answers)
   local unasked = {}
   for _, answer in ipairs(answers) do

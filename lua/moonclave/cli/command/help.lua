@@ -96,7 +96,8 @@ Also prints manual pages and completion scripts, for systems where they are not 
     local meant = nearest(words, commands.names())
       or nearest(words, { "settings", table.unpack(help.topic_names()) })
     local group = options[2] and (commands.load(options[1]) or {}).subcommands and options[1]
-    -- the group's name makes all its commands seem near
+    -- Match only the second word, because the group's name would make all its commands look
+    -- similar.
     if group then meant = commands.suggest(options[2], group) end
     require "moonclave.cli.shell.flags".usage(
       'there is no command or topic "%s": %s',

@@ -1,6 +1,6 @@
--- Checks the whole file before anything is sent or asked, and keeps its writes in a temporary file
--- meanwhile. Then sends them in batches, one after the other. Each batch is a command with an
--- idempotency key.
+-- `moonclave import`: validates the whole file before it sends anything or asks for confirmation,
+-- and meanwhile spools the writes to a temporary file. Then sends the writes in batches, one after
+-- the other. Each batch is a command with an idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
@@ -14,13 +14,13 @@ local tty = require "moonclave.tty"
 local process = require "moonclave.process"
 
 local BATCH_BYTES = 65536 -- a batch takes some milliseconds to apply
-local LINE_BYTES_MAX = 1 << 27 -- no longer line can fit into a command
-local COMMAND_BYTES = 32 -- what a command has besides its writes
+local LINE_BYTES_MAX = 1 << 27 -- a longer line cannot fit into a command
+local COMMAND_BYTES = 32 -- the overhead of a command, in addition to its writes
 local TABLES_SHOWN = 10
--- a line in the temporary file: its number, the number of its writes, and their bytes
+-- The format of a line in the temporary file: its number, its count of writes, and their bytes.
 local RECORD = "<jI4s4"
 
--- After these errors the batch was not done, and a smaller one may succeed.
+-- After these errors the batch was not applied, and a smaller batch may succeed.
 local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 
 local function spooled(done, why)
@@ -37,8 +37,8 @@ local function is_within(path, keys)
   return true
 end
 
--- Returns how many timers an export lacks, by its last line: all, or those of the module whose
--- table is `top`.
+-- Returns the number of timers that an export omits, according to its last line. With `top`, counts
+-- only the timers of the module that owns that table.
 local function lost_timers(ending, top)
   if type(ending) ~= "table" then return nil end
   if not top then return ending.timers end
@@ -52,7 +52,7 @@ local function end_batch(plan)
   plan.batch, plan.batch_bytes = {}, 0
 end
 
--- Adds the next line to the plan. Raises a text that says what is wrong with the line.
+-- Adds the next line to the plan. Raises an error message if the line is invalid.
 local function add_line(plan, text)
   if not text:find "%S" then return end
   local line, writes, count = reader.read(text, plan.keys)
@@ -154,8 +154,8 @@ end
 
 -- ---- sending ----
 
--- Raises an error that says which lines are imported. `first` is the first line that is not known
--- to be. If the lines from there to `unsure` may have been imported, that is given.
+-- Raises an error that says which lines were imported. `first` is the first line that is not known
+-- to be imported. If `unsure` is given, the lines from `first` to `unsure` may have been imported.
 local function stop(job, code, why, first, unsure)
   local done = job.sent > 0 and ("The lines before line %d are imported"):format(first)
   if unsure then
@@ -175,8 +175,8 @@ local function stop(job, code, why, first, unsure)
   )
 end
 
--- Sends the lines from `first` to `last` of a batch. If they are refused, sends each half, down to
--- the line at fault.
+-- Sends the lines from `first` to `last` of a batch. If they are rejected, sends each half
+-- recursively, to find the line at fault.
 local function send(job, batch, first, last)
   if process.take_signal() then
     stop(job, "unavailable", "interrupted", batch.numbers[first])

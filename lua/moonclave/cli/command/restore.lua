@@ -1,6 +1,6 @@
--- Checks the whole file before anything is sent or asked. Then sends it piece by piece. Lost pieces
--- are sent again, to any member that answers, also after a change of leader: the same piece twice
--- is harmless (src/host/backup/restore_log.c).
+-- `moonclave restore`: verifies the whole file before it sends anything or asks for confirmation,
+-- and then sends the file piece by piece. Lost pieces are resent to any member that answers, even
+-- after a change of leader. A duplicate piece is harmless (src/host/backup/restore_log.c).
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -20,7 +20,7 @@ local process = require "moonclave.process"
 local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
--- A retry may succeed after these errors. The value is true if the step may have been done.
+-- A retry may succeed after these errors. The value is true if the step may have been applied.
 local RETRYABLE = {
   timeout = true,
   commit_unknown = true,
@@ -54,8 +54,8 @@ end
 
 local function must(answer, err) return answer or error(err, 0) end
 
--- Sends data in pieces, until less than `bytes_min` bytes are left. If a node refuses a piece as
--- too large, all further pieces are smaller. Returns the rest, and its offset.
+-- Sends data in pieces, until less than `bytes_min` bytes are left. If a node rejects a piece as
+-- too large, all further pieces are smaller. Returns the unsent data, and its offset.
 local function send(job, data, offset, bytes_min)
   while #data >= bytes_min do
     local piece = data:sub(1, job.piece)
@@ -87,8 +87,8 @@ local function send_file(job, cluster, path)
   end)
 end
 
--- Sends a piece of the SQL tables to each member that has taken all pieces so far. No bytes end the
--- file, which the node then checks.
+-- Sends a piece of the SQL tables to each member that has accepted all pieces so far. An empty
+-- piece ends the file, which the node then checks.
 local function send_rows(job, members, offset, bytes)
   local timeout = bytes == "" and CHECK_S or job.timeout
   for _, member in ipairs(members) do
@@ -206,9 +206,9 @@ local function print_what_is_replaced(cluster, status, about)
   )
 end
 
--- Does the backup's value of a setting replace the cluster's? A memory limit that suited the old
--- servers may be too high for these, so state_bytes_max is never raised. Its value 0 means no
--- limit.
+-- Returns true if the backup's value of a setting replaces the cluster's. A memory limit that
+-- suited the old servers may be too high for the new ones, so state_bytes_max is never raised. Its
+-- value 0 means no limit.
 local function is_taken(name, value, present)
   return name ~= "state_bytes_max" or value ~= 0 and (present == 0 or value < present)
 end
@@ -219,7 +219,7 @@ end
 local function plan_settings(cluster, status, about, from)
   local settings, present =
     { taken = channel.object {}, dropped = channel.object {} }, cluster:call "config".settings
-  -- a cluster without an app takes all settings
+  -- A cluster without an app takes all settings from the backup.
   local has_app = not ((status.app or {}).hash or ""):find "^0*$"
   for _, name in ipairs(printer.sorted_keys(about.settings)) do
     local value, own = about.settings[name], present[name] and present[name].value
@@ -260,7 +260,8 @@ local function check_secrets(cluster, app)
   )
 end
 
--- The whole state is in each node's log when the first snapshot of it is written.
+-- A node needs space for the state twice, because the whole state is still in its log when it
+-- writes the first snapshot.
 local function check_space(cluster, about, without_rows)
   local needed = 2 * about.bytes + (not without_rows and about.tables or 0)
   local why = space.shortage(cluster, "the restore", needed, {})
@@ -275,7 +276,7 @@ local function make_moment(options, cluster, temporary)
   return moments.make_backup(cluster, kept, options.moment, temporary.path, options.verify)
 end
 
--- Does --verify or --output for an archive.
+-- Implements --verify and --output for an archive.
 local function use_archive(options)
   local alone = terminal.alone(options)
   if not options.to then

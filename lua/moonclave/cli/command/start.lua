@@ -57,8 +57,8 @@ local function read_file(command, path)
   return options
 end
 
--- Lists the settings of the file, then those of the command line, which override them. Each is {
--- name, value, whether it is from the command line }.
+-- Lists the settings of the file, then those of the command line, which override them. Each item is
+-- `{ name, value, is_from_command_line }`.
 local function list_settings(file, given)
   local settings, values = {}, {}
   for _, from in ipairs { file, given } do
@@ -102,8 +102,8 @@ local function check_own(options)
   end
 end
 
--- Is the address reachable only from this machine? An address that cannot be resolved is reported
--- elsewhere.
+-- Returns true if the address is reachable only from this machine. An address that cannot be
+-- resolved is reported elsewhere.
 local function is_local(address)
   for _, numeric in ipairs(channel.resolve(address) or {}) do
     if not numeric:find "^127%." and not numeric:find "^%[::1%]" then return false end

@@ -21,7 +21,7 @@ local function lines_of(text)
 end
 
 -- Returns the distance between the lines first..last_a of `a` and first..last_b of `b`. reach[k] is
--- the furthest line of `a` that can be reached in so many steps on the diagonal k (lines of `a`
+-- the furthest line of `a` that can be reached in `steps` steps on the diagonal k (lines of `a`
 -- minus lines of `b`).
 local function distance(a, b, first, last_a, last_b)
   local count_a, count_b, reach = last_a - first + 1, last_b - first + 1, { [1] = 0 }

@@ -1,5 +1,5 @@
--- Parses the path of a table of the state, as printer.path writes it: items, dbs[1].keys, ["my
--- table"].
+-- Parses the path of a table of the state, as printer.path writes it. Examples are `items`,
+-- `dbs[1].keys` and `["my table"]`.
 local flags = require "moonclave.cli.shell.flags"
 
 -- Returns the list of keys, which is empty without a text. Raises a usage error.

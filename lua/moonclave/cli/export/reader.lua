@@ -68,7 +68,8 @@ local function inner_line(line, keys)
   return value ~= nil and { path = { table.unpack(keys) }, value = value }
 end
 
--- The error of a value that the state cannot hold names no place in this file.
+-- Packs a line. The error for a value that the state cannot hold is raised without a source
+-- position.
 local function pack(line)
   local fine, bytes = pcall(channel.pack, line)
   return fine and bytes or refuse("%s", (bytes:gsub("^%.", "")))
@@ -127,8 +128,8 @@ local function check_row(line)
   end
 end
 
--- By the type of a column: what it takes, and the test for that. The nodes apply the same rules, in
--- script/fsm/rows.c.
+-- For each column type: a description of its values, and a function that checks a value. The nodes
+-- apply the same rules, in script/fsm/rows.c.
 local TYPES = {
   boolean = { "true or false", function(value) return type(value) == "boolean" end },
   bytes = { "a string", function(value) return type(value) == "string" end },
@@ -151,8 +152,8 @@ local TYPES = {
   },
 }
 
--- Raises a text if the row of a line does not fit its table. `tables` has the app's SQL tables, as
--- /v1/app lists them.
+-- Raises an error message if the row of a line does not fit its table. `tables` has the app's SQL
+-- tables, as /v1/app lists them.
 function M.check_columns(line, tables)
   local declared, known =
     tables[line.table] or refuse("the app has no SQL table %s", printer.line(line.table)), {}
@@ -177,9 +178,9 @@ function M.check_columns(line, tables)
   end
 end
 
--- Returns the line as a table. If it has a `path` or a `row`, also returns its writes as msgpack,
--- and their number. Otherwise it is the first or the last line of an export. Raises a text that
--- says what is wrong. `keys` is the path of the table that is wanted.
+-- Returns the line as a table. If the line has a `path` or a `row`, also returns its writes as
+-- msgpack, and their number. Otherwise it is the first or the last line of an export. Raises an
+-- error message if the line is invalid. `keys` is the path of the table to import.
 function M.read(text, keys)
   local bytes, line, why = archive.from_json(text)
   if not bytes then refuse("this is not JSON: %s", (why:gsub("^line 1 ", ""))) end

@@ -1,6 +1,6 @@
--- Turns the rows of SQL tables into JSON lines. The backup's file of tables waits in a temporary
--- folder, and is read in pages, in the order in which the rows were written. `backup --verify`
--- checks the file in such a folder too.
+-- Converts the rows of SQL tables to JSON lines. The backup's database file is copied to a
+-- temporary folder, and read in pages, in the order in which the rows were written.
+-- `backup --verify` also checks the file in such a folder.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -32,7 +32,7 @@ function rows:feed(bytes)
     local path = self.folder .. "/tables.db"
     self.paths = { path, path .. "-wal", path .. "-shm", self.folder }
     program.protect_output(self.output, table.unpack(self.paths))
-    -- A reader takes a missing WAL for damage.
+    -- Create an empty WAL, because a reader treats a missing WAL as damage.
     written(self, program.open_private(path .. "-wal", "w")):close()
     self.file = written(self, program.open_private(path, "w"))
     self.file:setvbuf "no"
@@ -76,14 +76,11 @@ end
 -- as much data.
 function M.new(path)
   local temporary = ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-export"
-  return setmetatable(
-    {
-      prefix = path == "-" and temporary or path,
-      output = path ~= "-" and path .. ".partial" or nil,
-      paths = {},
-    },
-    rows
-  )
+  return setmetatable({
+    prefix = path == "-" and temporary or path,
+    output = path ~= "-" and path .. ".partial" or nil,
+    paths = {},
+  }, rows)
 end
 
 return M

@@ -10,13 +10,14 @@ local byte, concat, find, sub, unpack =
 local M = {}
 
 local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for each key
--- so does one with tags and more levels, since a level can take three of JSON's 24
+-- So does a table that needs tags and has more levels than this, because one level can take three
+-- of the 24 levels that JSON allows.
 local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024
--- parts of the system root (src/script/fsm/timers.c)
+-- The positions of the parts of the system root (src/script/fsm/timers.c).
 local QUEUE, TIMERS, EXPIRIES, SHIFT = 1, 2, 3, 5
--- the name of a timer's command follows two times and the head of a list
+-- The offset of a timer's command name, which follows two times and the head of a list.
 local TIMER_COMMAND_AT = 18
 
 local QUOTE, DOLLAR = byte('"$', 1, 2)
@@ -63,10 +64,10 @@ end
 
 -- ---- JSON ----
 
--- Might the JSON of a node (src/protocol/http/json.h) be inexact? It writes integer keys as text,
--- an undecided table as {}, and a map with the key $bytes as if it were bytes. Parsers refuse NUL
--- in a key. Integer keys come first in a map. A search for a pattern would take longer than the
--- conversion, so only plain text is searched for.
+-- Returns true if a node's JSON (src/protocol/http/json.h) might be inexact. That encoder writes
+-- integer keys as strings, an undecided table as {}, and a map with the key $bytes as if it were
+-- bytes. Parsers also reject NUL in a key. Integer keys come first in a map. Only plain searches
+-- are used, because a pattern search would take longer than the exact conversion.
 local function may_be_inexact(text)
   local at = find(text, "{", 1, true)
   if not at then return false end
@@ -77,8 +78,8 @@ local function may_be_inexact(text)
   return find(text, '"$', 1, true) or find(text, "\\u0000", 1, true)
 end
 
--- Returns the value at `at` as exact JSON, and the position after it. Returns nil if it has more
--- than so many levels.
+-- Returns the value at `at` as exact JSON, and the position after it. Returns nil if the value is
+-- nested more than `levels` deep.
 local function convert(bytes, at, levels)
   local kind, count, after = head(bytes, at)
   if kind == "undecided" then return UNDECIDED, after end
@@ -107,7 +108,7 @@ end
 local writer = {}
 writer.__index = writer
 
--- Makes so many bytes available from self.at on, or all that are left.
+-- Makes `count` bytes available from self.at on, or all remaining bytes.
 function writer:need(count)
   local have = #self.bytes - self.at + 1
   if have >= count or self.ended then return end
@@ -170,8 +171,8 @@ end
 
 local function joined(path, key) return path == "" and key or path .. "," .. key end
 
--- Writes the next value. `path` has its keys as JSON, with commas between them. So many
--- `split_levels` of tables get a line for each key, however small they are.
+-- Writes the next value. `path` has its keys as JSON, separated by commas. Tables in the top
+-- `split_levels` levels get a line for each key, however small they are.
 function writer:value(path, split_levels)
   self:need(LINE_BYTES)
   if split_levels <= 0 then
@@ -221,8 +222,8 @@ function writer:queue_item()
   if module then counts[module] = (counts[module] or 0) + 1 end
 end
 
--- The times of the expiries depend on the shift, which follows them. So they wait in a temporary
--- file.
+-- The expiry times depend on the shift, which comes after them in the data, so they are spooled to
+-- a temporary file.
 function writer:system_root()
   local function check(done, why)
     return done or fail("io_error", "a temporary file cannot be written: %s", why)
@@ -270,22 +271,21 @@ function writer:run()
   self:flush()
 end
 
--- Returns a function that takes the data piece by piece, and nil at its end; and the counts {
--- value, expires, timers, module_timers }, which are complete then. The first two count lines, and
--- the last is by the name of the module. `keys` is the path of the table to write, and write(text)
--- gets the lines.
+-- Creates a writer for the table at the path `keys`, which passes its lines to write(text). Returns
+-- a function that takes the data piece by piece, and nil at the end. The second result has these
+-- counts, which are complete after the last call:
+--   value, expires  the number of lines of each kind
+--   timers          the number of timers
+--   module_timers   the number of timers of each module, by name
 function M.new(keys, write)
-  local self = setmetatable(
-    {
-      bytes = "",
-      at = 1,
-      wanted = {},
-      lines = {},
-      write = write,
-      counts = { value = 0, expires = 0, timers = 0, module_timers = {} },
-    },
-    writer
-  )
+  local self = setmetatable({
+    bytes = "",
+    at = 1,
+    wanted = {},
+    lines = {},
+    write = write,
+    counts = { value = 0, expires = 0, timers = 0, module_timers = {} },
+  }, writer)
   for i, key in ipairs(keys) do
     self.wanted[i] = to_json(pack(key), 1, math.maxinteger)
   end

@@ -1,7 +1,6 @@
--- A cluster that runs examples/redis, as a side of a copy (README.md). Requests go in the batches
--- that the Redis port also sends (src/redis/machine/batch.h). A batch that writes has an
--- idempotency
--- key.
+-- A cluster that runs examples/redis, as one side of a copy (README.md). Requests are sent in the
+-- same batches that the Redis port uses (src/redis/machine/batch.h). A batch that writes has an
+-- idempotency key.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 
@@ -9,7 +8,7 @@ local M = { DATABASES = 16 }
 
 local BATCH = "$redis"
 local BATCH_BYTES, BATCH_CALLS = 262144, 4096
--- the most that a batch, a call and a word need besides their data
+-- The maximum overhead of a batch, a call and a word, in addition to their data.
 local HEAD_BYTES, CALL_BYTES, WORD_BYTES = 64, 32, 5
 
 local FATAL = { state_full = true, disk_full = true }
@@ -60,8 +59,8 @@ function M.connect(cluster, timeout)
   local batch_bytes, database = math.min(BATCH_BYTES, side.bytes_max), 0
   local tag, batches = ("redis-%x-"):format(math.floor(channel.random() * 2 ^ 53)), 0
 
-  -- Sends the requests from #replies + 1 on that fit into one batch, and appends the replies of
-  -- those that were done.
+  -- Sends as many requests from #replies + 1 on as fit into one batch, and appends the replies of
+  -- those that were executed.
   local function send(kind, keyed, requests, replies)
     local batch, bytes = { 0 }, 0
     for i = #replies + 1, math.min(#requests, #replies + BATCH_CALLS) do

@@ -10,7 +10,7 @@ local values = require "moonclave.cli.redis.values"
 
 local M = {}
 
-local PAGE_KEYS = 500 -- So many keys are worked on at once.
+local PAGE_KEYS = 500 -- the number of keys that are processed concurrently
 local NAME_SHOWN_BYTES = 200
 
 -- The flags that `import` and `export` have for a Redis.
@@ -74,7 +74,7 @@ local function plan(job, from, to)
       their_keys = their_sizes[target] or 0,
       named = {},
     }
-    -- a database that a Redis lacks is an error before anything is written
+    -- Select both databases now, so that a missing database fails before anything is written.
     job.source.select(source)
     job.target.select(target)
   end
@@ -106,8 +106,8 @@ local function sum(job, field)
   return total
 end
 
--- Refuses to touch keys of the target unless the user has said how. An empty source is most likely
--- the wrong one.
+-- Fails if the target has keys and the user has not chosen a mode. Also fails for an empty source,
+-- which is most likely a mistake.
 local function check_target(job)
   local keys, their_keys = sum(job, "keys"), sum(job, "their_keys")
   if keys == 0 then fail("not_found", "%s has no keys to copy", job.source.name) end
@@ -190,8 +190,8 @@ local function source_lacks(job, name)
   return select(2, rounds.try(rounds.ask, job.source.read, { "EXISTS", name })) == 0
 end
 
--- Calls work(name, database) in a coroutine for each key that only the target has. One EXISTS of
--- many keys is a shortcut, which a Redis Cluster refuses.
+-- Calls work(name, database) in a coroutine for each key that only the target has. A single EXISTS
+-- with many keys is tried first as a shortcut, but a Redis Cluster rejects it.
 local function walk_extra(job, what, work)
   walk(job, what, job.target, function(names, database)
     if job.source.read { table.move(names, 1, #names, 2, { "EXISTS" }) }[1] == #names then
@@ -205,8 +205,8 @@ end
 
 -- ---- copying ----
 
--- A key that cannot be copied is deleted from the target, so that no part of it is taken for the
--- whole.
+-- A key that cannot be copied is deleted from the target, so that a partial value is not mistaken
+-- for the whole.
 local function copy_key(job, name, database)
   if database.their_keys > 0 then
     local problem, difference = rounds.try(values.difference, job.source, job.target, name)
@@ -223,7 +223,7 @@ local function copy_key(job, name, database)
   end
 end
 
--- Libraries of functions are data of a Redis, too.
+-- Copies the function libraries, which are also part of a Redis server's data.
 local function copy_functions(job)
   local function refuse(what, problem)
     job.refused[#job.refused + 1] = { functions = what, problem = problem }
@@ -292,8 +292,8 @@ local function summary(job, equal)
   ):format(text, job.mode or "replace")
 end
 
--- Runs `import` (`inward` is true) or `export` for the options that M.check has accepted. Returns
--- what a command does.
+-- Runs `import` (`inward` is true) or `export` with the options that M.check has accepted. Returns
+-- the same values as a command's `run` function.
 function M.run(options, cluster, inward)
   local ours, theirs <close> =
     app.connect(cluster, options.timeout), shards.connect(options.redis, options.timeout)

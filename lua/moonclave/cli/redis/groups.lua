@@ -1,5 +1,5 @@
--- What a stream has besides its entries: its counters, its consumer groups, and their pending
--- entries.
+-- Copies and compares the metadata of a stream: its counters, its consumer groups, and their
+-- pending entries.
 --
 -- Only XCLAIM can make an entry pending, and only an entry that exists. So a pending entry that was
 -- trimmed or deleted is added as a placeholder, claimed, and removed again.
@@ -9,8 +9,8 @@ local M = {}
 
 local ask = rounds.ask
 
-local PENDING_COUNT = 1000 -- So many entries are read with one XPENDING.
--- Redis 6.2 has only the first
+local PENDING_COUNT = 1000 -- the number of entries that one XPENDING reads
+-- Redis 6.2 has only the first of these counters.
 local COUNTERS = { "last-generated-id", "entries-added", "max-deleted-entry-id" }
 
 local function map_of(flat)
@@ -97,7 +97,7 @@ end
 -- Copies a stream. `pieces` iterates over lists of its entries, and `write(request)` queues a
 -- request for the target.
 function M.copy(source, name, pieces, write)
-  -- first, so that all pending entries are older than the last one read
+  -- Read the groups first, so that all pending entries are older than the last entry read.
   local groups = read_groups(source, name)
   local pending, deleted, length = pending_ids(groups), {}, 0
   local function add_placeholders(below)
@@ -107,7 +107,7 @@ function M.copy(source, name, pieces, write)
       if id ~= below and length > 0 then deleted[#deleted + 1] = id end
     end
   end
-  -- the only way to make a stream without entries
+  -- Creating and destroying a group is the only way to create a stream without entries.
   write { "XGROUP", "CREATE", name, "copy", "0", "MKSTREAM" }
   write { "XGROUP", "DESTROY", name, "copy" }
   for entries in pieces do
@@ -148,19 +148,15 @@ function M.copy(source, name, pieces, write)
   write { "XTRIM", name, "MAXLEN", tostring(length) }
   local counters = read_counters(source, name)
   local last, added = counters["last-generated-id"], counters["entries-added"]
-  write(
-    added
-        and {
-          "XSETID",
-          name,
-          last,
-          "ENTRIESADDED",
-          tostring(added),
-          "MAXDELETEDID",
-          counters["max-deleted-entry-id"],
-        }
-      or { "XSETID", name, last }
-  )
+  write(added and {
+    "XSETID",
+    name,
+    last,
+    "ENTRIESADDED",
+    tostring(added),
+    "MAXDELETEDID",
+    counters["max-deleted-entry-id"],
+  } or { "XSETID", name, last })
   for _, group in ipairs(groups) do
     local read = group.read and tostring(group.read)
     if read then
@@ -171,7 +167,7 @@ end
 
 local function differs(a, b) return a ~= nil and b ~= nil and a ~= b end
 
--- Times of delivery are not compared, because a side tells them only as ages.
+-- Delivery times are not compared, because a side reports them only as ages.
 local function is_same_group(a, b)
   if
     a.name ~= b.name

@@ -9,7 +9,7 @@ local M = {}
 local BYTES_MAX = 512 << 20 -- Redis' default for proto-max-bulk-len
 local SEND_BYTES = 262144
 
--- These errors are about the server, so they would be the reply for many keys. Each has its advice.
+-- These errors concern the whole server rather than one key. Each maps to its advice.
 local PASSWORD, MOVING =
   " Set REDISCLI_AUTH to its password.", ". Its slots are moving: wait until that has ended."
 local FATAL = {
@@ -89,7 +89,7 @@ function connection:receive()
   self:lost(("no answer for %d s; --timeout allows more"):format(self.timeout))
 end
 
--- Reads until so many bytes follow the position `at`.
+-- Reads until `count` bytes follow the position `at`.
 function connection:fill(count)
   local parts = { self.input:sub(self.at) }
   local size = #parts[1]
@@ -189,8 +189,8 @@ end
 
 -- ---- the side ----
 
--- Connects to the Redis that M.parse has described. `timeout` is the longest silence, in seconds.
--- Close the side.
+-- Connects to the Redis that M.parse has described. `timeout` is the longest wait for data, in
+-- seconds. The caller must close the returned side.
 function M.connect(url, timeout)
   local redis = setmetatable({
     name = "the Redis at " .. url.address,

@@ -16,11 +16,11 @@ end
 -- Calls the function. Returns the text of its problem; or nil and its results.
 function M.try(body, ...) return outcome(pcall(body, ...)) end
 
-local queues = {} -- of the next round: send -> its requests
-local idle = {} -- coroutines without a key. Making a new one costs more than copying a small key
+local queues = {} -- for the next round: maps each `send` function to its requests
+local idle = {} -- reusable coroutines; creating one costs more than copying a small key
 
--- Has `send`, which is a side's `read`, `write` or `scan`, run the requests in the next round.
--- Returns their replies, or raises the first error among them as a problem.
+-- Queues the requests for `send`, which is a side's `read`, `write` or `scan`, and waits for the
+-- next round. Returns their replies, or raises the first error among them as a problem.
 function M.ask(send, ...)
   local queue = queues[send] or {}
   local first = #queue + 1

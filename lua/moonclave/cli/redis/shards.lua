@@ -32,7 +32,7 @@ local function read_slots(seed, url)
   if ranges.err then fail("rejected", "%s refuses CLUSTER SLOTS: %s", seed.name, ranges.err) end
   local addresses, positions, owners, served = {}, {}, {}, 0
   for _, range in ipairs(ranges) do
-    -- A master without a host is at that of the URL.
+    -- A master without a host name is on the URL's host.
     local host, port = range[3][1] or "", range[3][2]
     host = host == "" and url.address:match "^(.*):"
       or host:find ":" and "[" .. host .. "]"
@@ -79,10 +79,11 @@ local function ask_all(masters, request)
   return all
 end
 
--- Such a request is the only one of its list.
+-- A request without a key is always alone in its list of requests.
 local WITHOUT_KEY = { SCAN = scan, FUNCTION = ask_all }
 
--- TIME goes to the master of the request before it, whose ages it turns into times.
+-- TIME goes to the master of the preceding request, because it is used to convert the ages in that
+-- request's reply to times.
 local function run(masters, owners, requests)
   local special = WITHOUT_KEY[requests[1][1]]
   if special then return { special(masters, requests[1]) } end

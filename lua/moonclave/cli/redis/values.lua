@@ -8,14 +8,14 @@ local M = {}
 local ask, refuse = rounds.ask, rounds.refuse
 
 local PIECE_BYTES = 131072
--- Each word counts as so many bytes more, so that a piece has at most 8,192 words.
+-- The overhead that is counted for each word, so that a piece has at most 8,192 words.
 local WORD_BYTES = 16
--- The items of a value's first piece. Later counts follow from the size of the items.
+-- The number of items in a value's first piece. Later counts depend on the size of the items.
 local FIRST_COUNT = 16
-local WRITES_MAX = 500 -- The most writes of one key in a round.
--- Expiry times may differ by so much if a side tells them only as times to live.
+local WRITES_MAX = 500 -- the most writes for one key in a round
+-- Expiry times may differ by this much if a side reports them only as times to live.
 local INEXACT_MS = 1000
--- A key may expire so much earlier in the target, because no two clocks agree exactly.
+-- A key may expire this much earlier in the target, because no two clocks agree exactly.
 local EARLY_MS = 1000
 
 local function size_of(value)
@@ -38,7 +38,7 @@ end
 -- ---- reading ----
 
 -- Each reader takes a side, a name, a position (nil at first) and a count. It returns a list of
--- about so many items, and the next position, or nil at the end.
+-- about that many items, and the next position, or nil at the end.
 
 local function read_string(side, name, from)
   from = from or 0
@@ -73,7 +73,7 @@ local function read_stream(side, name, after, count)
     { "XRANGE", name, after and "(" .. after or "-", "+", "COUNT", tostring(count) }
   )
   local last = #entries == count and entries[count][1]
-  -- no range follows that id
+  -- No range can follow the highest possible id.
   return entries, last ~= "18446744073709551615-18446744073709551615" and last or nil
 end
 
@@ -193,8 +193,8 @@ local function copy_items(source, target, name, kind, write)
   end
 end
 
--- Makes the target's key what the source's is. That deletes it, and returns false, if the source
--- has none.
+-- Copies a key from the source to the target. If the source lacks the key, deletes it from the
+-- target and returns false.
 function M.copy(source, target, name)
   local type_name, expiry = read_head(source, name)
   local requests, bytes = {}, 0

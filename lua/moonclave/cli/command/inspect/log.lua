@@ -99,7 +99,8 @@ local function text_of(entry, all)
   return entry.session ~= 0 and ("%s  (session %d)"):format(text, entry.session) or text
 end
 
--- Is the entry selected by the flags? Damaged entries always are, since they might match.
+-- Returns true if the flags select the entry. A damaged entry is always selected, since it might
+-- match.
 local function is_wanted(entry, options)
   return entry.damaged
     or (not options.type or entry.type == options.type)

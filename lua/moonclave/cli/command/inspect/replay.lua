@@ -282,8 +282,10 @@ end
 
 local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/host/sql/rows.h
 
--- Returns an outcome's changes of SQL tables, as a list of { change = "put", table, row }, { change
--- = "delete", table, key, range } and { change = "expire", table, index }.
+-- Returns an outcome's changes of SQL tables, as a list of these records:
+--   { change = "put", table, row }
+--   { change = "delete", table, key, range }
+--   { change = "expire", table, index }
 local function rows_of(outcome)
   local list, schema = {}, outcome.schema
   for _, change in ipairs(outcome.rows) do
@@ -597,7 +599,7 @@ end
 
 -- ---- the command ----
 
--- Raises for flags that exclude each other.
+-- Raises an error if mutually exclusive flags are given.
 local function check(options)
   for flag, others in pairs {
     debug = "from to key json profile flame folded",

@@ -1,6 +1,6 @@
--- The rule for all advice: a node that has lost some of its votes or acknowledged entries may not
--- vote any more. It is removed, and joins again with an empty folder; the other nodes send it
--- everything.
+-- `moonclave repair doctor`. All its advice follows one rule: a node that has lost some of its
+-- votes or acknowledged entries must not vote again. It is removed and rejoins with an empty
+-- folder, and the other nodes send it all data.
 local cluster = require "moonclave.cli.cluster"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
@@ -14,7 +14,7 @@ local ONLY_VOTER = "this node is the only voter: only a backup can bring back th
 local CONNECT_S, ANSWER_S = 1.5, 3.0
 local MIB = 1 << 20
 
--- What the node loses if a part is damaged.
+-- For each part of the folder, the consequence of damage to that part.
 local MEANINGS = {
   { "wal", "this folder has lost the newest votes and entries that the node acknowledged" },
   { "database", "rows of the database may be lost, votes and entries among them" },
@@ -45,9 +45,10 @@ local function progress(done, total)
 end
 
 -- Checks the folder. The result has `about`, `findings` and `peers`, and may have these fields:
--- `damaged` if no node starts on this folder; `newer` if a later release may have written a part;
--- `unsure` if the end of the log may be lost; and `stray`, a WAL file that must be moved away, if
--- nothing else is wrong.
+--   damaged  no node can start on this folder
+--   newer    a later release may have written a part
+--   unsure   the end of the log may be lost
+--   stray    a WAL file that must be moved away, if nothing else is wrong
 local function examine(folder, quiet)
   local shown = not quiet and tty.isatty(2)
   local case =
@@ -140,7 +141,7 @@ local function lost_from(folder, case)
   return from
 end
 
--- ---- what it means ----
+-- ---- the diagnosis ----
 
 -- Says what the damage means for the cluster. A leader that was elected without this node has all
 -- committed entries.
@@ -217,7 +218,7 @@ local function explain(case)
   return lines
 end
 
--- ---- what to do ----
+-- ---- the advice ----
 
 local function advise(case)
   local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader

@@ -1,5 +1,6 @@
--- Recovers one survivor, not several: their logs may differ, and whichever led would decide what is
--- kept. The other survivors join again with empty folders.
+-- `moonclave repair recover` recovers only one survivor. The logs of several survivors may differ,
+-- and whichever became the leader would decide what is kept. The other survivors rejoin with empty
+-- folders.
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local view = require "moonclave.cli.shell.folder"
@@ -74,8 +75,8 @@ local function check_tables(folder, path)
   )
 end
 
--- Raises if another survivor has the later last entry. As in an election (§5.4.1), that one has all
--- committed entries.
+-- Raises an error if another survivor has a more recent last entry. By the rule for elections
+-- (§5.4.1), that survivor has all committed entries.
 local function compare(about, path)
   local other <close> = folders.open(path)
   local its = other:about()

@@ -2,8 +2,8 @@ local flags = require "moonclave.cli.shell.flags"
 
 local ANSWER_S = 5.0
 
--- Raises if a member has applied the entry: then the entry does not crash every node, and that
--- member would have to stop.
+-- Raises an error if a member has applied the entry. In that case the entry does not crash every
+-- node, and that member would have to stop after a skip.
 local function ask_members(cluster, index, force)
   local unknown = 0
   for _, member in ipairs(cluster:call "members") do

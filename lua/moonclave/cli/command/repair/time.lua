@@ -1,4 +1,5 @@
--- Says by how much the leader finds the time ahead, and by which clocks.
+-- Describes the repair: how far the leader finds the time to be ahead, and which clocks it will
+-- follow.
 local function consequence(cluster)
   local report = cluster:ask_leader("health", true)
   local ahead = "ahead"
