@@ -5,7 +5,7 @@
  * MOONCLAVE_SHIM names a file that is read before each affected call, so the faults can change
  * while the node runs. The file has up to six numbers:
  *
- *   1. 1 if writes to the node's database fail with ENOSPC
+ *   1. 1 if writes to the node's database fail with ENOSPC, and 2 if they fail with EDQUOT
  *   2. the duration of a sync of the database, in milliseconds
  *   3. the offset of the wall clock in milliseconds, negative if it is behind
  *   4. 1 if writes with O_DIRECT fail with EINVAL
@@ -66,9 +66,9 @@ static int is_database(int file)
 static int write_fails(int file)
 {
     int kept = errno;
-    int full = is_database(file) && read_orders().full;
+    int full = is_database(file) ? read_orders().full : 0;
     int invalid = fcntl(file, F_GETFL) & O_DIRECT && read_orders().no_direct;
-    errno = full ? ENOSPC : invalid ? EINVAL : kept;
+    errno = full == 2 ? EDQUOT : full ? ENOSPC : invalid ? EINVAL : kept;
     return full || invalid;
 }
 

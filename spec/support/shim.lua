@@ -3,6 +3,7 @@
 --
 --   local c <close> = cluster.new { wrap = shim.wrap }
 --   shim.set(c, "n1", { full = true })          -- writes to its database fail with ENOSPC
+--   shim.set(c, "n1", { over_quota = true })    -- they fail with EDQUOT
 --   shim.set(c, "n1", { sync_ms = 60000 })      -- a sync takes this long, or until the next `set`
 --   shim.set(c, "n1", { clock_ms = -3600000 })  -- its wall clock is an hour behind
 --   shim.set(c, "n1", { no_direct = true })     -- its file system rejects O_DIRECT
@@ -90,7 +91,7 @@ function M.set(c, name, orders)
   cluster.write_file(
     path .. ".new",
     ("%d %d %d %d %d %d\n"):format(
-      orders.full and 1 or 0,
+      orders.over_quota and 2 or orders.full and 1 or 0,
       orders.sync_ms or 0,
       orders.clock_ms or 0,
       orders.no_direct and 1 or 0,

@@ -64,7 +64,7 @@ static enum error_code make_one(const char *folder, struct error *error)
 {
     if (mkdir(folder, 0777) != 0) {
         if (errno == EEXIST || errno == EISDIR) return ERROR_OK;
-        enum error_code code = errno == ENOSPC ? ERROR_DISK_FULL : ERROR_IO;
+        enum error_code code = errno == ENOSPC || errno == EDQUOT ? ERROR_DISK_FULL : ERROR_IO;
         return error_set(error, code, "%s: this folder cannot be created: %s", folder,
                          strerror(errno));
     }

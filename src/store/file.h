@@ -86,6 +86,10 @@ enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct err
  * this process, holds it. */
 enum error_code store_file_lock(struct store_file *file, const char *folder, struct error *error);
 
+/* Returns the VFS with this name, or null if there is none. Without a name, returns the VFS for a
+ * real disk (vfs_system.c). */
+sqlite3_vfs *store_vfs(const char *name);
+
 /* Translates SQLite's result code. */
 enum error_code store_error_of(int result);
 

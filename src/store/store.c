@@ -133,7 +133,7 @@ static enum error_code check_watermark(struct store *store, struct error *error)
 static enum error_code open_parts(struct store *store, const struct store_options *options,
                                   struct error *error)
 {
-    store->vfs = sqlite3_vfs_find(options->vfs);
+    store->vfs = store_vfs(options->vfs);
     if (!store->vfs)
         return error_set(error, ERROR_INTERNAL, "SQLite has no VFS '%s'", options->vfs);
     enum error_code code = store_names_init(&store->names, store->vfs, options->folder, error);

@@ -21,7 +21,7 @@ struct store;
 
 struct store_options {
     const char *folder; /* the data folder; created if missing, like its parent */
-    const char *vfs;    /* SQLite VFS name; null: the default one */
+    const char *vfs;    /* SQLite VFS name; null: the real disk */
     /* ID_MISMATCH if the folder has another id; null: any */
     const char *id;
     uint64_t incarnation; /* drawn by the caller; used only for a new folder */

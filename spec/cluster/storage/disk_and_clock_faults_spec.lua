@@ -187,6 +187,19 @@ describe("under disk and clock faults", function()
     cluster.eventually("there is space again", function() return put(leader) == 200 end)
   end)
 
+  cluster.it("a node treats an exceeded quota as a full disk, and resumes", function()
+    local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
+    local function put()
+      assert(not c.nodes.n1.process.exited, c:log "n1")
+      return (c:http("n1", "PUT", "/kv/a", "1") or {}).status
+    end
+    shim.set(c, "n1", { over_quota = true })
+    assert.equal(507, put(), c:log "n1")
+    assert.matches("has a full disk", c:http("n1", "GET", "/v1/health").body)
+    shim.set(c, "n1", {})
+    cluster.eventually("a write is accepted", function() return put() == 200 end)
+  end)
+
   -- The shim delays a write only if its file has O_DSYNC.
   cluster.it("a write to the journal is not acknowledged before it is synced", function()
     local c <close> =

@@ -152,6 +152,103 @@ if not os.execute "unshare -rm true 2>/dev/null" then
   return
 end
 
+describe("a node on a disk that is completely full", function()
+  -- Returns a cluster of one node whose disk survives restarts, the path at which this process sees
+  -- that disk, and a function that waits for a line in the node's log.
+  local function on_lasting_disk(options, app)
+    local c = cluster.new { nodes = 1, app = app, flags = FLAGS }
+    local data = c.nodes.n1.data
+    local script =
+      'mkdir "$0" && mount -t tmpfs -o "$1" none "$0" && echo mounted && exec sleep 600'
+    local holder = cluster.process(
+      "unshare",
+      { "-rm", "sh", "-c", script, data, "mode=700," .. options },
+      { log = c.folder .. "/holder.log" }
+    )
+    finally(function() cluster.signal(holder, "sigkill") end)
+    cluster.eventually(
+      "a mount",
+      function() return cluster.read_file(holder.log):find "mounted" end
+    )
+    function c.options.wrap(_, _, program, arguments)
+      return "nsenter",
+        {
+          "-U",
+          "-m",
+          "--preserve-credentials",
+          "-t",
+          holder.pid,
+          program,
+          table.unpack(arguments),
+        }
+    end
+    local function logs(text)
+      cluster.eventually("the node logs " .. text, function()
+        assert(not c.nodes.n1.process.exited, c:log "n1")
+        return c:log "n1":find(text, 1, true)
+      end)
+    end
+    return c, ("/proc/%d/root%s"):format(holder.pid, data), logs
+  end
+
+  local function snapshot(c) return cluster.moonclave("snapshot", "--addr", c:address "n1") end
+
+  -- Takes all remaining inodes with files in a new folder, and returns that folder.
+  local function take_inodes(disk)
+    local path, count = disk .. "/others", 0
+    assert(uv.fs_mkdir(path, 448))
+    repeat
+      count = count + 1
+    until not uv.fs_mkdir(path .. "/" .. count, 448)
+    return path
+  end
+
+  cluster.it("keeps serving if it cannot create the file of a snapshot", function()
+    local c <close>, disk = on_lasting_disk "size=200m,nr_inodes=50"
+    c:start()
+    write(c, "n1", 4, 1)
+    local others = take_inodes(disk)
+    assert.matches("disk", expect.exit(1, snapshot(c)))
+    assert.is_nil(c.nodes.n1.process.exited, c:log "n1")
+    assert.equal(VALUE, c:http("n1", "GET", "/kv/4").body)
+    cluster.remove(others)
+    expect.exit(0, snapshot(c))
+  end)
+
+  for lacking, fill in pairs {
+    blocks = function(disk) os.execute("cat /dev/zero 2>/dev/null >" .. disk .. "/others") end,
+    inodes = take_inodes,
+  } do
+    cluster.it(
+      "starts with SQL tables but without free " .. lacking .. ", and resumes",
+      function()
+        local c <close>, disk, logs = on_lasting_disk("size=100m,nr_inodes=50", false)
+        c.app = c.folder .. "/app"
+        assert(uv.fs_mkdir(c.app, 448))
+        cluster.write_file(
+          c.app .. "/fsm.lua",
+          [[
+        local tables = { t = { columns = { n = "integer" }, key = { "n" } } }
+        local function add(_, _, ctx) ctx.sql.put("t", { n = 7 }) end
+        return { commands = { add = add }, sql = { tables = tables } }]]
+        )
+        c:start()
+        assert.equal(200, c:http("n1", "POST", "/v1/command/add", "{}").status)
+        expect.exit(0, snapshot(c))
+        c:stop "n1"
+        fill(disk)
+        c:launch()
+        logs "the SQL tables cannot be written, retrying"
+        cluster.remove(disk .. "/others")
+        cluster.eventually("the row is served", function()
+          local answer = c:http("n1", "POST", "/v1/sql", '{"sql":"SELECT n FROM t"}')
+          return answer and answer.body == '[{"n":7}]', c:log "n1"
+        end)
+      end
+    )
+  end
+end)
+
 describe("a cluster on small disks", function()
   cluster.it(
     "overwrites its state with more bytes than the disks hold, and rejects nothing",

@@ -34,9 +34,4 @@ int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, in
 /* Also finalizes all statements. */
 void sql_set_schema(struct sql_writer *writer, struct slice schema);
 
-/* ---- vfs_paced.c ---- */
-/* Returns the name of a VFS over SQLite's default one, which keeps the disk from being busy for
- * long at a time. */
-const char *sql_paced_vfs(void);
-
 #endif

@@ -88,7 +88,7 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
 {
     bool simulated = tables->options.vfs != NULL;
     int result = sqlite3_open_v2(tables->names[file], db, STORE_CREATE | SQLITE_OPEN_NOMUTEX,
-                                 simulated ? tables->options.vfs : sql_paced_vfs());
+                                 tables->vfs->zName);
     if (result != SQLITE_OK) return result;
     sqlite3_progress_handler(*db, PROGRESS_STEPS, is_stopping, tables);
     sqlite3_busy_timeout(*db, simulated ? 0 : FREEZE_WAIT_MS);
@@ -679,7 +679,7 @@ struct store_sql *store_sql_new(const struct store_sql_options *options)
 {
     struct store_sql *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
-    tables->vfs = sqlite3_vfs_find(options->vfs);
+    tables->vfs = store_vfs(options->vfs);
     for (int i = 0; i < SQL_FILES; i++)
         tables->names[i] = store_name_in(options->folder, file_names[i]);
     return tables;
