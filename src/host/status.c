@@ -195,6 +195,7 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "index", snapshots->index);
     mp_put_u64(&map, "installing", status->installing_index);
+    mp_put_boolean(&map, "lacks_space", snapshots->lacks_space);
     mp_put_u64(&map, "log_bytes", snapshots->log_bytes);
     mp_put_boolean(&map, "restoring", host->restoring);
     mp_put_u64(&map, "size", snapshots->size);

@@ -237,6 +237,10 @@ return {
   { "limit", "cluster limit", "degrades", function(s, limit)
     return s.ready and "the cluster " .. limit.warning
   end },
+  { "disk", "node", "degrades", function(s)
+    return s.snapshot.lacks_space and not s.limits.disk.warning
+      and "cannot write a snapshot, so its log grows: free some space or inodes, or raise its quota"
+  end },
   { "memory", "node", "degrades", function(s)
     local kept = s.state_bytes + s.sessions.bytes + s.sessions.key_bytes
     return when(s.memory_bytes > 0 and kept >= s.memory_bytes // 2,

@@ -212,7 +212,28 @@ describe("a node on a disk that is completely full", function()
     assert.is_nil(c.nodes.n1.process.exited, c:log "n1")
     assert.equal(VALUE, c:http("n1", "GET", "/kv/4").body)
     cluster.remove(others)
+    cluster.eventually("the warning ends", function() return not warns(c, "n1") end)
     expect.exit(0, snapshot(c))
+  end)
+
+  cluster.it("warns for as long as it cannot write a snapshot that is due", function()
+    local c <close>, disk, logs = on_lasting_disk "size=200m,nr_inodes=50"
+    c.flags = { "--snapshot-log-bytes=1MiB", table.unpack(FLAGS) }
+    c:start()
+    local others = take_inodes(disk)
+    write(c, "n1", 4, 2)
+    cluster.eventually(
+      "three attempts",
+      function() return number(c, "n1", "snapshot_refusals") >= 3 end
+    )
+    assert.matches(
+      "cannot write a snapshot.- free some space",
+      c:http("n1", "GET", "/v1/health").body
+    )
+    assert.equal(1, select(2, c:log "n1":gsub("no space for a snapshot", "")))
+    cluster.remove(others)
+    logs "has a snapshot"
+    assert.is_false(warns(c, "n1"))
   end)
 
   for lacking, fill in pairs {

@@ -305,6 +305,8 @@ bool snapshot_poll(struct host *host)
             answer_all(host);
         else if (is_due(host, idle))
             snapshot_open(host);
+        else if (host->now_us >= snapshots->again_us)
+            snapshots->lacks_space = false;
     }
     bool more = snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded &&
                 snapshots->given < AHEAD && write_slice(host);
@@ -508,9 +510,10 @@ static void answer_waiters(struct host *host, enum error_code code)
 static void refused(struct host *host, enum error_code code)
 {
     struct snapshots *snapshots = host->snapshots;
-    if (code == ERROR_DISK_FULL)
+    if (code == ERROR_DISK_FULL && !snapshots->lacks_space)
         host_log(host, LOG_LEVEL_WARN, "no space for a snapshot at index %" PRIu64 ": retrying",
                  snapshots->meta.index);
+    snapshots->lacks_space = code == ERROR_DISK_FULL;
     snapshot_abandon(host);
     host->stop.save_until_us = 0; /* a stopping node does not try again */
     snapshots->again_us = host_now(host) + host->settings.disk_retry_ms * 1000;
@@ -539,6 +542,7 @@ static void taken(struct host *host, uint64_t size)
     snapshots->size = size;
     snapshots->log_bytes -= snapshots->begun_bytes;
     snapshots->taken++;
+    snapshots->lacks_space = false;
     space_snapshot_ended(host, size, true);
     snapshots->newest_app = snapshots->begun_app;
     snapshots->newest_ms = snapshots->begun_ms;

@@ -32,6 +32,9 @@ struct snapshots {
     /* a ring whose oldest sample is at sample_at; index 0: unused */
     struct log_sample samples[LOG_SAMPLES];
     size_t sample_at;
+    /* The disk has rejected the last snapshot, and another is due. The threshold may not show this,
+     * because the measured free space leaves out quotas and inodes. */
+    bool lacks_space;
     uint64_t again_us;        /* when to try again after a snapshot has failed */
     uint64_t asked_us;        /* when requests began to wait for the next snapshot */
     uint64_t check_us;        /* when to check whether the node has been idle */
