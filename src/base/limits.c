@@ -59,9 +59,10 @@ void limit_write_status(enum limit limit, struct limit_use use, struct mp_map *l
     mp_put_u64(&map, "max", use.max);
     mp_put_u64(&map, "used", use.used);
     if (!limit_is_near(use)) return;
-    snprintf(warning, sizeof warning, "uses %.0f%% of the limit on %s (%s of %s). %s",
-             (double)use.used * 100 / (double)use.max, rows[limit].counts,
-             format_amount(rows[limit].unit, use.used, used),
+    bool is_over = use.used > use.max;
+    snprintf(warning, sizeof warning, "uses %s%.0f%% of the limit on %s (%s of %s). %s",
+             is_over ? "over " : "", is_over ? 100 : (double)use.used * 100 / (double)use.max,
+             rows[limit].counts, format_amount(rows[limit].unit, use.used, used),
              format_amount(rows[limit].unit, use.max, max), rows[limit].way_out);
     mp_put_text(&map, "scope", rows[limit].scope == CLUSTER ? "cluster" : "node");
     mp_put_text(&map, "warning", warning);

@@ -119,6 +119,10 @@ describe("a new cluster below its free-space threshold", function()
     local c <close> = cluster.started { nodes = 3, flags = { "--disk-reserve-bytes=1TiB" } }
     local leader = c:leader()
     assert.matches('"state_full"', c:http(leader, "PUT", "/kv/a", "small").body)
+    assert.matches(
+      "uses over 100%% of the limit on disk",
+      c:http(leader, "GET", "/v1/health").body
+    )
     expect.exit(
       0,
       cluster.moonclave("config", "set", "disk_reserve_bytes=1MiB", "--addr", c:address(leader))
