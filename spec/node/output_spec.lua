@@ -121,3 +121,20 @@ describe("a worker", function()
     assert.matches("\nhello\n", output.read(), 1, true)
   end)
 end)
+
+describe("a node whose stderr is a file that has reached the limit on file sizes", function()
+  cluster.it("keeps serving, and reports the dropped lines", function()
+    local SIZE = 1 << 30
+    local c <close> = cluster.new {
+      nodes = 1,
+      wrap = function(_, _, program, arguments)
+        return "prlimit", { "--fsize=" .. SIZE, program, table.unpack(arguments) }
+      end,
+    }
+    c.options.output = assert(uv.fs_open(c.folder .. "/full.log", "a", 384))
+    finally(function() uv.fs_close(c.options.output) end)
+    assert(uv.fs_ftruncate(c.options.output, SIZE))
+    c:start()
+    assert.matches("drops log lines", get(c, "/v1/health"))
+  end)
+end)

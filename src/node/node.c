@@ -443,6 +443,7 @@ enum exit_status node_run(const struct node_options *options)
     settings_fit_memory(&own.settings, &own.sources, memory_limit_bytes(""));
     log_node = options->id;
     log_as_json = options->log_json;
+    signal(SIGXFSZ, SIG_IGN); /* a write beyond the limit on file sizes fails instead */
     stderr_stop_waiting();
     enum error_code code = write_guards_verify(&error);
     if (code == ERROR_OK) code = find_api_user(&node, &error);
