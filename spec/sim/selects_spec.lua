@@ -37,6 +37,18 @@ describe("a cluster of the test kit", function()
     end
   )
 
+  it("runs a named SELECT whatever the length of its name", function()
+    local name, path = ("q"):rep(300), os.tmpname() .. ".lua"
+    finally(function() return os.remove(path), os.remove(path:sub(1, -5)) end)
+    assert(io.open(path, "w"))
+      :write(([[return { commands = {}, sql = {
+        tables = { t = { columns = { id = "integer" }, key = { "id" } } },
+        queries = { %s = "SELECT 1 AS one" } } }]]):format(name))
+      :close()
+    local cluster <close> = sim.cluster { app = path, nodes = 1, seed = 7 }
+    assert.same({ { one = 1 } }, cluster:query(name, {}))
+  end)
+
   it("ends a SELECT that is too large or endless", function()
     local cluster <close> = sim.cluster { app = APP, nodes = 1, seed = 7 }
     local function code(sql) return select(2, cluster:sql(sql)).code end

@@ -49,17 +49,20 @@ static bool find_select(void *context, struct slice body, struct select_query *s
 {
     const struct fsm *fsm = context;
     struct fsm_call call = {0};
-    struct slice queries;
-    char name[256];
-    if (!mp_map_get(fsm_sql(fsm), "queries", &queries) || !fsm_read_body(body, &call) ||
-        !slice_to_text(call.name, name, sizeof name))
-        return false;
+    struct slice queries, name, sql;
+    if (!mp_map_get(fsm_sql(fsm), "queries", &queries) || !fsm_read_body(body, &call)) return false;
     *select =
         (struct select_query){.name = call.name, .arguments = call.arguments, .user = call.user};
-    if (!mp_get_string(queries, name, &select->sql)) return strcmp(name, SELECT_NAME) == 0;
-    const struct fsm_function *query = fsm_find(&fsm->queries, call.name);
-    select->declared = query && query->rule;
-    return true;
+    struct mp_reader reader = mp_reader_of(queries);
+    (void)mp_read(&reader, &(struct mp_item){0});
+    while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {
+        if (!slice_equal(name, call.name)) continue;
+        const struct fsm_function *query = fsm_find(&fsm->queries, name);
+        select->sql = sql;
+        select->declared = query && query->rule;
+        return true;
+    }
+    return slice_equal(call.name, slice_text(SELECT_NAME));
 }
 
 static void count_select(void *context, struct slice name, const struct select_outcome *outcome)
