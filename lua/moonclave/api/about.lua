@@ -3,8 +3,9 @@
 -- missed if a function passes its arguments on as a whole.
 --
 -- `find(list, name)` returns a function's path, its first and last line, and the name of its
--- parameter. `files` maps paths to source text.
+-- parameter. `files` maps paths to source text, and is nil if the node has no app yet.
 local find, object, files = ...
+files = files or {}
 local FIELDS_MAX, COMMENT_MAX, LINE_MAX = 32, 2048, 200
 local ROCKS = "lua_modules/share/lua/5.4/"
 -- Caches the lines of each text. The key is the text's size, because the text itself would be

@@ -1,5 +1,6 @@
 -- Bootstrapping a cluster with the command lines that users type.
 local cluster = require "support.cluster"
+local moonclave = require "moonclave"
 
 describe("three minimal `start` command lines", function()
   cluster.it("form a cluster with only addresses in --peers and the default app", function()
@@ -62,6 +63,21 @@ describe("an uninitialized cluster", function()
       cluster.eventually(name .. " is ready", function() return c:ready(name) end)
     end
     assert.are.equal(200, assert(c:http("n3", "PUT", "/kv/a", "1")).status)
+  end)
+
+  cluster.it("answers or rejects every request for a report, although it has no app", function()
+    local c <close> = cluster.new()
+    c:launch "n1"
+    cluster.eventually("it is up", function() return c:status "n1" end)
+    for path in ("app app/stats config health members openapi.json overview"):gmatch "%S+" do
+      assert.is_truthy(c:http("n1", "GET", "/v1/" .. path), path)
+    end
+    assert.matches('"commands":%[%]', c:http("n1", "GET", "/v1/app").body)
+    local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
+    for _, method in ipairs { "log/commands", "state/page", "backup/history", "backup/log" } do
+      client:call(method, { { from = 1 } }, { address = c:address "n1", timeout = 1 })
+      assert.is_truthy(c:status "n1", method)
+    end
   end)
 
   cluster.it("does not start if the lists of peers differ, and logs the reason", function()

@@ -134,7 +134,7 @@ void host_last_commands(const struct host *host, const struct raft_entry *previo
     const struct raft_entry *entry;
     uint32_t count = 0;
     size_t bytes = 0;
-    while (count < HOST_LAST_COMMANDS &&
+    while (host->raft != NULL && count < HOST_LAST_COMMANDS &&
            (entry = entry_at(host, previous, previous_count, first - 1)) != NULL) {
         if (entry->type == RAFT_COMMAND &&
             (bytes += entry->payload.bytes.size) > LAST_COMMANDS_BYTES)
