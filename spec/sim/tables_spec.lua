@@ -10,7 +10,7 @@ describe("SQL tables under all faults #seeds", function()
     local found = search.seeds { first = 1, last = seeds, app = APP, divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
     for _, met in ipairs { "ahead", "copied" } do
-      assert.is_true(found.sums["coverage.tables_" .. met] > 0, met)
+      assert.is_true(found.sums["coverage.sql_" .. met] > 0, met)
     end
   end)
 
@@ -24,11 +24,8 @@ describe("SQL tables under all faults #seeds", function()
       restores = true,
     }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-    assert.is_true(found.sums["coverage.tables_restored"] > 0)
-    assert.is_true(
-      found.sums["coverage.tables_queued"] > 0,
-      "commands go on during a long write"
-    )
+    assert.is_true(found.sums["coverage.sql_restored"] > 0)
+    assert.is_true(found.sums["coverage.sql_queued"] > 0, "commands go on during a long write")
   end)
 
   it("follow a deploy that adds a table and a column, and changes indexes", function()

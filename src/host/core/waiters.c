@@ -185,7 +185,7 @@ struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_tabl
 void waiters_init(struct waiters *waiters)
 {
     memset(waiters, 0, sizeof *waiters);
-    for (int i = 0; i < WAITER_SQL; i++) {
+    for (int i = 0; i < WAITER_TABLES; i++) {
         waiters->tables[i].slot_count = INDEX_SLOTS_MIN;
         waiters->tables[i].slots = memory_zero(INDEX_SLOTS_MIN, sizeof(struct waiter *));
     }
@@ -197,7 +197,7 @@ void waiters_deinit(struct waiters *waiters)
         waiter_drop_body(waiters->heap[i]);
         block_free(waiters->heap[i], sizeof(struct waiter));
     }
-    for (int i = 0; i < WAITER_SQL; i++)
+    for (int i = 0; i < WAITER_TABLES; i++)
         memory_free(waiters->tables[i].slots);
     memory_free(waiters->heap);
 }
@@ -216,7 +216,7 @@ struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
 void waiter_free(struct waiters *waiters, struct waiter *waiter)
 {
 
-    for (int i = 0; i < WAITER_SQL; i++) {
+    for (int i = 0; i < WAITER_TABLES; i++) {
         if (waiter->in_table[i]) waiter_index_remove(waiters, (enum waiter_table)i, waiter);
     }
     waiter_drop_body(waiter);

@@ -31,7 +31,7 @@ enum waiter_state {
     WAITER_STATES
 };
 
-enum waiter_table { WAITERS_BY_REQUEST_ID, WAITERS_BY_NUMBER, WAITER_SQL };
+enum waiter_table { WAITERS_BY_REQUEST_ID, WAITERS_BY_NUMBER, WAITER_TABLES };
 
 struct waiter_list {
     struct waiter *first, *last;
@@ -46,9 +46,9 @@ struct waiter_link {
 struct waiter {
     struct waiter *previous, *next;
     struct waiter_list *list;
-    struct waiter_link links[WAITER_SQL];
+    struct waiter_link links[WAITER_TABLES];
     enum waiter_state state;
-    bool in_table[WAITER_SQL];
+    bool in_table[WAITER_TABLES];
     bool remote;         /* forwarded by `peer`, which chose request_id */
     struct raft_id peer; /* the node that sent it, or the leader that it was sent to (never both) */
     uint64_t request_id;
@@ -104,7 +104,7 @@ struct waiter_index {
 struct waiters {
     /* indexed by state; waiters in READING and LIVE may be in other lists */
     struct waiter_list lists[WAITER_STATES];
-    struct waiter_index tables[WAITER_SQL];
+    struct waiter_index tables[WAITER_TABLES];
     struct waiter **heap;
     size_t count, heap_capacity;
 
