@@ -281,7 +281,8 @@ describe("a deploy to a cluster of three", function()
     "reports success through a follower although the leader dies during the migration",
     function()
       local apps = cluster.folder()
-      local c <close> = cluster.new { app = app(apps, "v1", V1) }
+      local c <close> =
+        cluster.new { app = app(apps, "v1", V1), flags = { "--migrate-steps-max=1000000000" } }
       local slow = app(apps, "slow", {
         ["api.lua"] = V2["api.lua"],
         ["fsm.lua"] = V2["fsm.lua"]:gsub(
