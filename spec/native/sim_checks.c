@@ -66,7 +66,7 @@ static struct sim_node *follower_of(struct sim *sim)
 
 static bool follower_is_not_ready(struct sim *sim)
 {
-    return !host_ready(follower_of(sim)->host) && !follower_of(sim)->turn_scheduled;
+    return !host_ready(follower_of(sim)->host) && !follower_of(sim)->iteration_scheduled;
 }
 
 /* end_with_unready_node(reason): a follower has applied everything, but knows no leader. `reason`
@@ -82,7 +82,7 @@ static int end_with_unready_node(lua_State *L)
     sim_inject(sim, SIM_INJECT_cut, leader->number, follower->number);
     run_until(sim, follower_is_not_ready);
     if (reason == DISK_STALLED) leader->disk.extra->stalled_us = sim_now_us(sim);
-    if (reason == ITERATION_DUE) follower->turn_scheduled = true;
+    if (reason == ITERATION_DUE) follower->iteration_scheduled = true;
     if (members_agree(sim)) members_check_end(sim);
     return push_violation(L, sim);
 }

@@ -8,7 +8,7 @@
  *                                   last index, its chain
  *   t:vote(term) -> its sequence; t:read(first, last)  reported as {what="read", count=, chain= of
  *                                                      the last}
- *   t:flush()  ends a turn; so do t:collect and t:append
+ *   t:flush()  ends an event loop iteration; so do t:collect and t:append
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
  *   t:measure()  as when space is short; needs the option history=true; reported as
  *                {what="measured", free= bytes}

@@ -93,7 +93,7 @@ struct net_stream {
     bool closing;
 
     uint64_t active_ms;
-    uint64_t written_iteration; /* for writes_per_turn_max */
+    uint64_t written_iteration; /* for writes_per_iteration_max */
     uint64_t writes_in_iteration;
     char name[NET_NAME_MAX];
 };

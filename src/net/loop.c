@@ -50,7 +50,7 @@ static void measure(struct net *net)
 static void iteration_ends(uv_prepare_t *prepare)
 {
     struct net *net = prepare->data;
-    net->counters.turns++;
+    net->counters.iterations++;
     net->again = false;
     if (net->hooks.iteration_end != NULL && net->hooks.iteration_end(net->hooks.context))
         net->again = true;
@@ -155,7 +155,7 @@ struct net_counters net_counters(const struct net *net)
 {
     struct net_counters counters = net->counters;
     const struct net_iteration_times *times = &net->iteration_times;
-    counters.turn_us_max =
+    counters.iteration_us_max =
         times->longest_us > times->before_us ? times->longest_us : times->before_us;
     return counters;
 }

@@ -92,13 +92,15 @@ bool net_may_log(const struct net *net, struct log_gate *gate, const char *text)
 
 /* Counters since the start. */
 struct net_counters {
-    uint64_t turns;       /* event loop iterations */
-    uint64_t turn_us_max; /* the longest iteration of the last 10 to 20 seconds, without sleep */
+    uint64_t iterations; /* event loop iterations */
+    /* the longest iteration of the last 10 to 20 seconds, without sleep */
+    uint64_t iteration_us_max;
     uint64_t reads, read_bytes;   /* read events that brought bytes */
     uint64_t writes, write_bytes; /* write calls */
-    uint64_t writes_per_turn_max; /* the most write calls that one stream made in one iteration */
-    uint64_t streams;             /* open now */
-    uint64_t accepts_failed;      /* mostly for lack of descriptors */
+    /* the most write calls that one stream made in one iteration */
+    uint64_t writes_per_iteration_max;
+    uint64_t streams;        /* open now */
+    uint64_t accepts_failed; /* mostly for lack of descriptors */
 };
 struct net_counters net_counters(const struct net *net);
 

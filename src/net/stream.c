@@ -420,10 +420,10 @@ static void count_write(struct net_stream *stream, size_t size)
     counters->write_bytes += size;
     if (size > 0) stream->active_ms = net_loop_ms(stream->net);
     usage_moved(stream, size);
-    if (stream->written_iteration != counters->turns) stream->writes_in_iteration = 0;
-    stream->written_iteration = counters->turns;
-    if (++stream->writes_in_iteration > counters->writes_per_turn_max)
-        counters->writes_per_turn_max = stream->writes_in_iteration;
+    if (stream->written_iteration != counters->iterations) stream->writes_in_iteration = 0;
+    stream->written_iteration = counters->iterations;
+    if (++stream->writes_in_iteration > counters->writes_per_iteration_max)
+        counters->writes_per_iteration_max = stream->writes_in_iteration;
 }
 
 static void notify_drained(struct net_stream *stream)

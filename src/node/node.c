@@ -109,7 +109,7 @@ static enum error_code set_aside(const char *folder, struct error *error)
 
 static void node_stop(struct node *node, const char *why);
 
-static bool turn(void *context)
+static bool end_iteration(void *context)
 {
     struct node *node = context;
     if (node->host == NULL || node->workers == NULL) return false;
@@ -124,7 +124,7 @@ static bool turn(void *context)
     log_thread_set_committed(node->log_thread, host_committed(node->host));
     if (server_app(node->server)->load_due) app_load(node);
     workers_poll(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
-    server_turn(node->server, node->leader_commit);
+    server_poll(node->server, node->leader_commit);
     log_thread_flush(node->log_thread);
     return more || net_has_deferred(node->net);
 }
@@ -357,7 +357,8 @@ static enum exit_status serve(struct node *node, struct slice bundle)
 
 static enum exit_status run(struct node *node, struct slice bundle)
 {
-    const struct net_hooks hooks = {.context = node, .iteration_end = turn, .woken = woken};
+    const struct net_hooks hooks = {
+        .context = node, .iteration_end = end_iteration, .woken = woken};
     if (uv_loop_init(&node->loop) != 0)
         return print_error(
             &(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});

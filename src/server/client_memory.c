@@ -141,7 +141,7 @@ void client_memory_poll(struct server *server)
     const struct settings *settings = server->settings;
     uint64_t now_ms = net_loop_ms(server->net);
     bool remembers = answers_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
-    memory->turn_bytes = 0;
+    memory->iteration_bytes = 0;
     memory->is_near =
         limit_is_near((struct limit_use){client_memory_used(server), settings->client_memory_max});
     if ((memory->is_near || remembers) && !uv_is_active((uv_handle_t *)&memory->timer))

@@ -40,8 +40,8 @@ struct shared_answer {
 
 struct client_memory {
     bool is_near; /* the total was near its limit at the end of the last event loop iteration */
-    size_t turn_bytes;   /* of the large HTTP bodies that this iteration has served */
-    uint64_t checked_ms; /* when stalled clients were last looked for */
+    size_t iteration_bytes; /* of the large HTTP bodies that this iteration has served */
+    uint64_t checked_ms;    /* when stalled clients were last looked for */
     struct shared_answer answers[SHARED_ANSWERS];
     size_t answer_bytes; /* of their values */
     uv_timer_t timer;    /* wakes the loop while `is_near`, or while answers are remembered */

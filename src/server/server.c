@@ -59,7 +59,7 @@ enum error_code server_start(struct server *server, struct host *host, struct er
 
 /* A node is ready before it knows all that is committed. A new leader needs an entry of its own
  * term for that, and appends tell a follower only about the entries that it has. */
-void server_turn(struct server *server, uint64_t leader_commit)
+void server_poll(struct server *server, uint64_t leader_commit)
 {
     struct raft_status status;
     client_memory_poll(server);

@@ -114,7 +114,7 @@ void server_set_api(struct server *server, const struct server_api *api);
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
 /* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
  * each event loop iteration. `leader_commit` is the commit index in the last hello of a leader. */
-void server_turn(struct server *server, uint64_t leader_commit);
+void server_poll(struct server *server, uint64_t leader_commit);
 /* Returns whether this node should get requests: the answer of /readyz. */
 bool server_ready(const struct server *server);
 /* From now on, the server is not ready, and closes each HTTP connection after its answer. It still

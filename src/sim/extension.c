@@ -14,7 +14,7 @@ const struct sim_extension sim_defaults = {
     .heal = faults_heal_node,
     .free_host = node_free_host,
     .serves = clients_may_ask,
-    .turn = clients_turn,
+    .client_acts = clients_act,
     .judge = judge_reply,
     .send_admin = admin_send,
 };

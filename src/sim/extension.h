@@ -36,8 +36,8 @@ struct sim_extension {
     void (*free_host)(struct sim_node *node);            /* node_free_host */
 
     /* Requests. */
-    bool (*serves)(const struct sim_node *node);                   /* clients_may_ask */
-    void (*turn)(struct sim *sim, unsigned client, unsigned node); /* clients_turn */
+    bool (*serves)(const struct sim_node *node);                          /* clients_may_ask */
+    void (*client_acts)(struct sim *sim, unsigned client, unsigned node); /* clients_act */
     enum sim_outcome (*judge)(struct sim_node *node, struct sim_op *op, uint64_t number,
                               const struct reply *reply, raft_index *shown); /* judge_reply */
     void (*send_admin)(struct sim *sim);                                     /* admin_send */

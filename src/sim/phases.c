@@ -14,7 +14,7 @@ static uint64_t patience_us(const struct sim *sim)
 {
     const struct sim_plan *plan = &sim->plan;
     uint64_t trip = 2 * plan->latency_max_us + plan->write_max_us + plan->report_max_us +
-                    4 * plan->turn_max_us + 100;
+                    4 * plan->iteration_max_us + 100;
     raft_index longest = sim->history.applied;
     for (unsigned n = 0; n < plan->nodes; n++) {
         if (sim->nodes[n].disk.intended.count > longest)

@@ -115,14 +115,14 @@ const char *sim_calm_name(unsigned calm); /* null past the last */
 
 /* A front serves HTTP clients and runs api.lua in each process of a manual run
  * (bindings/sim/front.c). It submits to the host directly, with request ids from SIM_FRONT_IDS on,
- * and only within `turn` and `resume`. */
+ * and only within `poll` and `resume`. */
 #define SIM_FRONT_IDS ((uint64_t)1 << 32)
 struct sim_node;
 struct sim_front {
     struct front *(*open)(struct sim_node *node);
     void (*close)(struct front *front); /* before the host is freed */
     /* Called after each iteration of the host's loop. Returns true if the host needs another. */
-    bool (*turn)(struct front *front);
+    bool (*poll)(struct front *front);
     /* Handles an EVENT_FRONT that the front has scheduled. */
     void (*resume)(struct front *front, uint64_t number, const struct blob *data);
     /* These are called with the arguments of the host's ports of the same names. */

@@ -155,7 +155,7 @@ void array_rotate(struct state_table *table, struct state_rotation rotation)
 
 /* Any slots between the run and `span` are holes, and must still be holes after the ring has
  * turned. */
-void array_turn(struct state_table *table, int by)
+void array_move_origin(struct state_table *table, int by)
 {
     assert(by == 1 || by == -1);
     assert(table->length == table->count - table->string_keys);

@@ -165,7 +165,7 @@ INLINE_CALLS void term_subtract(struct state_table *table, struct state_key key,
     *sum = sum_add(*sum, factor, PRIME - slot_digest(slot, table->depth));
 }
 
-void terms_turn(struct state_table *table, int by)
+void terms_move_origin(struct state_table *table, int by)
 {
     const unsigned at = table->depth - 1u;
     table->sums[0] = multiply(table->sums[0], by > 0 ? bases[at].inverse : bases[at].powers[0][1]);

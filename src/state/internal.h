@@ -295,7 +295,8 @@ struct state_table {
      * the path hash. */
     uint64_t factor;
     struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
-    uint64_t origin; /* how far array_turn has moved the elements towards the front, modulo 2^64 */
+    /* how far array_move_origin has moved the elements towards the front, modulo 2^64 */
+    uint64_t origin;
     struct state_node *holes; /* the keys in 1..span that have no value */
     uint32_t length, span, capacity, hole_count;
     struct state_node *integers; /* other integers */
@@ -368,8 +369,8 @@ static inline void size_add(const struct state_table *table, uint64_t change)
         ((struct state_table *)table)->size += change;
 }
 
-/* A table stores an integer key plus its parent's origin, so that array_turn need not visit the
- * tables in a list. */
+/* A table stores an integer key plus its parent's origin, so that array_move_origin need not visit
+ * the tables in a list. */
 static inline void table_set_parent(struct state_table *table, const struct state_table *parent,
                                     struct state_key key)
 {
@@ -446,7 +447,7 @@ void array_permute(struct state_table *table, const uint32_t *from, uint32_t cou
 void array_rotate(struct state_table *table, struct state_rotation rotation);
 /* Moves the first element to the end (`by` is 1) or the last to the front (-1). All integer keys
  * must be 1..n. */
-void array_turn(struct state_table *table, int by);
+void array_move_origin(struct state_table *table, int by);
 
 /* ---- records as tables (proxies.c) ---- */
 /* The tables that state_pack will try to pack. The queue is separate from its state, because a
@@ -496,7 +497,8 @@ uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest);
 /* These two update the sums of a table, when a key gains or loses a value. rehash must follow. */
 void term_add(struct state_table *table, struct state_key key, const struct state_slot *slot);
 void term_subtract(struct state_table *table, struct state_key key, const struct state_slot *slot);
-void terms_turn(struct state_table *table, int by); /* updates the sums after array_turn */
+/* updates the sums after array_move_origin */
+void terms_move_origin(struct state_table *table, int by);
 uint64_t digest_of_sums(const struct state_table *table);
 /* Carries a change of a table's sums or kind up to the state's hash. Does nothing unless the table
  * is attached. */
@@ -525,8 +527,9 @@ bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_t
 /* Saves a key's value before it is changed, if the snapshot needs it. */
 void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
                      struct state_key key);
-/* Call this before array_turn, with the same `by`. */
-void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by);
+/* Call this before array_move_origin, with the same `by`. */
+void snapshot_before_origin_moves(struct state_snapshot *snapshot, struct state_table *table,
+                                  int by);
 /* Marks a subtree that joins the tree during a snapshot, which therefore does not need it. */
 void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table);
 /* Call this before freeing a value. Returns true if the snapshot takes the value, to free it

@@ -12,8 +12,9 @@
  * joined the tree later, or are written. A packed record is a value like a string. So is a proxy,
  * which is saved as a whole before it changes.
  *
- * When a list turns (array_turn), only the element that goes to the other end is saved. The other
- * elements keep their original keys for the snapshot: the overlay and `last` have original keys,
+ * When the origin of a list moves (array_move_origin), only the element that goes to the other end
+ * is saved. The other elements keep their original keys for the snapshot: the overlay and `last`
+ * have original keys,
  * and the table and its cursor current ones.
  *
  * A long string is checked and copied in pieces, because it may be longer than a step.
@@ -435,7 +436,8 @@ void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
 
 /* In terms of original keys, the element that moves arrives just beyond the other end of the list.
  * The overlay records that this key had no value. */
-void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by)
+void snapshot_before_origin_moves(struct state_snapshot *snapshot, struct state_table *table,
+                                  int by)
 {
     if (table->passed == snapshot->number) return;
     snapshot_before(snapshot, table, state_key_integer(by > 0 ? (int64_t)table->length + 1 : 0));

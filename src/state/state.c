@@ -440,7 +440,7 @@ static uint64_t reorder(struct state *state, struct state_table *table, const ui
 }
 
 /* A rotation by half of the list moves all elements. If it turned the ring instead, its inverse
- * would turn the ring in the same direction, and a rollback would not restore the origin. */
+ * would move the origin in the same direction, and a rollback would not restore the origin. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation)
 {
     const uint32_t rest = rotation.count - rotation.by;
@@ -459,9 +459,9 @@ static uint64_t rotate(struct state *state, struct state_table *table,
     uint64_t moved = 0;
     for (uint32_t i = 0; i < moves; i++) {
         element_out(state, table, by > 0 ? 1 : table->length);
-        if (state->snapshot) snapshot_before_turn(state->snapshot, table, by);
-        array_turn(table, by);
-        terms_turn(table, by);
+        if (state->snapshot) snapshot_before_origin_moves(state->snapshot, table, by);
+        array_move_origin(table, by);
+        terms_move_origin(table, by);
         moved += element_in(table, by > 0 ? table->length : 1);
     }
     rehash(state, table);

@@ -447,7 +447,7 @@ static void end_iteration(uv_prepare_t *prepare)
     int wait_ms = -1, descriptor = -1;
     do {
         note_progress();
-        if (self.api != NULL) wait_ms = api_turn(self.api, &descriptor);
+        if (self.api != NULL) wait_ms = api_poll(self.api, &descriptor);
     } while (handle_all());
     if (descriptor >= 0 && self.luv.loop == NULL) uv_poll_init(&self.loop, &self.luv, descriptor);
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))

@@ -114,14 +114,14 @@ static bool serves(const struct sim_node *node)
     return member && (node->disk.configuration || !node->extra->spare);
 }
 
-static void turn(struct sim *sim, unsigned client, unsigned node)
+static void client_acts(struct sim *sim, unsigned client, unsigned node)
 {
     if (sim->clients.retrying[client])
         retrying_turn(sim, client, node);
     else if (!sim->options.workload && node_up(&sim->nodes[node]))
         workload_turn(sim, client, node);
     else
-        clients_turn(sim, client, node);
+        clients_act(sim, client, node);
 }
 
 static enum sim_outcome judge(struct sim_node *node, struct sim_op *op, uint64_t number,
@@ -162,7 +162,7 @@ const struct sim_extension extension_steps = {
     .heal = heal,
     .free_host = extension_free_host,
     .serves = serves,
-    .turn = turn,
+    .client_acts = client_acts,
     .judge = judge,
     .send_admin = sim_admin_adopt,
 };

@@ -2,8 +2,8 @@
  * The front of a simulated node, for the test kit: the server of a real node, and api.lua in this
  * process. It takes the place of worker/. A request is the bytes that a client would send, and
  * arrives over a socket pair, so the server parses, admits and routes it as always. The server's
- * loop runs only within the node's turns, and never sleeps. Whatever api.lua waits for comes as an
- * event of the simulator, on virtual time.
+ * loop runs only within the node's event loop iterations, and never sleeps. Whatever api.lua waits
+ * for comes as an event of the simulator, on virtual time.
  *
  * The rest is in lua/moonclave/sim/front.lua, which simulation_tell calls.
  */
@@ -339,25 +339,25 @@ static void load(struct front *front, const struct server_app *app)
     events_wake(front->server);
 }
 
-static bool front_turn(struct front *front)
+static bool front_poll(struct front *front)
 {
     const struct host *host = front->node->host;
     const uint64_t term = host_ready(host) ? host_fence_term(host) : 0;
     if (server_app(front->server)->load_due) load(front, server_app(front->server));
     const bool has_work = front->has_work || term != front->term || net_has_deferred(front->net);
     if (term != front->term) api_lead(front->api, front->term = term);
-    server_turn(front->server, 0);
+    server_poll(front->server, 0);
     for (unsigned quiet = 0; has_work && quiet < QUIET_ROUNDS; quiet++) {
         const uint64_t reads = net_counters(front->net).reads;
         uv_run(&front->loop, UV_RUN_NOWAIT);
-        server_turn(front->server, 0);
+        server_poll(front->server, 0);
         if (net_counters(front->net).reads != reads || net_has_deferred(front->net)) quiet = 0;
     }
     front->has_work = false;
     return has_work;
 }
 
-const struct sim_front simulation_front = {front_open,  front_close,  front_turn, resume,
+const struct sim_front simulation_front = {front_open,  front_close,  front_poll, resume,
                                            front_reply, front_loaded, front_event};
 
 /* ---- the spec's connections ---- */
@@ -390,6 +390,6 @@ bool simulation_send(struct sim *sim, unsigned node, uint64_t number, struct sli
     buffer_append_slice(net_stream_output(client->stream), bytes);
     server_accept(front->server, SERVER_HTTP, net_stream_open(front->net, ends[1]));
     front->has_work = true;
-    world_push_to(front->node, 0, EVENT_TURN, 0);
+    world_push_to(front->node, 0, EVENT_ITERATION, 0);
     return true;
 }

@@ -51,7 +51,7 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "net_read_bytes", net.read_bytes);
     mp_put_u64(&map, "net_reads", net.reads);
     mp_put_u64(&map, "net_streams", net.streams);
-    mp_put_u64(&map, "net_turns", net.turns);
+    mp_put_u64(&map, "net_turns", net.iterations);
     mp_put_u64(&map, "net_write_bytes", net.write_bytes);
     mp_put_u64(&map, "net_writes", net.writes);
     mp_put_u64(&map, "pending_requests", server->pending);
@@ -62,8 +62,8 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "snapshot_written_bytes", files.written_bytes);
     mp_put_u64(&map, "snapshots_installed", files.installed);
     mp_put_u64(&map, "snapshots_taken", files.taken);
-    mp_put_u64(&map, "turn_us_max", net.turn_us_max);
-    mp_put_u64(&map, "writes_per_turn_max", net.writes_per_turn_max);
+    mp_put_u64(&map, "turn_us_max", net.iteration_us_max);
+    mp_put_u64(&map, "writes_per_turn_max", net.writes_per_iteration_max);
 }
 
 static void write_process(struct mp_map map)

@@ -120,7 +120,7 @@ void info_config(struct redis_call *call)
                    "ERR only CONFIG GET is supported: `moonclave config` changes settings");
         return;
     }
-    int64_t steps_left = TURN_STEPS;
+    int64_t steps_left = ITERATION_STEPS;
     for (size_t i = 0; i < count; found += asked[i++]) {
         for (size_t word = 2; word < call->count && steps_left > 0; word++)
             asked[i] = asked[i] ||

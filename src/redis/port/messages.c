@@ -22,7 +22,8 @@
 
 int64_t *redis_steps_left(struct redis *redis, enum redis_walk walk)
 {
-    return turn_steps_left(&redis->steps[walk], net_counters(redis->server->net).turns + 1);
+    return iteration_steps_left(&redis->steps[walk],
+                                net_counters(redis->server->net).iterations + 1);
 }
 
 /* ---- one subscriber ---- */

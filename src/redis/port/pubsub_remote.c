@@ -131,7 +131,7 @@ static void send_ack(struct server *server, const struct raft_id *to, uint64_t s
     server->ports.send_frame(server->ports.context, to, &frame);
 }
 
-static void end_turn(void *context)
+static void end_iteration(void *context)
 {
     struct redis_remote *remote = context;
     if (remote->changes.size > 0) send_changes(remote);
@@ -251,7 +251,7 @@ void remote_open(struct redis *redis)
 {
     struct redis_remote *remote = redis->remote = memory_zero(1, sizeof *remote);
     remote->redis = redis;
-    remote->deferred = (struct deferred){.run = end_turn, .context = remote};
+    remote->deferred = (struct deferred){.run = end_iteration, .context = remote};
     uv_timer_init(redis->server->options.loop, &remote->timer);
     remote->timer.data = remote;
     uv_timer_start(&remote->timer, tick, TICK_MS, TICK_MS);

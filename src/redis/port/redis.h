@@ -168,7 +168,7 @@ struct redis {
     struct redis_messages messages;
     /* for the batch whose replies are being written; null: no pattern matches */
     const struct receivers *matched;
-    struct turn_steps steps[WALKS];
+    struct iteration_steps steps[WALKS];
     struct fsm_key_counts keyspace[REDIS_DATABASES]; /* as INFO last counted them */
 };
 

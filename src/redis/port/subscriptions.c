@@ -188,7 +188,7 @@ void subscriptions_remove(struct subscriptions *set, struct subscription *subscr
     memory_free(subscription);
 }
 
-/* ---- walks over many turns ---- */
+/* ---- walks over many event loop iterations ---- */
 
 void bookmark_set(struct bookmark *bookmark, const struct subscription *at)
 {
@@ -207,8 +207,9 @@ void bookmark_clear(struct bookmark *bookmark)
     bookmark->set = false;
 }
 
-int64_t *turn_steps_left(struct turn_steps *steps, uint64_t turn)
+int64_t *iteration_steps_left(struct iteration_steps *steps, uint64_t iteration)
 {
-    if (steps->turn != turn) *steps = (struct turn_steps){turn, TURN_STEPS};
+    if (steps->iteration != iteration)
+        *steps = (struct iteration_steps){iteration, ITERATION_STEPS};
     return &steps->left;
 }

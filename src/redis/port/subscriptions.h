@@ -3,8 +3,8 @@
  * Redis' patterns.
  *
  * Clients decide how many subscriptions there are, and one match can take a million steps, each of
- * which compares one byte. So a walk that matches gets TURN_STEPS in an event loop iteration, and
- * continues from a bookmark in the next.
+ * which compares one byte. So a walk that matches gets ITERATION_STEPS in an event loop iteration,
+ * and continues from a bookmark in the next.
  */
 #ifndef MOONCLAVE_REDIS_PORT_SUBSCRIPTIONS_H
 #define MOONCLAVE_REDIS_PORT_SUBSCRIPTIONS_H
@@ -16,8 +16,9 @@
 
 /* the maximum size of a pattern, and of a channel that it can match */
 #define PATTERN_BYTES_MAX 1024
-#define TURN_STEPS        1000000 /* a step compares one byte, so these take a few milliseconds */
-#define VISIT_STEPS       16      /* for each subscription that a walk looks at */
+/* a step compares one byte, so these take a few milliseconds */
+#define ITERATION_STEPS 1000000
+#define VISIT_STEPS     16 /* for each subscription that a walk looks at */
 
 struct subscription {
     bool pattern;
@@ -80,11 +81,11 @@ void bookmark_set(struct bookmark *bookmark, const struct subscription *at);
 void bookmark_clear(struct bookmark *bookmark); /* also frees its memory */
 
 /* The steps that are left to one kind of walk. Initially zero. */
-struct turn_steps {
-    uint64_t turn;
+struct iteration_steps {
+    uint64_t iteration;
     int64_t left;
 };
 /* Returns the steps that are left, which are replenished in each new event loop iteration. */
-int64_t *turn_steps_left(struct turn_steps *steps, uint64_t turn);
+int64_t *iteration_steps_left(struct iteration_steps *steps, uint64_t iteration);
 
 #endif

@@ -116,7 +116,7 @@ void api_event(struct api *api, struct slice event);
 
 /* Runs the callbacks of luv that are due. Call it again after the returned milliseconds, or when
  * *descriptor is readable. Either may be -1, which means none. */
-int api_turn(struct api *api, int *descriptor);
+int api_poll(struct api *api, int *descriptor);
 
 /* Calls ports.fault at the next Lua instruction of the running script. A signal handler may call
  * this function, which only sets a hook. `what` must stay valid. */

@@ -77,7 +77,7 @@ struct vm {
     /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
     struct buffer access;
     int stop, on_event; /* references to the api's functions; LUA_REFNIL: it has none */
-    int turn;           /* a reference to the function that runs the callbacks of luv */
+    int run_luv;        /* a reference to the function that runs the callbacks of luv */
     size_t exchanges;   /* handlers under way */
     bool has_luv;
     bool retired; /* a newer app is loaded: to be freed after the last handler */

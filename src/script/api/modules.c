@@ -60,12 +60,12 @@ static int keep_module(lua_State *L)
 const luaL_Reg modules_functions[] = {
     {"call_on_main", call_on_main}, {"keep_module", keep_module}, {NULL, NULL}};
 
-int api_turn(struct api *api, int *descriptor)
+int api_poll(struct api *api, int *descriptor)
 {
     struct vm *vm = api->vm;
     int wait_ms = *descriptor = -1;
     if (vm == NULL || !vm->has_luv) return wait_ms;
-    lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->turn);
+    lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->run_luv);
     vm_enter(vm, api->ports.time_limit_ms);
     if (lua_pcall(vm->L, 0, 2, 0) == LUA_OK && lua_isinteger(vm->L, -1)) {
         wait_ms = (int)lua_tointeger(vm->L, -2);

@@ -225,7 +225,7 @@ static void open_libraries(lua_State *L)
     lua_setfield(L, -2, "is_simulated");
     lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
     lua_call(L, 2, 2);
-    vm_of(L)->turn = luaL_ref(L, LUA_REGISTRYINDEX);
+    vm_of(L)->run_luv = luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
 /* ---- creating, calling and freeing ---- */

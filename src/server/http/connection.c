@@ -23,7 +23,7 @@
 #define ANSWERS_AHEAD (64 * 1024)
 #define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
 /* When an event loop iteration has served this many bytes of large bodies, further bodies wait. */
-#define TURN_BYTES (1024 * 1024)
+#define ITERATION_BYTES (1024 * 1024)
 /* a connection beyond clients_max that sends nothing for this long is closed */
 #define RESERVED_MS  1000
 #define SWEEP_MS_MIN 20
@@ -163,7 +163,7 @@ static bool take_request(struct web_connection *connection)
     /* Decoding takes time, and many large bodies in one event loop iteration would delay the
      * heartbeats of Raft. */
     struct client_memory *memory = &connection->base.server->client_memory;
-    if (memory->turn_bytes >= TURN_BYTES &&
+    if (memory->iteration_bytes >= ITERATION_BYTES &&
         http_body_bytes(connection->parser) + input.size > SMALL_REQUEST_BYTES) {
         connection_wake(connection);
         return false;
@@ -179,7 +179,7 @@ static bool take_request(struct web_connection *connection)
     if (request != NULL) {
         connection->busy = true;
         connection->began_us = net_now_us();
-        if (request->body.size > SMALL_REQUEST_BYTES) memory->turn_bytes += request->body.size;
+        if (request->body.size > SMALL_REQUEST_BYTES) memory->iteration_bytes += request->body.size;
         connection->handler(connection, request);
         http_release_request(connection->parser);
     } else if (!may_send_body(connection, &error) ||

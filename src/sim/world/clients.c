@@ -202,7 +202,7 @@ void clients_ask(struct sim *sim, const struct sim_ask *ask, unsigned client, un
     clients_dispatch(sim, sim->clients.waits_for[client]);
 }
 
-void clients_turn(struct sim *sim, unsigned client, unsigned node)
+void clients_act(struct sim *sim, unsigned client, unsigned node)
 {
     const struct sim_workload *workload = sim->options.workload;
     struct random *random = &sim->world.random[STREAM_CLIENTS];
@@ -225,7 +225,7 @@ void clients_on_client(struct sim *sim, struct sim_event *event)
     bool elsewhere = chance(sim, STREAM_CLIENTS, 300) ||
                      !sim->extension->serves(&sim->nodes[clients->target[client]]);
     if (elsewhere || !node_up(&sim->nodes[clients->target[client]])) choose_node(sim, client);
-    sim->extension->turn(sim, client, clients->target[client]);
+    sim->extension->client_acts(sim, client, clients->target[client]);
 }
 
 static void leave_out(struct sim *sim, uint64_t number)

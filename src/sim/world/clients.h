@@ -100,7 +100,7 @@ void clients_dispatch(struct sim *sim, uint64_t number);
 /* Makes and dispatches the request that the client waits for. */
 void clients_ask(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node);
 /* Sends the workload's next request, or tries again later if the node is down. */
-void clients_turn(struct sim *sim, unsigned client, unsigned node);
+void clients_act(struct sim *sim, unsigned client, unsigned node);
 /* Returns whether clients choose this node. While a healed majority must make progress, they choose
  * only its nodes, because the others may be unable to answer. */
 bool clients_may_ask(const struct sim_node *node);

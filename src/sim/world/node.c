@@ -69,7 +69,7 @@ void node_end_process(struct sim_node *node)
     node->role = RAFT_FOLLOWER;
     node->term = node->checked = 0;
     node->leader_refused = false;
-    node->dying = node->stopping = node->stopped = node->turn_scheduled = node->expects_fatal =
+    node->dying = node->stopping = node->stopped = node->iteration_scheduled = node->expects_fatal =
         false;
     node->crash_after = 0;
     node->paused_until_us = 0;
@@ -377,23 +377,23 @@ static void end_of_call(struct sim_node *node)
     record_state(node);
 }
 
-static void turn(struct sim_node *node)
+static void end_iteration(struct sim_node *node)
 {
     node->inside = true;
     bool more = host_iterate(node->host);
-    if (node->front && !node->dying) more |= node->sim->options.front->turn(node->front);
+    if (node->front && !node->dying) more |= node->sim->options.front->poll(node->front);
     end_of_call(node);
-    if (!more || !node->host || node->turn_scheduled || node->sim->over) return;
-    node->turn_scheduled = true;
-    world_push_to(node, 20, EVENT_TURN, 0);
+    if (!more || !node->host || node->iteration_scheduled || node->sim->over) return;
+    node->iteration_scheduled = true;
+    world_push_to(node, 20, EVENT_ITERATION, 0);
 }
 
-void node_on_turn(struct sim *sim, struct sim_event *event)
+void node_on_iteration(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    node->turn_scheduled = false;
+    node->iteration_scheduled = false;
     trace_event(sim, TRACE_TURN, node->number, 0, 0);
-    turn(node);
+    end_iteration(node);
 }
 
 void node_on_timer(struct sim *sim, struct sim_event *event)
@@ -443,14 +443,14 @@ void node_leave(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     end_of_call(node);
-    if (!node->host || node->turn_scheduled || sim->over) return;
-    if (sim->plan.turn_max_us == 0) {
-        turn(node);
+    if (!node->host || node->iteration_scheduled || sim->over) return;
+    if (sim->plan.iteration_max_us == 0) {
+        end_iteration(node);
         return;
     }
-    node->turn_scheduled = true;
-    uint64_t delay = draw(sim, STREAM_NODES, sim->plan.turn_max_us + 1);
-    world_push_to(node, delay, EVENT_TURN, 0);
+    node->iteration_scheduled = true;
+    uint64_t delay = draw(sim, STREAM_NODES, sim->plan.iteration_max_us + 1);
+    world_push_to(node, delay, EVENT_ITERATION, 0);
 }
 
 void node_crash(struct sim_node *node)

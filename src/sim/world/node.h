@@ -29,7 +29,7 @@ struct sim_node {
     uint64_t usual_rate_ppm, rate_change;
     int64_t wall_offset_ms;
     uint64_t timer_generation, timer_at_us; /* on its own clock; 0: no timer is set */
-    bool turn_scheduled;
+    bool iteration_scheduled;
     struct sim_machine machine;
     struct sim_disk disk;
     struct host_peer *peers; /* the addresses that its host wants to be connected with */

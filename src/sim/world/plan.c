@@ -64,7 +64,7 @@ static void calm_down(struct sim_plan *plan, uint32_t calm)
         plan->sluggish_us = 0;
     }
     if (CALM(slow_reports)) plan->report_max_us = 0;
-    if (CALM(slow_turns)) plan->turn_max_us = plan->reading_clock_us = 0;
+    if (CALM(slow_turns)) plan->iteration_max_us = plan->reading_clock_us = 0;
     if (CALM(drift)) plan->clock_drift_ppm = 0;
     if (CALM(cancels)) plan->cancels = 0;
     if (CALM(limits)) calm_limits(plan);
@@ -153,7 +153,7 @@ static void draw_disk_and_nodes(struct sim *sim)
     plan->open_fails = (unsigned)ONE_OF(sim, 0, 0, 50, 200);
     plan->page_size = (uint32_t)ONE_OF(sim, 512, 1024, 4096);
     plan->checkpoint_pages = (uint32_t)ONE_OF(sim, 4, 16, 60);
-    plan->turn_max_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
+    plan->iteration_max_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
     plan->reading_clock_us = ONE_OF(sim, 0, 0, 3);
     plan->apply_slice_us = ONE_OF(sim, 0, 1, 500);
     plan->clock_drift_ppm = (unsigned)ONE_OF(sim, 0, 200, 30000);

@@ -13,7 +13,7 @@
 /* clang-format off */
 #define SIM_EVENT_TABLE(X) \
     X(START, node_on_start, false)          /* a node's process begins */ \
-    X(TURN, node_on_turn, true)             /* the end of an event loop iteration */ \
+    X(ITERATION, node_on_iteration, true)             /* the end of an event loop iteration */ \
     X(TIMER, node_on_timer, true) \
     X(DELIVER, network_on_deliver, true)    /* a packet arrives */ \
     X(ARRIVING, links_on_arriving, true)    /* a part of a packet arrives on a slow link */ \
@@ -151,7 +151,7 @@ struct sim_plan {
     unsigned sluggish;    /* the node whose writes take longer in the safety phase */
     uint64_t sluggish_us; /* how much longer they take; may be 0 */
     /* nodes */
-    uint64_t turn_max_us;      /* from a call of the host to the end of that loop iteration */
+    uint64_t iteration_max_us; /* from a call of the host to the end of that loop iteration */
     uint64_t reading_clock_us; /* how long reading the clock may take, so that time slices end */
     uint64_t apply_slice_us;
     unsigned clock_drift_ppm;

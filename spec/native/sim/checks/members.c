@@ -54,8 +54,8 @@ bool members_agree(struct sim *sim)
             continue;
         }
         if (!agreement_caught_up(node, leader, true)) return false;
-        /* a node becomes ready at the end of a turn */
-        bool unsettled = agreement_ticks(leader) || node->turn_scheduled;
+        /* a node becomes ready at the end of an event loop iteration */
+        bool unsettled = agreement_ticks(leader) || node->iteration_scheduled;
         if (unsettled && !host_ready(node->host))
             return agreement_missing(sim, node, "is not ready");
         if (!divergence_settled(&sim->nodes[n]))

@@ -251,7 +251,7 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
     before->quiet = node->disk.count == 0 && node->disk.report_us < now_us &&
                     node->disk.snapshots.count == 0 && node->disk.snapshots.report_us < now_us &&
                     node->paused_until_us < now_us && /* or a report may wait behind this message */
-                    !node->turn_scheduled;
+                    !node->iteration_scheduled;
     if (!raft) return;
     raft_status(raft, &before->status);
     const struct raft_peer_status *peer = peer_of(&before->status, &message->from);
@@ -377,7 +377,7 @@ void check_read(struct sim_node *node, uint64_t asked_us)
     if (node->role != RAFT_LEADER || !host_is_leader(node->host)) return;
     if (asked_us < checker->led_us || asked_us <= checker->configured_us) return;
     struct raft_status status = node_status(node);
-    /* it is changing in this turn */
+    /* it is changing in this event loop iteration */
     if (status.configuration_index != checker->configuration) return;
     uint32_t confirmed = 1u << node->number;
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
