@@ -122,8 +122,7 @@ static enum error_code retrying_upgrade(void *fsm, const struct machine_entry *e
 
 /* machine:set_run_limits(steps, interrupts, us) -> how many calls were repeated since the last
  * time. From now on, calls get so many steps, and microseconds, in the foreground. With
- * `interrupts`, they are
- * interrupted in the background. */
+ * `interrupts`, they are interrupted in the background. */
 static int machine_set_run_limits(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);

@@ -2,8 +2,7 @@
  * native.state: the state tree for specs. A tree is a userdata with begin, commit, rollback,
  * root, put_root, hash, encode, written, bytes; a table of it is a userdata with get, put, count,
  * length, alive, scan and so on, which holds a reference. Lua tables go in through msgpack, as they
- * do when
- * a command brings them.
+ * do when a command brings them.
  *
  *   tree:snapshot() -> snapshot     snapshot:step(work) -> bytes, more    :hash()   :saved()
  *   :finish()

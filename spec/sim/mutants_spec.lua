@@ -1,7 +1,6 @@
 -- The simulator must find known bugs. Each named mutant is Moonclave with one check switched off,
 -- and must be killed within a budget of seeds: once by any rule, and once by harm that a client or
--- a
--- disk could notice, unless RULE_ONLY lists it. This needs a build with MUTANTS=1. scripts/test
+-- a disk could notice, unless RULE_ONLY lists it. This needs a build with MUTANTS=1. scripts/test
 -- makes one and names it in MOONCLAVE_MUTANTS_BUILD; MOONCLAVE_MUTANTS_CPATH may give its cpath
 -- instead. `make mutants` runs the generated mutants.
 local merged = require "support.merged"

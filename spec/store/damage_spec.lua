@@ -247,8 +247,7 @@ describe("a damaged database file", function()
       end
       assert.is_true(refused.corrupt > 1000 and intact > 100)
       -- Damage to an entry's version byte, or to the file's format level or magic number, looks
-      -- like
-      -- a file of another version.
+      -- like a file of another version.
       assert.is_true(refused.version < refused.corrupt / 10)
     end
   )

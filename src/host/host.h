@@ -219,9 +219,8 @@ struct host_ports {
     /* Reports that the app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
     /* Asks the membership policy (members/policy_view.c describes the view, which must be copied).
-     * The
-     * owner answers later, at most once, with host_policy_decided; without an answer the host asks
-     * again. Null means no policy. */
+     * The owner answers later, at most once, with host_policy_decided; without an answer the host
+     * asks again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
     /* Reports that settings have changed. They are borrowed for the call. May be null. */
@@ -422,8 +421,7 @@ const char *host_member_address(const struct host *host, const char *id);
  * It is borrowed. */
 const char *host_duplicate_address(const struct host *host, const char *id);
 /* Returns the address of a node of another cluster that was rejected in the last minute, or null.
- * It
- * is borrowed. */
+ * It is borrowed. */
 const char *host_foreign_address(const struct host *host);
 /* Returns true if the connection to this member has broken since its last hello. */
 bool host_member_lost(const struct host *host, const char *id);

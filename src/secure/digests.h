@@ -10,8 +10,7 @@
 void digest_append(const char *algorithm, struct slice bytes, bool as_text, struct buffer *out);
 
 /* Stores the first 128 bits of the SHA-256 of the bytes in `hash`, as two little-endian numbers.
- * Use
- * it to identify names that clients choose. Aborts if OpenSSL fails. */
+ * Use it to identify names that clients choose. Aborts if OpenSSL fails. */
 void digest_128(struct slice bytes, uint64_t hash[2]);
 
 #endif

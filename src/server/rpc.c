@@ -430,8 +430,7 @@ static bool waits_for_roles(const struct rpc_client *client, struct slice method
 }
 
 /* A client that has stopped sending still gets its answers. But if the REPL has closed its socket,
- * as
- * it does at Ctrl-C, the Lua that it has sent must stop. */
+ * as it does at Ctrl-C, the Lua that it has sent must stop. */
 static bool waits_for_answers(const struct rpc_client *client)
 {
     const struct connection *connection = &client->base;

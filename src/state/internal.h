@@ -291,8 +291,7 @@ struct state_table {
     uint64_t sums[2]; /* of the terms of its integer keys, and of its string keys */
     uint64_t digest;  /* the digest that its parent's sum includes */
     /* The factor of its key, if that key is a string. Proxies have this field too. For a root, it
-     * is
-     * the path hash. */
+     * is the path hash. */
     uint64_t factor;
     struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
     /* how far array_move_origin has moved the elements towards the front, modulo 2^64 */
@@ -304,8 +303,7 @@ struct state_table {
     struct hash_index *index; /* the strings by hash; null while one leaf holds them all */
     struct overlay *overlay;  /* values that a snapshot still needs (snapshot.c); null: none */
     /* The content of a proxy. After proxy_expand it is kept only because strings may be borrowed
-     * from
-     * it. */
+     * from it. */
     struct packed *packed;
     struct pack_queue *pack_queue;   /* of its tree; null while it is being built */
     struct state_table *next_queued; /* in the pack queue */

@@ -253,8 +253,7 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
 }
 
 /* Replaces a proxy by its packed record. The caller writes or copies that, so the table itself is
- * no
- * longer needed. */
+ * no longer needed. */
 static void pass_proxy(const struct state_snapshot *snapshot, struct state_slot *slot)
 {
     if (slot->type != STATE_TABLE || !slot->table->is_proxy) return;

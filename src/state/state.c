@@ -6,8 +6,7 @@
  *
  * An undo record borrows a string key from the item of that key, or from the packed bytes of a
  * proxy. The item of a deleted key moves to the undo log, so the bytes stay valid. An integer key
- * is
- * stored as a number, because integer items move between the B+tree and the array.
+ * is stored as a number, because integer items move between the B+tree and the array.
  *
  * When a change removes a table from the tree, its undo record owns that table. Until the
  * transaction ends, the table can be read and written as before. Those writes go through the undo

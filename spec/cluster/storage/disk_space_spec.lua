@@ -49,8 +49,7 @@ local function used_bytes(path)
 end
 
 -- Fills a node's disk of `size_mib` with another program's file until `free_mib` are left, and
--- waits
--- until the node has noticed. Returns the path of that file.
+-- waits until the node has noticed. Returns the path of that file.
 local function leave_free(c, name, size_mib, free_mib)
   local path = folder(c, name)
   cluster.eventually("the node has measured its disk", function()

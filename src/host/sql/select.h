@@ -8,8 +8,7 @@
  *   user        the value of `:user`. Missing: NULL
  *   name        the name of the app's query. Missing: the statement is ad hoc
  *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise
- *               it
- *               is a list of maps, which leave out NULL
+ *               it is a list of maps, which leave out NULL
  */
 #ifndef MOONCLAVE_HOST_SQL_SELECT_H
 #define MOONCLAVE_HOST_SQL_SELECT_H

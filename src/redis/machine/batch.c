@@ -5,8 +5,7 @@
 
 /* A batch ends after a call that reaches one of these limits, or MACHINE_REPLY_EXTRA_BYTES.
  * Changing one changes the outcome of entries. Releases of Lua may count steps differently, so an
- * ordinary batch
- * must reach BATCH_READS first. */
+ * ordinary batch must reach BATCH_READS first. */
 #define BATCH_READS 50000
 #define BATCH_STEPS 10000000
 #define BATCH_CALLS 8192

@@ -110,8 +110,7 @@ void api_cancel(struct api *api, uint64_t exchange);
 void api_lead(struct api *api, uint64_t term);
 
 /* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's time
- * limit
- * and cannot wait. Its errors are logged. */
+ * limit and cannot wait. Its errors are logged. */
 void api_event(struct api *api, struct slice event);
 
 /* Runs the callbacks of luv that are due. Call it again after the returned milliseconds, or when

@@ -171,8 +171,7 @@ static int add(lua_State *L)
 }
 
 /* limit_time(coroutine) -> coroutine. api_interrupt does not know the script's own coroutines, so
- * they
- * keep the hook. */
+ * they keep the hook. */
 static int limit_time(lua_State *L)
 {
     lua_sethook(lua_tothread(L, 1), check_time_limit, LUA_MASKCOUNT, HOOK_STEPS);

@@ -4,8 +4,7 @@
  * evaluates the input, and describes the request and the result.
  *
  * The body of such a query is a map, whereas the body of a call by name is an array. So no name
- * that
- * a client sends can reach the console. Only the RPC method console/eval does.
+ * that a client sends can reach the console. Only the RPC method console/eval does.
  */
 #include "script/fsm/internal.h"
 
@@ -13,8 +12,7 @@
 #include "script/tree.h"
 
 /* (value) -> the keys that lead from the state's root to the value, the last key first; or nothing
- * if
- * the value is not a table of the state. */
+ * if the value is not a table of the state. */
 static int path_of(lua_State *L)
 {
     if (!sandbox_is_handle(L, 1)) return 0;

@@ -203,8 +203,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * state is above the limit and larger than before, the transaction is rolled back. So commands that
  * delete, or replace a value by one of the same size, still work, also after the limit was lowered
  * below the size of the state. An entry with no_growth is treated as if the state were above the
- * limit, unless its command overdraws. Such an entry cannot put rows
- * into SQL tables either.
+ * limit, unless its command overdraws. Such an entry cannot put rows into SQL tables either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
  * add at most state_bytes_max,  whatever it deletes. This rule

@@ -4,9 +4,8 @@
  * init(config).
  *
  * Everything that the app has created is frozen before init runs (sandbox/write_guards). Modules
- * run
- * only while the app loads, because later they would run at different times on different nodes. So
- * each module that a function names in a `require` is loaded in advance (fsm_require_ahead).
+ * run only while the app loads, because later they would run at different times on different nodes.
+ * So each module that a function names in a `require` is loaded in advance (fsm_require_ahead).
  */
 #include "script/fsm/internal.h"
 

@@ -15,13 +15,11 @@
  * simply limits it to `memory_max`.
  *
  * Every node must stop a command at the same instruction. All code that charges follows these
- * rules,
- * which spec/script/sandbox/determinism_spec.lua tests on VMs with different histories:
+ * rules, which spec/script/sandbox/determinism_spec.lua tests on VMs with different histories:
  *
  * - Each command restarts the hook's count, so ticks fall on the same instructions.
  * - Short strings are free, because Lua may have interned them already. For a similar reason no
- *   long
- *   text goes through lua_pushstring, which has a cache.
+ *   long text goes through lua_pushstring, which has a cache.
  * - The order of a Lua table's keys differs between nodes. So a C function that walks a table
  *   charges for all of it, even if it fails halfway, and tests for its errors in a fixed order.
  *

@@ -11,8 +11,7 @@
  * - string.format rejects the conversions that C libraries print differently.
  *
  * All nodes of a cluster run the same release of Lua. The random programs in
- * scripts/verify/lua-diff
- * look for remaining differences between processors and C libraries.
+ * scripts/verify/lua-diff look for remaining differences between processors and C libraries.
  *
  * The VM's owner may give scripts handles, which are Lua values that stand for the owner's tables.
  * Every userdata that a script can hold is a handle, and a Lua table can be a handle too. So code

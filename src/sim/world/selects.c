@@ -1,8 +1,7 @@
 /*
  * SELECTs on a node's SQL tables (host_ports.select). A SELECT is made at once, which is the
- * earliest
- * that the host allows, and is reported later. Its tag (checks/machine.c) has the number of its
- * operation in the high half, and the index that the host had applied in the low half.
+ * earliest that the host allows, and is reported later. Its tag (checks/machine.c) has the number
+ * of its operation in the high half, and the index that the host had applied in the low half.
  */
 #include "sim/internal.h"
 

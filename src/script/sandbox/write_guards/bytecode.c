@@ -5,8 +5,7 @@
  *
  * Repairs: where older releases generate wrong code, it is put in the order that newer ones
  * generate. This is needed even though a cluster runs one release: the wrong code reads registers
- * that
- * hold leftovers of earlier calls, which differ between nodes.
+ * that hold leftovers of earlier calls, which differ between nodes.
  *
  * Guards: two instructions go before every assignment to an upvalue or into a table. The first
  * loads the table, or the numbers of the upvalue and of the value's register, into an extra

@@ -1,19 +1,15 @@
 /*
  * The write guards make sure that an app keeps no state outside of the replicated state. Once an
- * app
- * has loaded, every table, upvalue and iterator that it has created is frozen (frozen.c). Its code
- * is rewritten so that each assignment first checks its target (bytecode.c). A command may still
- * change
- * the values that it has created itself.
+ * app has loaded, every table, upvalue and iterator that it has created is frozen (frozen.c). Its
+ * code is rewritten so that each assignment first checks its target (bytecode.c). A command may
+ * still change the values that it has created itself.
  *
  * Lua's public API cannot enforce that, so this folder depends on Lua's internals. It is written
- * for
- * Lua 5.4.4 to 5.4.9, and relies on these facts:
+ * for Lua 5.4.4 to 5.4.9, and relies on these facts:
  *
  * - The format of lua_dump, and the numbers and operands of the opcodes.
  * - The compiler uses at most 254 registers, and keeps a table in one register while its
- *   constructor
- *   runs.
+ *   constructor runs.
  * - MMBINI calls any metamethod by its number, and stores the result in register A of the previous
  *   instruction.
  * - Lua itself never calls __mode, __gc or __eq of a number.
