@@ -86,8 +86,8 @@ struct machine_call {
     void (*ended)(struct host *host, enum error_code code);
 };
 
-#define YIELD_DIVISOR 4 /* after a long call, other work gets the call's duration divided by this \
-                         */
+/* After a long call, other work gets the call's duration divided by this. */
+#define YIELD_DIVISOR 4
 
 struct background {
     const struct machine_call *call; /* the running call; null: none */

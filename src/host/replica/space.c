@@ -6,8 +6,8 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define SLOW_HEARTBEATS 10 /* heartbeats between two measurements while the threshold is far away \
-                            */
+/* Heartbeats between two measurements while the threshold is far away. */
+#define SLOW_HEARTBEATS 10
 /* the threshold is far away while this many times as much space is free */
 #define FAR_THRESHOLDS 4
 

@@ -206,7 +206,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * limit, unless its command overdraws. Such an entry cannot put rows into SQL tables either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
- * add at most state_bytes_max,  whatever it deletes. This rule
+ * add at most state_bytes_max, whatever it deletes. This rule
  * applies only if there is a limit.
  */
 

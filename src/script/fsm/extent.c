@@ -16,7 +16,7 @@
 #define UNPACKED_STEPS 2    /* The price of each key and each value that is unpacked. */
 
 /* The allocator charges for the bytes of long strings. */
-void fsm_check_unpacked(lua_State *L, struct slice bytes)
+void fsm_charge_unpacked(lua_State *L, struct slice bytes)
 {
     if (bytes.size <= FREE_BYTES) return;
     uint64_t steps = 0;

@@ -322,7 +322,7 @@ static int run_named(lua_State *L)
     }
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
     fsm_push_table(fsm, state_root(fsm->state));
-    fsm_check_unpacked(L, call->arguments);
+    fsm_charge_unpacked(L, call->arguments);
     const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
     if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
     fsm_push_context(L);

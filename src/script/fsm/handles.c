@@ -20,10 +20,9 @@
 #include "base/memory.h"
 #include "script/tree.h"
 
-#define ANCHORS_KEPT \
-    64                /* After a command with more handles, the anchors are not kept for reuse. \
-                       */
-#define SWEEP_MIN 128 /* Fewer handles are not worth a sweep. */
+/* After a command with more handles, the anchors are not kept for reuse. */
+#define ANCHORS_KEPT 64
+#define SWEEP_MIN    128 /* Fewer handles are not worth a sweep. */
 
 static void push_new_anchors(lua_State *L, uint32_t size)
 {

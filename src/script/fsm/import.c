@@ -60,7 +60,7 @@ static int import_lines(lua_State *L)
     struct slice lines;
     if (!mp_get_string(call->arguments, IMPORT_NAME, &lines))
         return luaL_error(L, "the writes are not a string");
-    fsm_check_unpacked(L, lines);
+    fsm_charge_unpacked(L, lines);
     if (!fsm_push_arguments(L, lines, true) || !lua_istable(L, 2))
         return luaL_error(L, "the lines are malformed");
     for (lua_Integer i = 1; lua_geti(L, 2, i) != LUA_TNIL; i++) {

@@ -161,9 +161,8 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
                         enum fsm_mode mode);
 /* Sets the budget of commands. */
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings);
-#define RECORDS_UNPACKED \
-    64 /* state_pack skips the latest records, which may soon change again. \
-        */
+/* state_pack skips the latest records, which may soon change again. */
+#define RECORDS_UNPACKED 64
 /* These two run a command in its own transaction. `before` is the state's size, for fsm_is_full.
  * fsm_apply also makes `entry` the current entry. */
 enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body,
@@ -371,7 +370,7 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 
 /* ---- extent.c ---- */
 /* Charges for unpacking one msgpack value into Lua. Raises. */
-void fsm_check_unpacked(lua_State *L, struct slice bytes);
+void fsm_charge_unpacked(lua_State *L, struct slice bytes);
 /* Charges for a copy of the value at `at`. Also raises if the value is nested too deep. */
 void fsm_charge_copy(lua_State *L, int at);
 /* Each element that is stored, copied or rejected costs this, in addition to its bytes. */

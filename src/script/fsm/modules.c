@@ -141,7 +141,7 @@ static int prepare(lua_State *L)
     buffer_clear(&fsm->scratch);
     fsm_encode_charged(L, 3, &fsm->scratch);
     fsm_push_table(fsm, state_root(fsm->state));
-    fsm_check_unpacked(L, buffer_slice(&fsm->scratch));
+    fsm_charge_unpacked(L, buffer_slice(&fsm->scratch));
     const char *objection = fsm_push_declared_arguments(L, function, buffer_slice(&fsm->scratch));
     if (!objection) return 2;
     lua_pushnil(L);

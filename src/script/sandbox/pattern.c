@@ -65,8 +65,8 @@ int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const u
     int count = pattern->count == 0 && whole ? 1 : pattern->count;
     luaL_checkstack(pattern->L, count, "too many captures");
     for (int i = 0; i < count; i++) {
-        budget_charge(pattern->L,
-                      1); /* This raises if the captures so far have spent the budget. */
+        /* This raises if the captures so far have spent the budget. */
+        budget_charge(pattern->L, 1);
         pattern_push_capture(pattern, i, start, end);
     }
     return count;

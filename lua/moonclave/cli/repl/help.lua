@@ -251,7 +251,7 @@ M.functions = {
     "inside",
     'inside "count(state.items)"',
     "run Lua on a node whose control socket is attached",
-    "The node runs it as a query, in the sandbox of fsm.lua.  "
+    "The node runs it as a query, in the sandbox of fsm.lua. "
       .. "`state` is the root; pairs, #, "
       .. "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), "
       .. "at(t, n) and rank(t, k) "
