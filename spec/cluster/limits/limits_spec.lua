@@ -19,6 +19,10 @@ function fsm.queries.texts(_, args)
   for _ = 1, 200000 do end
   return args.returns and list
 end
+function fsm.queries.two_lists(state, args)
+  fsm.queries.texts(state, args)
+  fsm.queries.texts(state, args)
+end
 return fsm
 ]]
 
@@ -202,6 +206,10 @@ describe("the limit", function()
     { flags = { "--query-memory-max=1MiB", "--block-bytes-max=64KiB" } },
     function(self)
       succeeds(self:query("texts", "count=500"))
+      -- The first list is garbage when the second is built, so it causes no warning.
+      for count = 400, 600, 20 do
+        succeeds(self:query("two_lists", "count=" .. count))
+      end
       assert.is_nil(self:warning())
       succeeds(self:query("texts", "count=900"))
       self:warns()

@@ -205,6 +205,15 @@ describe("query_memory_max", function()
     assert.equal("ok", (machine:query "run"))
   end)
 
+  it("does not count a dropped list when a library function builds a long string", function()
+    local machine = machine_of [[
+      for _ = 1, 20 do
+        local t = {}
+        for i = 1, 70 do t[i] = ("xxxxxxxxxx"):rep(1000) .. i end
+      end]]
+    assert.equal("ok", (machine:query "run"))
+  end)
+
   it("does not apply to a command, nor to a query within a log entry", function()
     local machine = machine_of(HOLD)
     assert.equal("command_failed", (machine:query("run", 2000)))

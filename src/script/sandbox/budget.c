@@ -80,6 +80,21 @@ static inline bool must_interrupt(struct budget *budget, uint64_t steps)
     return budget->interrupt && atomic_load_explicit(budget->interrupt, memory_order_relaxed);
 }
 
+/* Keeps garbage from counting against a query's memory. Lua collects when one of its own blocks is
+ * rejected, but not when a luaL_Buffer cannot grow. And garbage would make `health` warn of a limit
+ * that is not near. So from the level of that warning on, the query collects whenever it has grown
+ * by a sixteenth of its limit. */
+static void collect_near_limit(struct budget *budget)
+{
+    const uint64_t near = budget->memory_before + budget->memory_max * LIMIT_WARN_PERCENT / 100;
+    if (budget->memory_used < near ||
+        budget->memory_used < budget->memory_held + budget->memory_max / 16)
+        return;
+    collect(budget);
+    budget->memory_held = budget->memory_used;
+    budget->steps_left -= (int64_t)(budget->memory_used / COLLECTED_PER_STEP);
+}
+
 /* Takes the steps of one tick, and returns why the command must end. */
 static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
@@ -90,6 +105,7 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     budget->ticked_in_script = budget->lua51;
     /* The check may enlarge the stack, and would take a rejected block for an overflow. */
     const uint64_t memory_max = budget->memory_max;
+    if (memory_max > 0) collect_near_limit(budget);
     budget->memory_max = 0;
     const bool is_too_deep = stack_is_too_deep(L, budget->had_large_block);
     budget->memory_max = memory_max;
@@ -238,7 +254,7 @@ void budget_begin(struct budget *budget)
     budget->running = true;
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
-    budget->charged = 0;
+    budget->charged = budget->memory_held = 0;
     budget->memory_before = budget->memory_used;
     budget->stop = BUDGET_RUNS;
     budget->block_rejected = budget->compiling = false;

@@ -96,6 +96,7 @@ struct budget {
     bool compiling;         /* Lua's compiler runs, and its strings are not charged. */
     uint64_t memory_used;   /* The bytes of all blocks of the VM, which differ between nodes. */
     uint64_t memory_before; /* The value of memory_used when the call began. */
+    uint64_t memory_held;   /* Its value after the query's last collection near memory_max, or 0. */
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
