@@ -9,7 +9,7 @@
 -- is nil rather than null, `output` is the printed text, and `cut` is true if something was left
 -- out.
 -- luacheck: read globals copy count null
-local request, root, path_of = ...
+local request, root, path_of, ctx = ...
 
 local OUTPUT_BYTES_MAX = 64 << 10
 local RESULT_BYTES_MAX = 4 << 20
@@ -28,7 +28,7 @@ local output, output_bytes, is_cut = {}, 0, false
 local environment = {}
 local values, is_known = {}, {} -- the globals that this input has assigned or restored
 local restored = {} -- their values when they were restored
-local builtins = { state = root, _G = environment }
+local builtins = { state = root, ctx = ctx, _G = environment }
 
 function builtins.status() return request.status end
 

@@ -1009,6 +1009,12 @@ error "not reached"
       end
     end)
 
+    it("gives Lua on a node the time as ctx.time, as the error of os.time() advises", function()
+      local _, complaint = expect.exit(1, run { data, "-e", "os.time()" })
+      assert.matches("use ctx.time", complaint)
+      assert.same({ 0, "integer\n", "" }, { run { data, "-e", "math.type(ctx.time)" } })
+    end)
+
     it("cannot run Lua on a node over the network", function()
       local _, _, complaint = run { address, "-e", 'call("console/eval", { { text = "1" } })' }
       assert.is_truthy(complaint:find("unauthorized", 1, true), complaint)

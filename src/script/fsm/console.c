@@ -37,7 +37,8 @@ static int evaluate(lua_State *L)
     value_push_bytes(L, request);
     fsm_push_table(call->fsm, state_root(call->fsm->state));
     lua_pushcfunction(L, path_of);
-    lua_call(L, 3, 1);
+    fsm_push_context(L);
+    lua_call(L, 4, 1);
     fsm_encode_plain(L, lua_gettop(L), call->reply);
     return 0;
 }

@@ -10,7 +10,8 @@ its name: put{ key = "a", value = "1" }. ADDR is the address of any node, or sev
 commands of the shell are functions, too: export "state.jsonl".
 
 With the data folder of a node, on its own machine, Lua runs on the node itself, where a loop over a large state is
-faster.
+faster. Each input is then a query, with the sandbox and the limits of one. The node applies no
+commands while it runs, so choose a follower for long loops.
 
 -e EXPR evaluates an expression and exits; you can give several. Input from a pipe works the same way. There are no
 colours or questions then: dangerous operations need -y, and the first expression that fails ends it. Exit codes: 0

@@ -255,8 +255,9 @@ M.functions = {
       .. "`state` is the root; pairs, #, "
       .. "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), "
       .. "at(t, n) and rank(t, k) "
-      .. "work on its tables; key(...), unkey(s), status() and members() are "
-      .. "available. Large results are cut.",
+      .. "work on its tables; key(...), unkey(s), ctx.time, status() and members() are "
+      .. "available. Large results are cut. The node applies no commands while an input runs, "
+      .. "so attach a follower for long loops.",
     { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" },
   },
   {
@@ -341,6 +342,7 @@ M.commands = {
 -- These are the globals of Lua on a node (lua/moonclave/console.lua).
 M.INSIDE = {
   "state",
+  "ctx",
   "count",
   "range",
   "status",
