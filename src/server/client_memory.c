@@ -77,7 +77,8 @@ enum error_code client_memory_check_request(struct connection *connection, size_
 
 static enum error_code check_connection(const struct connection *connection, struct error *error)
 {
-    if (net_stream_queued(connection->stream) <= client_memory_connection_max(connection->server))
+    if (connection->type->waits_for_reader ||
+        net_stream_queued(connection->stream) <= client_memory_connection_max(connection->server))
         return ERROR_OK;
     return reject("the answers that this connection has not read take more than an eighth of "
                   "client_memory_max",

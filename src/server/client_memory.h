@@ -5,6 +5,7 @@
  *
  *   one connection   an eighth of client_memory_max. The connection is not read while its waiting
  *                    requests or unsent answers exceed this, and gets no large result of a query
+ *                    unless its protocol holds queries back instead (waits_for_reader)
  *   one user         a quarter of it. The user's further requests are rejected
  *   all clients      client_memory_max. Large requests and large results of queries are rejected
  *

@@ -14,6 +14,9 @@ struct connection_type {
     struct net_stream_events events; /* `received` also runs after connection_wake */
     bool uses_certificate;           /* the connection uses TLS if the node has --tls-cert */
     size_t anonymous_bytes_max;      /* of unsent answers, until the client has authenticated */
+    /* The protocol submits only a bounded batch of queries at a time, and none while the connection
+     * is backlogged. So the limit of a connection need not reject their results. */
+    bool waits_for_reader;
     bool (*is_busy)(const void *connection);
     /* must call connection_deinit, and frees the connection now or later */
     void (*close)(void *connection);

@@ -236,6 +236,17 @@ describe("the client memory limit", function()
   )
 
   scenario(
+    "of a connection makes a Redis pipeline wait, and rejects none of its queries",
+    function(self, crowd)
+      local pipeline = ("text size 100000\r\n"):rep(30) .. "PING\r\n"
+      local replies = crowd:open(self.c.redis_port, pipeline):read_until "+PONG"
+      assert.is_nil(replies:match "TRYAGAIN[^\r]*")
+      assert.equal(30, select(2, replies:gsub("%$100000\r\n", "")))
+    end,
+    { budget = "4MiB" }
+  )
+
+  scenario(
     "of a user rejects only that user, until the stalled connections end",
     function(self, crowd)
       local function status(user)

@@ -441,6 +441,7 @@ static void accept_client(void *context, struct net_stream *stream)
         .events = {pump, connection_ended, connection_wake, connection_broken},
         .uses_certificate = true,
         .anonymous_bytes_max = REDIS_ANONYMOUS_BYTES_MAX,
+        .waits_for_reader = true,
         .is_busy = is_busy,
         .close = close_client,
     };
