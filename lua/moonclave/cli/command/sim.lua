@@ -6,6 +6,7 @@ Runs the app in whole clusters on a virtual clock, network and disk. Nodes crash
 drops, duplicates and delays messages and splits; disks fill up and fail; clocks jump. Everything is drawn
 from the seed: the same seed always gives the same run. Each run checks that acknowledged writes are never lost, that
 replicas agree, that answers are linearizable, and that a healed majority makes progress.
+The members never change, and the app's policy.lua does not run.
 
 APP/sim.lua defines what clients ask, a model that judges the answers, and invariants of the state (copy
 examples/kv/sim.lua to start). Without it, every command and query is called with made-up arguments.
