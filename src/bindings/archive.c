@@ -14,14 +14,11 @@
  *       with any chain if that is nil. Returns the size of the valid part, the index and chain of
  *       its last entry, and a list of its SKIP, REWIND and RESTORE entries. If more bytes follow,
  *       `problem` is a text, and `foreign` is true if they are a valid entry of another history.
- *   check_tables(folder) -> true
- *       Checks the tables.db in a folder, as a node does before it restores the file.
- *   select(folder, select) -> rows
- *       Runs a SELECT (host/sql/select.h) on the tables.db in a folder.
- *   from_json(text) -> bytes, value
- *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack.
- *   to_json(bytes, at, size) -> text, after
- *       Converts the msgpack value at a position, if it has at most that size.
+ *   check_tables(folder) -> true Checks the tables.db in a folder, as a node does before it
+ *   restores the file. select(folder, select) -> rows Runs a SELECT (host/sql/select.h) on the
+ *   tables.db in a folder. from_json(text) -> bytes, value Parses JSON as a node does
+ *   (protocol/http/json.h). The bytes are its msgpack. to_json(bytes, at, size) -> text, after
+ *   Converts the msgpack value at a position, if it has at most that size.
  *
  *   contents(meta) -> contents
  *       Begins to decode the snapshot with this encoded meta. Its state stays in memory until
@@ -50,12 +47,13 @@
 #include "store/sql/reader.h"
 #include "store/sql/tables.h"
 
-#define CONTENTS     "moonclave.archive.contents"
-#define PIECE_BYTES  (1u << 20)
-#define RESULT_BYTES (32u << 20) /* The largest row fits. */
+#define CONTENTS    "moonclave.archive.contents"
+#define PIECE_BYTES (1u << 20)
+/* The limit of a SELECT's result, which is high enough for the largest row. */
+#define RESULT_BYTES (32u << 20)
 
 struct contents {
-    struct raft_snapshot_meta meta; /* its configuration is in the user value, a string */
+    struct raft_snapshot_meta meta; /* Its configuration borrows from a string in the user value. */
     struct trees trees;
     bool closed;
 };

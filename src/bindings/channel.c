@@ -28,7 +28,7 @@
  *   channel:next() -> id, error, result    Returns the next answer, or nothing.
  *   channel:state() -> state, reason, unauthorized
  *                                      The state is "connecting", "open" or "closed".
- *                                      `unauthorized` is true if the node has refused the token.
+ *                                      `unauthorized` is true if the node has rejected the token.
  *   channel:close()
  *
  *   set:add(channel)                   Adds a channel until that is closed.
@@ -66,9 +66,10 @@
 #define ANSWER_BYTES_MAX (256u << 20)
 #define ELEMENTS_MAX     (1u << 24)
 #define READ_SIZE        65536
-#define KEPT_MAX         (1u << 20) /* a larger buffer is freed when it is empty */
-#define EVENTS_MAX       32 /* One wait handles so many events. The next wait finds the others. */
-/* the connection ends if sent data is not acknowledged for so long */
+/* A buffer that is larger than this is freed when it becomes empty. */
+#define KEPT_MAX   (1u << 20)
+#define EVENTS_MAX 32 /* One wait handles this many events. The next wait finds the others. */
+/* The connection is closed if sent data is not acknowledged for this long. */
 #define LOST_MS     10000
 #define SECONDS_MAX 86400.0
 
@@ -86,8 +87,9 @@ struct channel {
     /* `plain` is encrypted into `output`, and `sealed` is decrypted into `input`. */
     struct buffer plain, sealed;
     struct buffer output, input;
-    size_t output_written, input_taken; /* The buffers begin with so many bytes that are done. */
-    uint64_t queued, written;           /* bytes since the channel was opened */
+    /* The bytes at the front of `output` and of `input` that have been processed. */
+    size_t output_written, input_taken;
+    uint64_t queued, written; /* bytes since the channel was opened */
     char why[ERROR_TEXT_MAX];
     bool unauthorized; /* the TLS handshake failed because the node does not accept the token */
 };
@@ -104,7 +106,7 @@ static void disconnect(struct channel *channel, const char *why)
     if (channel->state == CLOSED) return;
     channel->state = CLOSED;
     snprintf(channel->why, sizeof channel->why, "%s", why);
-    /* close() does not remove it from the set while a child process has the socket open. */
+    /* close() alone would leave the socket in the set while a child process has it open. */
     if (channel->set >= 0) (void)epoll_ctl(channel->set, EPOLL_CTL_DEL, channel->fd, NULL);
     if (channel->fd >= 0) close(channel->fd);
     channel->fd = channel->set = -1;
@@ -238,7 +240,7 @@ static void continue_connect(struct channel *channel)
     int problem = 0;
     socklen_t size = sizeof problem, own_size = sizeof own, peer_size = sizeof peer;
     if (getsockopt(channel->fd, SOL_SOCKET, SO_ERROR, &problem, &size) != 0) problem = errno;
-    /* pending */
+    /* getpeername fails while the connection is still being established. */
     if (problem == 0 && getpeername(channel->fd, (struct sockaddr *)&peer, &peer_size) != 0) return;
     /* If nobody listens on a port of this machine, the socket may get that port itself, and connect
      * to itself. */
@@ -254,8 +256,8 @@ static void continue_connect(struct channel *channel)
 
 /* ---- bytes ---- */
 
-/* Removes the bytes that are done once they are the larger half, so that each byte is moved about
- * once. */
+/* Removes the processed bytes from the front once they are more than half of the buffer, so that
+ * each byte is moved only about once. */
 static void drop_front(struct buffer *buffer, size_t *done)
 {
     if (*done < buffer->size - *done) return;
@@ -333,8 +335,8 @@ static void make_progress(struct channel *channel)
     write_output(channel);
 }
 
-/* Tells the set which events to wait for. They are level-triggered: what is not read now is
- * reported again. */
+/* Tells the set which events to wait for. Events are level-triggered, so input that is not read now
+ * is reported again. */
 static void update_events(struct channel *channel)
 {
     if (channel->set < 0) return;
@@ -423,7 +425,8 @@ static int set_descriptor(lua_State *L)
 
 /* ---- messages ---- */
 
-/* Encoding may raise an error: the buffer is a userdata, so that the collector frees it. */
+/* The buffer for encoding is a userdata, so that the garbage collector frees it if encoding raises
+ * an error. */
 static int packed_free(lua_State *L)
 {
     buffer_deinit(luaL_checkudata(L, 1, PACKED));
@@ -531,7 +534,7 @@ static int monotonic(lua_State *L)
     return 1;
 }
 
-/* Independent of math.random, which the script may have seeded. */
+/* Does not use math.random, which the script may have seeded. */
 static int random_unit(lua_State *L)
 {
     uint32_t bits = 0;

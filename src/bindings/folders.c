@@ -2,7 +2,7 @@
  * moonclave.folders: the data folders of stopped nodes, for the commands that inspect them or
  * recover from one.
  *
- *   open(path) -> folder      Holds the folder's lock until it is closed. Refuses the folder of a
+ *   open(path) -> folder      Holds the folder's lock until it is closed. Rejects the folder of a
  *                             running node.
  *   entry(bytes) -> entry     Decodes an entry, as folder:entries does.
  *
@@ -69,9 +69,10 @@ struct log_end {
 struct folder {
     struct store_inspection *inspection; /* null: closed */
     const struct store_overview *overview;
-    struct raft_configuration members; /* the newest that can be read, in the log or its snapshot */
+    /* the newest readable configuration, from the log or the snapshot */
+    struct raft_configuration members;
     raft_index members_index;
-    struct log_end end; /* of the log, or else of the snapshot */
+    struct log_end end; /* the end of the log, or of the snapshot if the log is empty */
 };
 
 /* ---- opening ---- */
@@ -108,7 +109,7 @@ static int open_folder(lua_State *L)
     const struct store_overview *overview = folder->overview =
         store_inspect_overview(folder->inspection);
     const struct raft_snapshot_meta *snapshot = &overview->meta.snapshot;
-    /* Rows up to the base are about to be removed. */
+    /* Entries up to the log's base are about to be removed. */
     raft_index base = overview->has[STORE_META_BASE] ? overview->meta.base.index : 0;
     if (overview->has[STORE_META_SNAPSHOT]) {
         folder->end = (struct log_end){snapshot->index, snapshot->term, snapshot->chain, 0};
@@ -311,7 +312,7 @@ static bool take_entry(void *context, raft_index index, const struct raft_entry 
     return continues;
 }
 
-/* Rows up to the log's base are about to be removed, and left out. */
+/* Entries up to the log's base are left out, because they are about to be removed. */
 static int entries(lua_State *L)
 {
     const struct folder *folder = check_folder(L);
@@ -360,7 +361,7 @@ static int read_snapshot(lua_State *L)
 /* ---- damage ---- */
 
 struct checking {
-    lua_State *L;  /* The list of findings is on top of its stack. */
+    lua_State *L;  /* The list of findings is on top of this state's stack. */
     bool snapshot; /* The snapshot is damaged. */
 };
 
@@ -442,9 +443,9 @@ struct recovery {
     /* The identity and the end of the log are those before the recovery. */
     struct identity identity;
     struct log_end end;
-    uint64_t cluster; /* the new one */
+    uint64_t cluster; /* the id of the new cluster */
     struct raft_entry entry;
-    struct buffer first, next; /* Encoded configurations. `next` is the payload of the entry. */
+    struct buffer first, next; /* Encoded configurations. `next` is the payload of the new entry. */
 };
 
 /* Makes a configuration with this node as its only voter, without the labels that nodes set
@@ -471,15 +472,21 @@ static void set_label(struct raft_configuration *own, const char *name, uint64_t
 }
 
 /*
- * One transaction writes an entry and three rows. The entry is a configuration with this node
- * alone, in a term higher than any that the node has seen. It is the last of the log: to commit it,
- * the leader commits everything before it. The rows are the term, the first configuration, and its
- * hash, which is the cluster's name (host/members/bootstrap.c). The new first configuration has
- * this node, the previous cluster, and a random number, so that two recoveries never give the same
- * name. Messages of the lost servers carry the old name and are ignored (host/members/members.c),
- * however high their terms. The incarnation stays the same, since earlier configurations in the log
- * identify the node by it. The entry's flag, time and seed move fences and session ids past those
- * of the lost entries (host/backup/offsets.h).
+ * Plans the recovery, which writes one log entry and three rows in one transaction.
+ *
+ * The entry is a configuration with this node alone, in a term higher than any that the node has
+ * seen. It is the last entry of the log, so committing it commits everything before it. Its flag,
+ * time and seed advance fences and session ids past those of the lost entries
+ * (host/backup/offsets.h).
+ *
+ * The rows are the term, the first configuration, and the hash of that configuration, which is the
+ * cluster's name (host/members/bootstrap.c). The new first configuration holds this node, the
+ * previous cluster, and a random number, so that two recoveries never produce the same name.
+ * Messages from the lost servers carry the old name and are ignored (host/members/members.c),
+ * however high their terms are.
+ *
+ * The incarnation stays the same, because earlier configurations in the log identify the node by
+ * it.
  */
 static void plan(const struct folder *folder, const struct raft_server *self,
                  struct recovery *recovery)

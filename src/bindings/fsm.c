@@ -152,7 +152,7 @@ static int machine_hash(lua_State *L)
     return push_u64(L, self->machine.hash(self->fsm));
 }
 
-/* Returns the table that machine:scan has given as argument 2, or the root for nil. */
+/* Returns the table in argument 2, which is a pointer from machine:scan, or the root for nil. */
 static const struct state_table *check_table(lua_State *L)
 {
     const struct fsm *fsm = check_machine(L, 1)->fsm;
@@ -209,7 +209,7 @@ static int machine_names(lua_State *L)
     return push_data(L, fsm_names(check_machine(L, 1)->fsm));
 }
 
-/* machine:types(): what the app declares of its arguments */
+/* machine:types(): the app's declarations of arguments */
 static int machine_types(lua_State *L)
 {
     return push_data(L, fsm_types(check_machine(L, 1)->fsm));
@@ -222,8 +222,8 @@ static int machine_sql(lua_State *L)
     return sql.size > 0 ? push_data(L, sql) : 0;
 }
 
-/* machine:changes(index): the list of the changes of SQL tables (host/sql/rows.h) by that entry,
- * and their bytes */
+/* machine:changes(index): the changes that this entry has made to SQL tables (host/sql/rows.h), as
+ * a list and as bytes */
 static int machine_changes(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -234,8 +234,8 @@ static int machine_changes(lua_State *L)
     return 1 + push_slice(L, bytes);
 }
 
-/* machine:check_select(statement): what sql_check_select says about it on the app's tables; or
- * nil, code, text */
+/* machine:check_select(statement): the result of sql_check_select for the app's SQL tables; or nil,
+ * code, text */
 static int machine_check_select(lua_State *L)
 {
     struct slice schema = {0}, sql = check_slice(L, 2);

@@ -86,7 +86,8 @@ static size_t http_length(const char *head, const char *end, bool *known)
     return 0;
 }
 
-/* Notes the status, and the code in the body of an error: {"error": {"code": "timeout", ...}}. */
+/* Records the HTTP status, and the code in the body of an error: {"error": {"code": "timeout",
+ * ...}}. */
 static void http_code(const char *head, struct slice body, struct load_answer *answer)
 {
     static const char key[] = "\"code\":\"";
@@ -127,7 +128,7 @@ static struct generator *check_generator(lua_State *L)
     return luaL_checkudata(L, 1, LOAD);
 }
 
-/* The array of servers lives as long as the options table, as the requests do. */
+/* The array of servers lives as long as the options table, and so do the requests. */
 static void read_servers(lua_State *L, struct load_options *options)
 {
     lua_getfield(L, 1, "servers");

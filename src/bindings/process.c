@@ -49,10 +49,10 @@
 
 struct child {
     pid_t pid;            /* 0: reaped */
-    int messages, output; /* the pipes; -1: at their end */
-    bool is_program;      /* all of its output is kept */
+    int messages, output; /* the read ends of the pipes; -1 after the end of file */
+    bool is_program;      /* The child runs a program, so all of its output is kept. */
     struct buffer arrived, printed;
-    size_t taken; /* bytes of `arrived` already handed out */
+    size_t taken; /* the bytes of `arrived` that `take` has already returned */
     int wait_status;
 };
 
@@ -92,7 +92,9 @@ static void print_into(int output)
 
 static void run_function(lua_State *L, int messages, int output)
 {
-    prctl(PR_SET_PDEATHSIG, SIGKILL); /* other children have the parent's end of the pipe, too */
+    /* The pipe would not show the parent's death, because other children have inherited the
+     * parent's end. */
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
     print_into(output);
     send_fd = messages;
     lua_pushvalue(L, 1);
@@ -103,8 +105,8 @@ static void run_function(lua_State *L, int messages, int output)
     _exit(status == LUA_OK ? 0 : 1);
 }
 
-/* One of the pipes is open while the program runs: `output` or, if it has the terminal,
- * `messages`. */
+/* One of the pipes stays open while the program runs: `messages` if the program uses the terminal,
+ * and otherwise `output`. */
 static void run_program(lua_State *L, int messages, int output)
 {
     const char *words[WORDS_MAX + 1] = {0};
@@ -174,7 +176,8 @@ static int start(lua_State *L)
 
 static int run(lua_State *L)
 {
-    /* All programs share this pipe. It stays empty, and ends with this process. */
+    /* All programs share this pipe as their input. Nothing is written to it, and it closes when
+     * this process ends. */
     static int input[2] = {-1, -1};
     luaL_checkstring(L, 1);
     luaL_checktype(L, 2, LUA_TTABLE);
@@ -323,7 +326,7 @@ static int take_signal(lua_State *L)
 {
     static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
-        /* without SA_RESTART, so that it ends a wait */
+        /* There is no SA_RESTART, so that the signal interrupts a wait. */
         struct sigaction action = {.sa_handler = note_signal};
         sigaction(numbers[i], &action, NULL);
     }

@@ -221,8 +221,8 @@ static void remove_partial(int number)
     raise(number);
 }
 
-/* A signal that already has a handler does not end the program, and the caller removes the file
- * itself. */
+/* A signal that already has a handler is left alone: it does not end the program, so the caller
+ * removes the files itself. */
 static int protect_output(lua_State *L)
 {
     static const int numbers[] = {SIGINT, SIGTERM};

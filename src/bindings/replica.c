@@ -57,7 +57,7 @@ struct replica {
     struct fsm *fsm;
     struct error error;
     struct buffer fired, logged;
-    struct buffer configuration; /* the newest; advance keeps it */
+    struct buffer configuration; /* the newest configuration, which `advance` updates */
     raft_index configuration_index;
     bool loaded, upgraded;
 };
@@ -199,7 +199,7 @@ static void push_value(lua_State *L, struct slice bytes)
     value_push_null(L);
 }
 
-/* Notes a write in a buffer, because Lua must not collect garbage or raise an error inside a
+/* Records a write in a buffer, because Lua must not collect garbage or raise an error inside a
  * commit. */
 static void note_write(void *context, const struct state_table *table, const struct state_key *key)
 {
@@ -208,8 +208,7 @@ static void note_write(void *context, const struct state_table *table, const str
     if (key != NULL) tree_write_key(*key, context);
 }
 
-/* Sets a field to the list of the msgpack values that follow each other in `values`, and frees
- * those. */
+/* Sets a field to the list of the consecutive msgpack values in `values`, and frees that buffer. */
 static void set_list(lua_State *L, const char *name, struct buffer *values)
 {
     lua_newtable(L);
@@ -365,8 +364,8 @@ static int advance(lua_State *L)
     return 1;
 }
 
-/* Writes all that is in `data` with a head and checksums, and closes `data`, which may be null.
- * False: see errno. */
+/* Writes the contents of `data` with a header and checksums, and closes `data`, which may be null.
+ * Returns false and sets errno if that fails. */
 static bool write_part(FILE *file, struct backup_head *head, FILE *data)
 {
     struct backup_writer writer;

@@ -16,8 +16,8 @@
 
 enum { BUNDLE = 1, CONFIG, NAMES, NODE, FAILURE }; /* the stack of check_api */
 
-/* An error must not jump through the API VM, so the first one stays on the stack, and ends further
- * calls. */
+/* An error must not unwind through the API VM. So the first error is kept on the stack, and no
+ * further calls are made. */
 static void call_node(lua_State *L, const char *what, const char *text, struct buffer *out)
 {
     if (lua_gettop(L) == FAILURE) return;

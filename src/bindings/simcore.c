@@ -67,7 +67,7 @@ static struct simulation *check_simulation(lua_State *L)
     return self;
 }
 
-/* enter and leave enclose each call of the simulator that may call functions of the options. */
+/* Each call of the simulator that may run callbacks is enclosed by enter and leave. */
 static struct simulation *enter(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
@@ -190,7 +190,7 @@ static int simulation_violated(lua_State *L)
 static int simulation_ask(lua_State *L)
 {
     struct simulation *self = enter(L);
-    self->L = NULL; /* Asking calls no functions, and may raise an error. */
+    self->L = NULL; /* Submitting a request runs no callbacks, and may raise an error. */
     unsigned node = check_node(L, self, 2);
     struct sim_ask ask = {0};
     simulation_check_ask(L, 3, &self->ask, &ask);

@@ -59,7 +59,7 @@ static int open_socket(lua_State *L, bool listens)
     }
     int fd = socket(address.any.sa_family, SOCK_STREAM | SOCKET_FLAGS, 0);
     (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
-    /* Accepted sockets inherit it. */
+    /* Accepted sockets inherit this option. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     bool done =
         fd >= 0 &&

@@ -103,7 +103,9 @@ static int raw(lua_State *L)
         keys.c_lflag &= ~(tcflag_t)(ICANON | ECHO | IEXTEN);
         keys.c_cc[VMIN] = 1;
         keys.c_cc[VTIME] = 0;
-        keys.c_cc[VSUSP] = _POSIX_VDISABLE; /* see suspend: the terminal must be restored first */
+        /* The terminal must not suspend the process by itself, because raw mode must end first. See
+         * suspend. */
+        keys.c_cc[VSUSP] = _POSIX_VDISABLE;
     }
     interrupted = ended = resized = 0;
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {

@@ -21,7 +21,7 @@
 
 #define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
-/* in lua/moonclave */
+/* These modules are in lua/moonclave. */
 #define SHIPPED_MODULES "app, failures, limiter, locks, queue, scheduler, workflows"
 #define KEPT_SECRETS \
     "would go into the log and into every backup: name secrets in api.secrets, or rename the " \
@@ -52,8 +52,8 @@ static bool is_ignored(const char *name, int depth)
            (depth == 0 && (strcmp(name, "spec") == 0 || strcmp(name, "sim.lua") == 0));
 }
 
-/* Of what package managers install, the app needs only the rocks for Lua 5.4. Nodes have
- * Moonclave's own modules. */
+/* Of the files that package managers install, the app needs only the rocks for Lua 5.4. Nodes
+ * already have Moonclave's own modules. */
 static bool is_tooling(const char *relative)
 {
     static const char *const folders[] = {"node_modules", "lua_modules/lib/luarocks",
@@ -64,7 +64,7 @@ static bool is_tooling(const char *relative)
     return false;
 }
 
-/* takes the contents */
+/* Takes ownership of the contents. */
 static void add_file(struct files *files, const char *path, struct slice contents)
 {
     files->list = memory_grow(files->list, files->count, &files->capacity, sizeof *files->list);
@@ -115,7 +115,8 @@ static enum error_code read_path(const char *path, int depth, struct files *file
     enum error_code code = ERROR_OK;
     for (struct dirent *entry; !code && (entry = readdir(folder)) != NULL;) {
         if (is_ignored(entry->d_name, depth)) continue;
-        char inner[PATH_MAX + NAME_MAX + 2]; /* stat has refused a path above PATH_MAX */
+        /* stat has already rejected any path above PATH_MAX. */
+        char inner[PATH_MAX + NAME_MAX + 2];
         snprintf(inner, sizeof inner, "%s/%s", path, entry->d_name);
         if (!is_tooling(inner + files->root_size)) code = read_path(inner, depth + 1, files, error);
     }

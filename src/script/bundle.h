@@ -19,9 +19,9 @@
 
 /* Reads a folder (all its .lua files at any depth, and all of public/, except hidden files, tests
  * and tools) or a single file; `path` may omit the file's .lua. A path that does not exist may name
- * an app that is compiled in (library_app). NOT_FOUND, SCRIPT (no fsm.lua, or a secrets.lua),
- * TOO_LARGE, IO, with the path and what to do. `left_out`, which may be null, gets a line for each
- * file that is not Lua and not in public/. */
+ * an app that is compiled in (library_app). Fails with NOT_FOUND, SCRIPT (no fsm.lua, or a
+ * secrets.lua), TOO_LARGE or IO; the text has the path and what to do. `left_out`, which may be
+ * null, gets a line for each file that is not Lua and not in public/. */
 enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out,
                             struct error *error);
 
@@ -33,7 +33,8 @@ struct bundle_source {
 };
 void bundle_make(const struct bundle_source *sources, size_t count, struct buffer *out);
 
-/* Checks the format, the hash, and that fsm.lua exists. SCRIPT or VERSION, with the reason. */
+/* Checks the format, the hash, and that fsm.lua exists. Fails with SCRIPT or VERSION, and the
+ * reason. */
 enum error_code bundle_verify(struct slice bundle, struct error *error);
 /* Finds a file, whose contents are borrowed from the bundle. Returns false if there is none. */
 bool bundle_file(struct slice bundle, const char *path, struct slice *contents);

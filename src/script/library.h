@@ -26,10 +26,10 @@ void library_open(struct lua_State *L);
 void library_open_pure(struct lua_State *L, bool global);
 
 /* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua, in its folder or else among
- * its rocks. Pushes its path. false: it does not exist. */
+ * its rocks. Pushes its path. Returns false if the module does not exist. */
 bool library_find(struct lua_State *L, struct slice bundle, const char *name, struct slice *text);
-/* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file
- * does not exist. */
+/* Pushes a file of this library, such as "moonclave/policy.lua", as a function. Returns false if
+ * the file does not exist. */
 bool library_push(struct lua_State *L, const char *file);
 /* library_push as a Lua function: (file) -> function, or nothing */
 int library_chunk(struct lua_State *L);
@@ -44,15 +44,16 @@ const char *library_error_text(struct lua_State *L, struct lua_State *from);
 /* A message handler, which adds a traceback to the error's text. */
 int library_traceback(struct lua_State *L);
 
-/* Appends the contents of any file. false: errno says why. Stops once it has read more than
- * `bytes_max` bytes. */
+/* Appends the contents of any file. Returns false and sets errno if that fails. Stops once it has
+ * read more than `bytes_max` bytes. */
 bool library_read_path(const char *path, size_t bytes_max, struct buffer *out);
-/* Appends the text of a file of this library. false: it does not exist. In another program (a stock
- * lua5.4 that has loaded one of our modules) this is the file that `require` finds. */
+/* Appends the text of a file of this library. Returns false if the file does not exist. In another
+ * program (a stock lua5.4 that has loaded one of our modules) this is the file that `require`
+ * finds. */
 bool library_read(const char *file, struct buffer *out);
 
-/* Appends the bundle of an app that is compiled in, as examples/kv is. false: `path` does not name
- * one. */
+/* Appends the bundle of an app that is compiled in, as examples/kv is. Returns false if `path` does
+ * not name such an app. */
 bool library_app(const char *path, struct buffer *out);
 
 /* Returns the release of the Lua that is loaded, such as "5.4.4". Nodes report it to each other. */
@@ -74,8 +75,8 @@ struct library_command {
 };
 
 /* Runs the command with all of Lua's libraries and the module "moonclave.library", whose read(file)
- * is library_read. OK: `status` is what main returned. SCRIPT: the module was not found or raised
- * an error. */
+ * is library_read. On success, `status` is the exit status that main returned. Fails with SCRIPT if
+ * the module was not found or raised an error. */
 enum error_code library_run(const struct library_command *command, int *status,
                             struct error *error);
 

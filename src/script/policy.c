@@ -25,7 +25,7 @@ struct policy_vm {
     /* References in the registry. `load` and `decide` are from run.lua. */
     int modules, load, decide;
     struct error problem; /* Why the policy did not load. Its code is OK if it did. */
-    const char *chosen;   /* The module that stands in for the default policy, or null. */
+    const char *chosen;   /* The module that replaces the default policy, or null. */
     void (*log)(void *context, const char *text);
     void *log_context;
 };
@@ -125,7 +125,7 @@ static int decide(lua_State *L)
     return 0;
 }
 
-/* A VM is not used again after the system had no memory for it. */
+/* A VM is not used again after the system has run out of memory for it. */
 static enum error_code run(struct policy_vm *vm, lua_CFunction function, const struct slice *view,
                            struct error *error)
 {

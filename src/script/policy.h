@@ -5,8 +5,8 @@
  *
  * A policy knows only the view: it has no files, clock or network, and tables are walked in order,
  * so that equal views get equal answers, in the simulator too. The default policy provides the
- * functions that policy.lua does not define. Budgets are counted: an endless loop is ended, and a
- * pcall cannot catch that.
+ * functions that policy.lua does not define. Steps are limited, so an endless loop ends with an
+ * error that pcall cannot catch.
  */
 #ifndef MOONCLAVE_SCRIPT_POLICY_H
 #define MOONCLAVE_SCRIPT_POLICY_H
@@ -21,18 +21,19 @@ struct policy_vm;
 struct policy_vm *policy_vm_new(void (*log)(void *context, const char *text), void *log_context);
 void policy_vm_free(struct policy_vm *vm); /* null is allowed */
 
-/* From the next load on, this module of the library stands in for the default policy, such as
+/* From the next load on, this module of the library replaces the default policy, such as
  * "moonclave.policy.statefulset". The name is borrowed for the life of the VM. Null means the
  * default. */
 void policy_vm_choose(struct policy_vm *vm, const char *module);
 
-/* Loads the policy of this bundle; the default policy if the bundle is empty or has no policy.lua.
- * SCRIPT with file, line and reason: every decision fails with this error until another bundle is
- * loaded. */
+/* Loads the policy of this bundle, or the default policy if the bundle is empty or has no
+ * policy.lua. Fails with SCRIPT and the file, line and reason. Every decision then fails with that
+ * error until another bundle is loaded. */
 enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct error *error);
 
-/* Appends the actions for this view as one msgpack array. SCRIPT with file, line and reason: the
- * policy raised an error, spent its budget or returned a wrong value, and nothing was appended. */
+/* Appends the actions for this view as one msgpack array. Fails with SCRIPT and the file, line and
+ * reason if the policy raises an error, exceeds its budget or returns an invalid value. Nothing is
+ * appended then. */
 enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *actions,
                                  struct error *error);
 

@@ -23,8 +23,8 @@ static const struct pure_host *host_of(lua_State *L)
     return lua_touserdata(L, lua_upvalueindex(1));
 }
 
-/* Charges for a call that needs so many bytes of memory outside of Lua, and returns the empty
- * scratch buffer. */
+/* Charges for a call that needs `bytes` of memory outside of Lua, and returns the empty scratch
+ * buffer. */
 static struct buffer *begin(lua_State *L, uint64_t steps, uint64_t bytes)
 {
     if (host_of(L)->is_replicated) budget_charge(L, CALL_STEPS + steps);
@@ -66,8 +66,8 @@ static int encode_json(lua_State *L)
     return 1;
 }
 
-/* A state machine does not learn what is wrong with a text, because releases of jansson may say
- * that differently. */
+/* A state machine is not told what is wrong with a text, because the message may differ between
+ * releases of jansson. */
 static int decode_json(lua_State *L)
 {
     struct slice text = check_text(L);
@@ -87,7 +87,8 @@ static int decode_json(lua_State *L)
 
 /* ---- base64 ---- */
 
-/* Converts between the two alphabets of RFC 4648. A digit of the wrong alphabet stays wrong. */
+/* Converts between the two alphabets of RFC 4648. A character of the wrong alphabet stays
+ * invalid. */
 static void swap_alphabet(struct buffer *text)
 {
     for (size_t i = 0; i < text->size; i++) {

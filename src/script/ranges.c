@@ -1,8 +1,8 @@
 /*
- * range, count, at and rank. All follow from two questions: how many keys are below this one, and
- * which key has that many below it. A table of the state answers in O(log n). The keys of a plain
- * table are sorted in each call; what that costs depends on the keys alone, not on the order in
- * which Lua keeps them.
+ * Implements range, count, at and rank. All four are built on two operations: counting the keys
+ * below a given key, and finding the key at a given position. A table of the state does both in
+ * O(log n). The keys of a plain table are sorted in each call. The price of that sort depends only
+ * on the keys, not on the order in which Lua keeps them.
  */
 #include "script/ranges.h"
 
@@ -16,7 +16,7 @@
 #include <string.h>
 
 #define SEARCH_STEPS 20
-#define SORT_STEPS   12 /* Sorting costs so much for each key. */
+#define SORT_STEPS   12 /* The price of sorting, in steps for each key. */
 
 static const struct ranges_host *host_of(lua_State *L)
 {

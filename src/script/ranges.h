@@ -7,7 +7,8 @@
 
 #include <lua.h>
 
-/* What differs between Lua states. If all are null, there are only plain tables, and no budget. */
+/* The operations that differ between Lua states. If all are null, there are only plain tables, and
+ * no budget. */
 struct ranges_host {
     /* Returns null unless the value is a handle. */
     const struct state_table *(*table)(lua_State *L, int at);

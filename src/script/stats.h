@@ -1,6 +1,6 @@
 /*
- * The calls of one command, query or route on this node. They are for monitoring only, and differ
- * between nodes. One thread at a time counts, while others may read.
+ * Statistics about the calls of one command, query or route on this node. They are for monitoring
+ * only, and differ between nodes. One thread at a time updates them, while others may read.
  */
 #ifndef MOONCLAVE_SCRIPT_STATS_H
 #define MOONCLAVE_SCRIPT_STATS_H
@@ -35,17 +35,17 @@ static inline void stats_add(struct stats *stats, enum stat_field field, uint64_
 }
 
 /* Adds the time and the outcome of a call that is counted already. */
-static inline void stats_end(struct stats *stats, uint64_t took_ns, bool failed, bool refused)
+static inline void stats_end(struct stats *stats, uint64_t took_ns, bool failed, bool rejected)
 {
     stats_add(stats, STAT_TIME_NS, took_ns);
-    if (failed || refused) stats_add(stats, failed ? STAT_ERRORS : STAT_REFUSALS, 1);
+    if (failed || rejected) stats_add(stats, failed ? STAT_ERRORS : STAT_REFUSALS, 1);
     if (took_ns > stats->of[STAT_LONGEST_NS]) stats->of[STAT_LONGEST_NS] = took_ns;
 }
 
-static inline void stats_count(struct stats *stats, uint64_t took_ns, bool failed, bool refused)
+static inline void stats_count(struct stats *stats, uint64_t took_ns, bool failed, bool rejected)
 {
     stats_add(stats, STAT_CALLS, 1);
-    stats_end(stats, took_ns, failed, refused);
+    stats_end(stats, took_ns, failed, rejected);
 }
 
 #endif

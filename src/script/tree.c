@@ -52,8 +52,8 @@ bool tree_next(const struct state_table *table, struct state_range range,
 
 /* ---- ranges ---- */
 
-/* Refuses unknown options, which would have no effect. Reports the first by name: Lua's tables have
- * no order that is the same on every node. */
+/* Rejects unknown options, which would have no effect. Reports the first in sorted order, because
+ * the order of a Lua table differs between nodes. */
 static void check_options(lua_State *L, const char *function)
 {
     static const char known[] = "from, to, after, prefix, limit";

@@ -49,7 +49,8 @@ int tree_compare_keys(const void *a, const void *b); /* Compares two struct stat
 void tree_write_key(struct state_key key, struct buffer *out); /* Appends the key as msgpack. */
 /* Reads a key that tree_write_key has written. */
 struct state_key tree_read_key(struct mp_reader *path);
-/* For a table it pushes nothing and returns false. */
+/* Pushes a value that is not a table, and returns true. For a table, pushes nothing and returns
+ * false. */
 bool tree_push_plain(lua_State *L, struct state_value value);
 /* Gets the first key of the range after `last`, which may be null, and its value. Returns false if
  * there is none. */
@@ -69,7 +70,7 @@ struct tree_range {
     lua_Integer limit;
     struct state_key keys[3];
 };
-/* Raises. */
+/* Reads the options at `at` into the struct. Raises an error if they are invalid. */
 void tree_read_range(lua_State *L, int at, const char *function, struct tree_range *options);
 
 #endif

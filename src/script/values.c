@@ -1,7 +1,8 @@
 /*
- * Lua values as msgpack and back. The canonical form has the keys of a map in order, so they are
- * collected and sorted first. A few are collected on the C stack, and their values stay on Lua's.
- * More need a userdata, which an error frees.
+ * Converts Lua values to msgpack and back. The canonical form has the keys of a map in sorted
+ * order, so they are collected and sorted first. A few keys are collected on the C stack, with
+ * their values on Lua's stack. More keys need a userdata, which the garbage collector frees after
+ * an error.
  */
 #include "script/values.h"
 
@@ -15,7 +16,8 @@
 
 #define FEW_KEYS       16
 #define METHODS_MAX    256
-#define TABLE_HINT_MAX 4096 /* At most so many slots are reserved before the elements are read. */
+#define TABLE_HINT_MAX 4096 /* At most this many slots are reserved before the elements are read. \
+                             */
 
 /* The path to the current element, for error texts. It is a list on the C stack, from the innermost
  * step outwards. */
@@ -95,7 +97,7 @@ void value_name_null(lua_State *L)
 
 /* ---- an app's own errors ---- */
 
-bool value_is_refusal(lua_State *L, int index)
+bool value_is_rejection(lua_State *L, int index)
 {
     index = lua_absindex(L, index);
     if (!lua_istable(L, index)) return false;
@@ -111,14 +113,15 @@ bool value_is_refusal(lua_State *L, int index)
 static void default_field(lua_State *L, const char *name, const char *text)
 {
     if (lua_getfield(L, -1, name) == LUA_TNIL) {
-        /* lua_pushstring has a cache, which would change a command's steps */
+        /* lua_pushstring is avoided, because its cache would make the steps differ between
+         * nodes. */
         lua_pushfstring(L, "%s", text);
         lua_setfield(L, -3, name);
     }
     lua_pop(L, 1);
 }
 
-void value_push_refusal(lua_State *L, int index, const char *message)
+void value_push_rejection(lua_State *L, int index, const char *message)
 {
     const char *text = lua_tostring(L, index);
     lua_newtable(L);
@@ -155,9 +158,9 @@ static bool has_any_event(lua_State *L, int index, const char *const events[3])
     return false;
 }
 
-/* Is it a list whose class only gives it methods, like Penlight's List? Then its elements are all
- * its data. Fields that begin with "_" are the class's own. A class of lists has `..`, which tells
- * an empty list from an empty object. */
+/* Returns true for a list whose class only gives it methods, like Penlight's List. The elements of
+ * such a list are all of its data. Fields that begin with "_" belong to the class itself. A list
+ * class has `..`, which distinguishes an empty list from an empty object. */
 static bool is_list_with_methods(lua_State *L, int index)
 {
     static const char *const events[] = {"__newindex", "__pairs", "__len"};
@@ -427,7 +430,7 @@ static void add_path(luaL_Buffer *text, const struct step *where)
     luaL_addvalue(text);
 }
 
-static _Noreturn void refuse(struct encoder *encoder, const struct step *where, const char *format,
+static _Noreturn void reject(struct encoder *encoder, const struct step *where, const char *format,
                              const char *what)
 {
     lua_State *L = encoder->L;
@@ -445,7 +448,7 @@ static _Noreturn void refuse(struct encoder *encoder, const struct step *where, 
 }
 
 /* Raises if the table has both 1 and "1". The members are sorted, with the integers first. */
-static void refuse_duplicates(struct encoder *encoder, const struct member *members, size_t count,
+static void reject_duplicates(struct encoder *encoder, const struct member *members, size_t count,
                               const struct step *where)
 {
     size_t integers = 0;
@@ -455,7 +458,7 @@ static void refuse_duplicates(struct encoder *encoder, const struct member *memb
         struct state_key integer_key = {.is_string = false};
         if (!slice_integer(members[i].key.string, &integer_key.integer)) continue;
         if (!bsearch(&integer_key, members, integers, sizeof *members, tree_compare_keys)) continue;
-        refuse(encoder, where, VALUE_DUPLICATE, (const char *)members[i].key.string.data);
+        reject(encoder, where, VALUE_DUPLICATE, (const char *)members[i].key.string.data);
     }
 }
 
@@ -476,7 +479,7 @@ static void encode_map(struct encoder *encoder, int index, const struct member *
                        size_t count, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
-    refuse_duplicates(encoder, members, count, where);
+    reject_duplicates(encoder, members, count, where);
     mp_write_map(encoder->out, (uint32_t)count);
     for (const struct member *member = members; member < members + count; member++) {
         tree_write_key(member->key, encoder->out);
@@ -503,7 +506,7 @@ static void insert_member(struct member *members, size_t count, struct member me
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
-    if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
+    if (depth >= VALUE_DEPTH_MAX) reject(encoder, where, "nested too deep, or within itself", NULL);
     luaL_checkstack(L, 2 * FEW_KEYS + 12, "in a nested value");
     const struct value_rules *rules = encoder->rules;
     const int top = lua_gettop(L);
@@ -512,7 +515,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     if (has_metatable) lua_pop(L, 1);
     if (has_metatable && rules->accepts && !rules->accepts(L, index)) {
         if (rules->foreign && rules->foreign(L, index, encoder->out, depth)) return;
-        refuse(encoder, where, "%s is not plain data",
+        reject(encoder, where, "%s is not plain data",
                tag == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
     }
     struct member few[FEW_KEYS];
@@ -531,8 +534,8 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
             lua_pop(L, 1);
         }
     }
-    if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
-    if (!valid) refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
+    if (count > UINT32_MAX) reject(encoder, where, "a table of over 2^32 keys is too large", NULL);
+    if (!valid) reject(encoder, where, "a key is a string or an integer, nothing else", NULL);
     if (array && last == (int64_t)count && tag != VALUE_OBJECT &&
         !(tag == VALUE_UNDECIDED && count == 0))
         encode_array(encoder, index, last, depth, where);
@@ -552,11 +555,11 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
         char limit[ERROR_TEXT_MAX];
         snprintf(limit, sizeof limit, "%zu. %s", rules->bytes_max - encoder->size_before,
                  limit_way_out(LIMIT_RESULT_SIZE));
-        refuse(encoder, where, "the value is too large: block_bytes_max is %s", limit);
+        reject(encoder, where, "the value is too large: block_bytes_max is %s", limit);
     }
     if (type == LUA_TSTRING) {
         if (text.size > UINT32_MAX)
-            refuse(encoder, where, "a string of over 4 GiB is too large", NULL);
+            reject(encoder, where, "a string of over 4 GiB is too large", NULL);
         mp_write_string(encoder->out, text);
     } else if (type == LUA_TNUMBER) {
         if (lua_isinteger(L, index))
@@ -570,7 +573,7 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
     } else if (type == LUA_TNIL || value_is_null(L, index)) {
         mp_write_nil(encoder->out);
     } else if (!rules->foreign || !rules->foreign(L, index, encoder->out, depth)) {
-        refuse(encoder, where, "a %s is not plain data", lua_typename(L, type));
+        reject(encoder, where, "a %s is not plain data", lua_typename(L, type));
     }
 }
 

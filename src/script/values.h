@@ -33,10 +33,10 @@ static inline const char *value_push_text(lua_State *L, struct slice text)
 /* Returns the number of keys of the table at `index`, which must be absolute. */
 lua_Integer value_count_keys(lua_State *L, int index);
 
-/* Pushes the reader's next value. false: malformed, nested deeper than VALUE_DEPTH_MAX, or a key is
- * neither a string nor an integer; then nothing is pushed. Empty arrays and maps without a string
- * key are tagged. Integers above 2^63-1 become floats. The functions differ in what becomes of null
- * in a map: */
+/* Pushes the reader's next value. Returns false, and pushes nothing, if the value is malformed, is
+ * nested deeper than VALUE_DEPTH_MAX, or has a key that is neither a string nor an integer. Empty
+ * arrays and maps without a string key are tagged. Integers above 2^63-1 become floats. The three
+ * functions differ in how they treat null in a map: */
 bool value_push(lua_State *L, struct mp_reader *reader); /* omits nulls: for reports of nodes */
 /* keeps them as `null`: for the data of apps */
 bool value_push_data(lua_State *L, struct mp_reader *reader);
@@ -58,7 +58,7 @@ struct value_rules {
     value_foreign *foreign;
     int depth;        /* The number of containers around the value. */
     size_t bytes_max; /* The limit of the whole buffer, or 0 for none. */
-    /* Is a table with a metatable plain data? Null: each is. */
+    /* Decides whether a table with a metatable is plain data. If null, every table is. */
     bool (*accepts)(lua_State *L, int index);
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out,
@@ -79,7 +79,8 @@ bool value_is_storable(lua_State *L, int index);
  * metatables, which cannot be stored. */
 enum value_tag { VALUE_UNTAGGED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
 enum value_tag value_tag_of(lua_State *L, int index);
-bool value_has_own_tag(lua_State *L, int index); /* Was its metatable set by value_set_tag? */
+/* Returns true if value_set_tag has set the table's metatable. */
+bool value_has_own_tag(lua_State *L, int index);
 /* Replaces the metatable of a table. */
 void value_set_tag(lua_State *L, int index, enum value_tag tag);
 /* The body of a Lua function that tags its argument, or a new table for nil, and returns it.
@@ -90,11 +91,12 @@ void value_push_object_function(lua_State *L);
 /* Sets `object`, `array` and `null` in the table on top. */
 void value_add_constructors(lua_State *L);
 
-/* Is it an app's own error: a table whose `code` is a string, or whose `status` is a number? */
-bool value_is_refusal(lua_State *L, int index);
+/* Returns true for an app's own error: a table whose `code` is a string, or whose `status` is a
+ * number. */
+bool value_is_rejection(lua_State *L, int index);
 /* Pushes the app's own error at `index`, a table or a string, as clients get it: a copy of the
  * table, with a code and a message in any case. `message` is the default. */
-void value_push_refusal(lua_State *L, int index, const char *message);
+void value_push_rejection(lua_State *L, int index, const char *message);
 
 void value_push_null(lua_State *L);
 bool value_is_null(lua_State *L, int index);

@@ -4,12 +4,13 @@
 -- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
 -- luacheck: globals moonclave null sleep print
 local native, WAIT = ...
-local unpark, limit_time, library = native.unpark, native.limit_time, native.library
+local resume_handler, limit_time, library =
+  native.resume_handler, native.limit_time, native.library
 local registry, loaded = debug.getregistry(), package.loaded
 
 -- The C code finds these by their names (src/script/api/internal.h).
-local parked = setmetatable({}, { __mode = "k" })
-registry["moonclave.parked"] = parked
+local awaiting_callback = setmetatable({}, { __mode = "k" })
+registry["moonclave.awaiting_callback"] = awaiting_callback
 
 -- The cookies of a request are parsed when they are first read.
 local cookies, request_methods = library "moonclave/api/cookies.lua"(), { json = native.json }
@@ -104,7 +105,8 @@ local function raise(ok, first, ...)
 end
 
 function coroutine.resume(co, ...)
-  if parked[co] then return unpark(co, ...) end -- a handler that waits for a callback of luv
+  -- a handler that waits for a callback of luv
+  if awaiting_callback[co] then return resume_handler(co, ...) end
   return pass(co, resume(co, ...))
 end
 
@@ -153,7 +155,7 @@ end
 
 -- Runs the luv callbacks that are due. Returns the timeout and the descriptor of luv's loop, or
 -- nothing if the loop has no active handles.
-local function turn()
+local function run_callbacks()
   local luv = loaded.luv
   if luv and luv.run "nowait" then return luv.backend_timeout(), luv.backend_fd() end
 end
@@ -170,4 +172,4 @@ return load_api(
   secrets.declare,
   native.find
 ),
-  turn
+  run_callbacks

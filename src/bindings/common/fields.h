@@ -1,6 +1,6 @@
 /*
- * What all modules share: types of objects, arguments, results, and the fields of tables. Unsigned
- * numbers of 64 bits appear in Lua as integers with the same bits.
+ * Helpers that all modules share: userdata types, arguments, results, and the fields of tables.
+ * Unsigned 64-bit numbers appear in Lua as integers with the same bits.
  */
 #ifndef MOONCLAVE_BINDINGS_COMMON_FIELDS_H
 #define MOONCLAVE_BINDINGS_COMMON_FIELDS_H
@@ -21,16 +21,17 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values);
 
 /* Returns the bytes of a string argument. They are valid while the string is on the stack. */
 struct slice check_slice(lua_State *L, int argument);
-FILE *check_file(lua_State *L, int argument); /* The argument is an open file of Lua's `io`. */
+/* Returns the stream of an argument, which must be an open file of Lua's `io` library. */
+FILE *check_file(lua_State *L, int argument);
 
 /* ---- results; a function that returns an int returns the number of values that it has pushed
  * ---- */
 
 int push_u64(lua_State *L, uint64_t value);
 int push_boolean(lua_State *L, bool value);
-int push_text(lua_State *L, const char *text); /* Pushes nil for null. */
+int push_text(lua_State *L, const char *text); /* Pushes the text, or nil if `text` is null. */
 int push_slice(lua_State *L, struct slice slice);
-/* Pushes 16 hexadecimal digits, as a status has them. */
+/* Pushes the value as 16 hexadecimal digits, the form that a node's status uses. */
 int push_hex(lua_State *L, uint64_t value);
 int push_buffer(lua_State *L, struct buffer *buffer); /* Pushes the bytes, and frees the buffer. */
 /* Pushes a msgpack value. Raises if it is malformed. */
@@ -68,7 +69,7 @@ void set_data(lua_State *L, const char *name, struct slice bytes);
 /* ---- whole structs, described by rows (base/fields.h); the caller handles fields of the kind
  * FIELD_PART ---- */
 
-/* A row that has the name of its member. */
+/* Makes a row whose Lua field has the same name as the struct's member. */
 /* clang-format off */
 #define FIELD_ROW(type, member) {#member, FIELD_PLAIN(type, member)}
 /* clang-format on */

@@ -24,10 +24,11 @@ extern const struct field machine_entry_fields[];
 struct machine_object *check_machine(lua_State *L, int at);
 /* Reads an entry from a table. Without a table, the entry has index 1 and term 1. */
 struct machine_entry check_entry(lua_State *L, int at);
-/* Sets the settings of a new cluster, and then those of the table {name = value}, if there is
- * one. */
+/* Fills `settings` with the defaults of a new cluster, and overrides them from the table {name =
+ * value} at `at`, if there is one. */
 void read_settings(lua_State *L, int at, struct settings *settings);
-/* Returns false for nil. Raises unless it is a table with an id. */
+/* Returns whether the argument is a user, and false for nil. Raises an error for anything but nil
+ * or a table with an id. */
 bool check_user(lua_State *L, int at);
 /* Pushes and returns the body of a request. Its name is at `at`. Its arguments and its user, if
  * any, come next. */

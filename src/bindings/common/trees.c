@@ -1,5 +1,5 @@
-/* Reads and checks the three trees of a snapshot, one after the other, and shows its members. See
- * trees.h. */
+/* Reads and verifies the three trees of a snapshot in sequence, and converts its cluster
+ * configuration for Lua. See trees.h. */
 #include "bindings/common/trees.h"
 
 #include "raft/configuration.h"

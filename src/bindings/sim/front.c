@@ -22,8 +22,11 @@
 
 #include <sys/socket.h>
 
-#define HANDLER_TIME_LIMIT_MS 5000 /* of processor time, so that an endless loop fails its spec */
-#define QUIET_ROUNDS          3    /* of the loop; a socket's end needs two to arrive */
+/* A limit of processor time, so that an endless loop fails its spec. */
+#define HANDLER_TIME_LIMIT_MS 5000
+/* The event loop runs until about this many iterations were idle. The closing of a socket needs two
+ * to arrive. */
+#define QUIET_ROUNDS 3
 
 struct front {
     struct sim_node *node;
@@ -32,8 +35,8 @@ struct front {
     struct server *server;
     struct api *api;
     struct pending_list pending; /* the requests of api.lua to the host */
-    uint64_t term, running;      /* of the tasks; the exchange that runs */
-    bool has_work;               /* for the loop */
+    uint64_t term, running;      /* the term of the tasks, and the exchange that is running */
+    bool has_work;               /* The event loop needs to run. */
 };
 
 /* An HTTP request that waits for api.lua. */
@@ -43,7 +46,7 @@ struct job {
     bool authenticates;
     struct web_connection *connection;
     struct link_request request;
-    struct buffer bytes; /* from which the request borrows */
+    struct buffer bytes; /* The request borrows from these bytes. */
 };
 
 /* The spec's end of a connection. */
@@ -60,7 +63,7 @@ static uint64_t tell(struct front *front, const char *what, uint64_t number, str
                            bytes, out);
 }
 
-/* Has api.lua resumed with this reply after a while. */
+/* Resumes api.lua with this reply after `ms` virtual milliseconds. */
 static void resume_after(struct front *front, uint64_t ms, uint64_t request_id,
                          const struct reply *reply)
 {
@@ -94,7 +97,7 @@ static void job_free(struct job *job)
     memory_free(job);
 }
 
-/* The handler may be running now, so an event cancels it. */
+/* The handler may be running now, so it is cancelled later, by an event of the simulator. */
 static void job_cancelled(void *context)
 {
     struct job *job = context;
@@ -120,8 +123,8 @@ static void serve(void *front, struct web_connection *connection, const struct h
 
 /* ---- the ports of api.lua ---- */
 
-/* The server would remember an answer of api.authenticate for some real seconds, so no answer
- * counts as current. */
+/* The server would cache an answer of api.authenticate for some seconds of real time, so no answer
+ * is marked as current. */
 static void respond(void *front, uint64_t exchange, const struct http_response *response)
 {
     struct job *job = job_take(front, exchange);
@@ -170,7 +173,8 @@ static void answered(const struct pending *pending, const struct reply *reply)
     resume_after(pending->owner, 0, pending->id, reply);
 }
 
-/* The simulator's checks would not know of an operator's action that it has not sent itself. */
+/* The simulator's checks know only about the operator actions that the simulator has sent
+ * itself. */
 static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     struct front *front = context;
@@ -254,7 +258,7 @@ static struct front *front_open(struct sim_node *node)
     const struct simulation *simulation = node->sim->options.context;
     struct front *front = memory_zero(1, sizeof *front);
     struct error error;
-    signal(SIGPIPE, SIG_IGN); /* net.h asks for it */
+    signal(SIGPIPE, SIG_IGN); /* net.h requires this. */
     uv_loop_init(&front->loop);
     front->node = node;
     front->net = net_new(&front->loop, &(struct net_hooks){front, run_deferred, .lean = true});

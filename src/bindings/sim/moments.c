@@ -4,7 +4,7 @@
 #include "bindings/sim/simulation.h"
 #include "raft/types.h"
 
-#define MOMENT_VALUES_MAX 40 /* more than a moment has */
+#define MOMENT_VALUES_MAX 40 /* This is more than any moment has. */
 
 /* The letters name the values that each kind has: n is the node, p the peer, # the number, a b c
  * the values, h half of the hash in the first value, u until_us, t the text, and y the msgpack

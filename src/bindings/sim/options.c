@@ -1,6 +1,6 @@
 /*
- * Reads the options of a simulation from a Lua table, and calls the functions among them for the
- * simulator.
+ * Reads the options of a simulation from a Lua table, and calls the callbacks in that table on
+ * behalf of the simulator.
  */
 #include "bindings/sim/simulation.h"
 
@@ -55,8 +55,8 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     ask->body = buffer_slice(body);
 }
 
-/* Gets the simulation, a struct sim_ask to fill, and the results of `next`. Raises if these are
- * wrong. */
+/* The arguments are the simulation, a struct sim_ask to fill, and the results of `next`. Raises an
+ * error if those results are invalid. */
 static int read_next(lua_State *L)
 {
     simulation_check_ask(L, 3, &((struct simulation *)lua_touserdata(L, 1))->ask,
@@ -82,7 +82,7 @@ static bool on_next(void *context, unsigned client, uint64_t random, struct sim_
 
 static void on_ended(void *context, const struct sim_operation *operation)
 {
-    /* by enum sim_outcome */
+    /* indexed by enum sim_outcome */
     static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"};
     lua_State *L = begin_call(context, "ended");
     if (!L) return;

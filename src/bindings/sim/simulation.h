@@ -26,14 +26,14 @@ enum {
 
 struct simulation {
     struct sim *sim; /* null: finished */
-    lua_State *L;    /* of the running method; null: no callbacks */
-    bool failed;     /* a callback has raised an error: USER_FAILURE */
+    lua_State *L;    /* the state of the running method; null: no callbacks are made */
+    bool failed;     /* A callback has raised an error, which is kept in USER_FAILURE. */
     struct sim_options options;
     struct sim_workload workload;
-    struct buffer ask;       /* the body being asked */
-    struct buffer lines;     /* of the trace */
-    FILE *file;              /* of the trace, instead of `lines` */
-    const char *secret_file; /* of the fronts, borrowed from the options; or null */
+    struct buffer ask;       /* the body of the request that is being sent */
+    struct buffer lines;     /* the lines of the trace */
+    FILE *file;              /* If not null, the trace goes here instead of to `lines`. */
+    const char *secret_file; /* the secret file of the fronts, borrowed from the options; or null */
 };
 
 /* ---- options.c ---- */

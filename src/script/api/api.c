@@ -1,7 +1,7 @@
 /*
- * Serves requests: a request that matches a route becomes a coroutine, which runs until it returns,
- * fails, or waits for a request id. The reply to the request id resumes it. Each exchange is
- * answered once, or cancelled.
+ * Serves HTTP requests. A request that matches a route becomes a coroutine, which runs until it
+ * returns, fails, or waits for the reply to a request id. That reply resumes the coroutine. Each
+ * exchange is either answered once or cancelled.
  */
 #include "script/api/internal.h"
 
@@ -13,8 +13,8 @@
 #include <assert.h>
 #include <lauxlib.h>
 
-/* A request id consists of the exchange's slot and a count that is never used again, so a late
- * reply finds nothing. */
+/* A request id consists of the exchange's slot and a counter that never repeats, so a late reply
+ * cannot resume another exchange. */
 #define SLOT_BITS 24
 
 /* ---- old versions of the app ---- */
@@ -156,33 +156,36 @@ static uint64_t abandon(struct api *api, struct exchange *exchange, bool interru
     return ended.id;
 }
 
-/* The client gets error{ code = ..., status = ..., message = ... }, also from assert(cluster.query
- * ...). After any other error the client learns only that the handler failed: paths and code are
- * for the log. */
+/* Answers a handler that has raised an error. A rejection, which is error{ code = ..., status =
+ * ..., message = ... } or comes from assert(cluster.query ...), is sent to the client. After any
+ * other error the client learns only that the handler failed, because file names and code belong in
+ * the log. */
 static void fail(struct api *api, struct exchange *exchange)
 {
     bool interrupted = exchange->vm->exhausted;
     struct buffer body = {0};
-    struct http_response refusal;
-    bool refused = !interrupted && refusal_read(exchange->vm, exchange->thread.L, &body, &refusal);
+    struct http_response rejection;
+    bool rejected =
+        !interrupted && rejection_read(exchange->vm, exchange->thread.L, &body, &rejection);
     char log_id[LOG_ID_SIZE];
     log_new_id(log_id);
-    if (!refused) log_failure(exchange, interrupted, log_id);
+    if (!rejected) log_failure(exchange, interrupted, log_id);
     uint64_t id = abandon(api, exchange, interrupted);
-    if (refused)
-        api->ports.respond(api->ports.context, id, &refusal);
+    if (rejected)
+        api->ports.respond(api->ports.context, id, &rejection);
     else
         respond_error(api, id, ERROR_INTERNAL, log_id,
                       "the handler failed: find this id in the node's log");
     buffer_deinit(&body);
 }
 
-/* Lets a callback of luv resume the handler through exchange_unpark. */
-static void park(struct exchange *exchange)
+/* Registers a handler that has yielded, so that a callback of luv can resume it through
+ * exchange_resume. */
+static void await_callback(struct exchange *exchange)
 {
     lua_State *L = exchange->thread.L;
-    exchange->parked = true;
-    lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+    exchange->awaits_callback = true;
+    lua_getfield(L, LUA_REGISTRYINDEX, AWAITING_CALLBACK);
     lua_pushthread(L);
     lua_pushlightuserdata(L, exchange);
     lua_rawset(L, -3);
@@ -213,8 +216,8 @@ static void run(struct api *api, struct exchange *exchange, int values)
     if (yielded && results == 1 && vm_is_wait(L, -1) && exchange->request_id) {
         lua_pop(L, 1);
     } else if (yielded && results == 0 && vm->has_luv) {
-        park(exchange);
-    } else if (yielded && is_task) { /* Any other yield of a task is sleep(0). */
+        await_callback(exchange);
+    } else if (yielded && is_task) { /* Any other yield of a task is treated as sleep(0). */
         lua_pop(L, results);
         api->ports.sleep(api->ports.context, exchange_wait(api, false), 0);
     } else {
@@ -234,25 +237,25 @@ static void run(struct api *api, struct exchange *exchange, int values)
     api->running = NULL;
 }
 
-int exchange_unpark(lua_State *L)
+int exchange_resume(lua_State *L)
 {
     struct vm *vm = vm_of(L);
     lua_State *thread = lua_tothread(L, 1);
     int values = lua_gettop(L) - 1;
-    lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+    lua_getfield(L, LUA_REGISTRYINDEX, AWAITING_CALLBACK);
     lua_pushvalue(L, 1);
     lua_rawget(L, -2);
     struct exchange *exchange = lua_touserdata(L, -1);
     lua_pop(L, 2);
     if (L != vm->L || vm->api->running)
         return luaL_error(L, "only a callback of luv can resume a handler");
-    if (vm->retired || exchange->thread.L != thread || !exchange->parked ||
+    if (vm->retired || exchange->thread.L != thread || !exchange->awaits_callback ||
         !lua_checkstack(thread, values)) {
         lua_pushboolean(L, false);
         lua_pushliteral(L, "the handler does not wait in coroutine.yield");
         return 2;
     }
-    exchange->parked = false;
+    exchange->awaits_callback = false;
     lua_xmove(L, thread, values);
     run(vm->api, exchange, values);
     vm_enter(vm, vm->api->ports.time_limit_ms); /* The callback continues with a new time limit. */
@@ -303,7 +306,8 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
     return ERROR_OK;
 }
 
-/* The commands of api.authenticate are the app's own, so they are not under the request's key. */
+/* The commands of api.authenticate are the app's own, so the request's idempotency key does not
+ * apply to them. */
 static void begin(struct api *api, uint64_t id, const struct route *route,
                   const struct http_request *request, const struct slice *params)
 {
@@ -346,7 +350,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
 {
     assert(!api->running);
     uint64_t slot = request_id % (1u << SLOT_BITS);
-    /* request cancelled */
+    /* The exchange was cancelled. */
     if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return;
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;

@@ -3,11 +3,11 @@
  * runs as a coroutine. cluster.propose and cluster.query submit a request through the ports and
  * yield; the reply resumes the coroutine.
  *
- * A node runs it in a worker process (worker/main.c). After an error in a handler the client gets
- * status 500, and the log the message. A pcall cannot catch an interruption.
+ * A node runs it in a worker process (worker/main.c). If a handler raises an error, the client gets
+ * status 500, and the message goes to the log. A pcall cannot catch an interruption.
  *
- * Ports must not call functions of this file, except respond: it may call api_serve, api_reply,
- * api_cancel.
+ * Ports must not call functions of this file, except that `respond` may call api_serve, api_reply
+ * and api_cancel.
  */
 #ifndef MOONCLAVE_SCRIPT_API_API_H
 #define MOONCLAVE_SCRIPT_API_API_H
@@ -21,7 +21,7 @@
 struct api;
 struct fsm;
 
-/* Work that takes long. It appends one msgpack value, and may run on any thread. */
+/* A slow computation. It appends one msgpack value, and may run on any thread. */
 typedef void api_work(struct slice input, struct buffer *out);
 
 struct api_ports {
@@ -33,10 +33,10 @@ struct api_ports {
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
     /* Appends the node's "status", "members" or "config" as one msgpack value. For "secret/NAME" it
      * appends a string, or false if the node lacks that secret. If it appends nothing, api.lua gets
-     * a stand-in for the secret. */
+     * a placeholder for the secret. */
     void (*get_report)(void *context, const char *what, struct buffer *out);
     void (*log)(void *context, enum log_level level, const char *text);
-    size_t memory_max; /* bytes of the Lua state */
+    size_t memory_max; /* the limit of the Lua state's memory, in bytes */
     /* A handler is interrupted after this much processor time without a wait; 0: never. */
     unsigned time_limit_ms;
 
@@ -61,7 +61,7 @@ struct api_ports {
     void (*compute)(void *context, uint64_t request_id, api_work *work, struct slice input);
     /* Reports that the handler or task that waited for this request id was cancelled. */
     void (*forget)(void *context, uint64_t request_id);
-    /* Reports `tasks` of the node's status, as one msgpack value. */
+    /* Reports the field `tasks` of the node's status, as one msgpack value. */
     void (*tasks)(void *context, struct slice state);
     /* Reports that a script was stopped by api_interrupt, or has run out of memory: "stalled |
      * stack traceback: ...". This port must not return, because the script may have left its data
@@ -77,8 +77,8 @@ void api_free(struct api *api);
 /* Returns the bytes that count against ports.memory_max. */
 size_t api_memory_used(const struct api *api);
 
-/* Does the app have an api.lua, or a module with `api` or `access`? If not, it counts as "without
- * api.lua" here. */
+/* Returns true if the app has an api.lua, or a module with `api` or `access`. Otherwise the
+ * comments in this file call it an app "without api.lua". */
 bool api_is_needed(struct slice bundle, struct slice names);
 /* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls
  * stop() of the previous app. Handlers finish in the state that they began in. An app without
@@ -104,8 +104,8 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
 /* Ends a handler without an answer, because its client has disconnected. */
 void api_cancel(struct api *api, uint64_t exchange);
 
-/* Cancels the tasks that run. Unless `term` is 0, starts api.tasks with that term as the fence of
- * their commands. They are exchanges with the highest numbers. Needs ports.sleep and
+/* Cancels the running tasks. Unless `term` is 0, then starts api.tasks with that term as the fence
+ * of their commands. Tasks are the exchanges with the highest numbers. Needs ports.sleep and
  * ports.tasks. */
 void api_lead(struct api *api, uint64_t term);
 
@@ -130,31 +130,34 @@ void api_outline(const struct api *api, struct buffer *out);
 /* Copies the bytes from api_outline. Returns null if they are not valid. */
 struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
-/* Finds the route that api_serve would run, and returns its stats, which the outline owns. Null: no
- * route matches. */
+/* Finds the route that api_serve would run, and returns its stats, which the outline owns. Returns
+ * null if no route matches. */
 struct stats *outline_serves(const struct outline *outline, const struct http_request *request,
                              size_t literals, bool *path_known);
 /* Visits each route. */
 void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context);
 /* Returns the role that the app requires of a client that calls a command or query by its name, or
- * UNSET. For a user it is above USER, unless api.access opens the name. */
+ * UNSET. For a user, the role is above USER unless api.access opens the name to users. */
 enum role outline_access(const struct outline *outline, struct slice name, bool is_user);
-/* Does api.require_key cover this command? */
+/* Returns true if api.require_key covers this command. */
 bool outline_requires_key(const struct outline *outline, struct slice name);
 /* Counts the names in api.access that need more than `role`. Unless `out` is null, appends them as
  * {NAME: true}. */
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
 /* Returns the highest role in api.access, or UNSET. */
 enum role outline_access_max(const struct outline *outline);
-/* Do the handlers decide who may call them? */
+/* Returns true if the handlers themselves decide who may call them. */
 bool outline_is_public(const struct outline *outline);
-bool outline_authenticates(const struct outline *outline); /* Does the app have api.authenticate? */
-bool outline_hears_events(const struct outline *outline);  /* Does the app have api.on_event? */
+/* Returns true if the app has api.authenticate. */
+bool outline_authenticates(const struct outline *outline);
+/* Returns true if the app has api.on_event. */
+bool outline_hears_events(const struct outline *outline);
 /* Returns the map from api/cors.lua, or no bytes. */
 struct slice outline_cors(const struct outline *outline);
 /* Returns what api/load.lua has reported, as one msgpack value: nil for an app without api.lua. */
 struct slice outline_report(const struct outline *outline);
-/* Appends the OpenAPI description of an app as one msgpack value. SCRIPT: nothing is appended. */
+/* Appends the OpenAPI description of an app as one msgpack value. Fails with SCRIPT, and then
+ * appends nothing. */
 enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline,
                               struct buffer *out, struct error *error);
 

@@ -21,8 +21,9 @@ static const struct verb {
     const char *name;
     enum request_kind kind;
     const char *options;
-    bool relays; /* It returns an HTTP response. */
-    /* Its session comes from cluster.session(), and so belongs to the app and not to a client. */
+    bool relays; /* The function returns an HTTP response. */
+    /* The function's session comes from cluster.session(), and so belongs to the app and not to a
+     * client. */
     bool app_session;
 } verbs[] = {
     {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
@@ -55,7 +56,7 @@ static void check_names(lua_State *L, const struct verb *verb)
 
 static bool consistency_option(lua_State *L, struct request *request)
 {
-    /* as in enum consistency */
+    /* in the order of enum consistency */
     static const char *const levels[] = {"linearizable", "lease", "stale"};
     if (lua_getfield(L, 3, "consistency") == LUA_TNIL) return true;
     if (lua_type(L, -1) != LUA_TSTRING) luaL_error(L, "consistency is a string");
@@ -92,13 +93,13 @@ static uint64_t integer_option(lua_State *L, const char *name)
 }
 
 /*
- * Lets the cluster apply the command once: in a session, under a key that the app has chosen, or
- * under the key of the HTTP request. `key = false` applies it every time. The request's body is
- * set.
+ * Makes the command exactly-once: in a session, under an idempotency key that the app has chosen,
+ * or under the key of the HTTP request. With `key = false`, every attempt is applied. The request's
+ * body must be set already.
  *
- * A key that the app chooses is the app's, so that it is the same in all handlers and tasks. A
- * session that a handler names by its number is its client's: a handler that passes on what it is
- * sent gives nobody access to other sessions.
+ * A key that the app chooses is owned by the app, so it means the same in all handlers and tasks. A
+ * session that a handler names by its number is owned by the handler's client, so a handler that
+ * passes on a number from its client does not expose the sessions of others.
  */
 static bool read_idempotency(lua_State *L, const struct verb *verb, struct request *request)
 {
@@ -154,7 +155,8 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
     return vm_wait(L);
 }
 
-/* Returns nil and the error on top; or, for relay, its status and {error = it}. */
+/* Returns nil and the error that is on top of the stack. For relay, returns the error's status and
+ * {error = the error} instead. */
 static int failed(lua_State *L, bool relays)
 {
     if (!relays) return 2;
@@ -250,8 +252,8 @@ int cluster_push_failure(lua_State *L, enum error_code code, const char *message
     return 2;
 }
 
-/* An app's own error has the status that it names. Otherwise its code means 409, unless it is the
- * name of one of the cluster's errors that blame the request: "not_found" is 404. */
+/* An app's own error has the status that it names. Without one, the status is 409, unless the code
+ * is the name of one of the cluster's errors that blame the request: "not_found" is 404. */
 int cluster_error_status(lua_State *L, int index)
 {
     int top = lua_gettop(L);
@@ -321,7 +323,7 @@ static int manage(lua_State *L)
     return submit(L, &request, "session", false);
 }
 
-/* means_retry(err) -> does this refusal by the app mean "try again"? */
+/* means_retry(err) -> whether this rejection by the app means "try again" */
 static int means_retry(lua_State *L)
 {
     lua_pushboolean(L, request_is_retry_status(cluster_error_status(L, 1)));
@@ -357,7 +359,7 @@ static int relay_live(lua_State *L)
 }
 
 /* write(text, exchange) -> exchange. Waits until the text is sent. `exchange` is nil for the first
- * text of a stream, and makes sure that the others do not go to the client of another handler. */
+ * text of a stream, and makes sure that later texts do not go to the client of another handler. */
 static int write_events(lua_State *L)
 {
     struct api *api = vm_of(L)->api;

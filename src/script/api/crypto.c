@@ -1,4 +1,5 @@
-/* secure/crypto.h for crypto.lua and jwt.lua in lua/moonclave/api, which check the arguments. */
+/* Exposes secure/crypto.h to crypto.lua and jwt.lua in lua/moonclave/api, which check the
+ * arguments. */
 #include "script/api/internal.h"
 
 #include "base/msgpack/mp.h"
@@ -45,8 +46,8 @@ static void run_scrypt(struct slice input, struct buffer *out)
     mp_write_string(out, slice_of(hash, made ? sizeof hash : 0));
 }
 
-/* scrypt { password, salt, n, r, p } -> bytes, which are empty after a failure. It blocks only if
- * it cannot wait. */
+/* scrypt { password, salt, n, r, p } -> bytes, which are empty after a failure. It blocks only
+ * where the caller cannot yield. */
 static int scrypt(lua_State *L)
 {
     struct api *api = vm_of(L)->api;

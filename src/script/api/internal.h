@@ -1,5 +1,5 @@
 /*
- * What the files of the API VM share. src/script/README.md lists them.
+ * The declarations that the files of the API VM share. src/script/README.md lists those files.
  *
  * An exchange is one run of a handler. A task is an exchange without a client.
  *
@@ -22,13 +22,14 @@
 #define VM_INTERRUPTED         "interrupted: it computed for more than %d ms without waiting"
 
 /* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
-#define PARKED "moonclave.parked" /* maps parked threads to their exchanges */
+/* maps the threads that await a callback of luv to their exchanges */
+#define AWAITING_CALLBACK "moonclave.awaiting_callback"
 /* converts any value that a script may raise to text */
 #define TO_TEXT "moonclave.to_text"
 /* sends the function that a handler has returned as its body */
 #define STREAM            "moonclave.stream"
 #define REQUEST_METATABLE "moonclave.request"
-/* of a userdata that holds one msgpack value */
+/* the metatable of a userdata that holds one msgpack value */
 #define RESULT_METATABLE    "result of cluster.relay"
 #define ERROR_METATABLE     "moonclave.error"
 #define REJECTION_METATABLE "moonclave.rejection"
@@ -72,54 +73,56 @@ struct vm {
     lua_State *L;
     struct routes routes;
     struct routes tasks;        /* each has only a pattern, "task NAME", and a handler */
-    struct routes authenticate; /* one route like those, or none */
-    struct buffer bundle;       /* where require looks first */
+    struct routes authenticate; /* one route of the same form, or none */
+    struct buffer bundle;       /* `require` searches this first. */
     /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
     struct buffer access;
     int stop, on_event; /* references to the api's functions; LUA_REFNIL: it has none */
     int run_luv;        /* a reference to the function that runs the callbacks of luv */
-    size_t exchanges;   /* handlers under way */
+    size_t exchanges;   /* the number of unfinished handlers */
     bool has_luv;
-    bool retired; /* a newer app is loaded: to be freed after the last handler */
+    bool retired; /* A newer app is loaded, so this one is freed after its last handler. */
     struct thread idle[IDLE_THREADS_MAX];
     size_t idle_count;
 
     /* the time limit of the running script */
-    bool exhausted;             /* its time is up */
+    bool exhausted;             /* The time limit has been reached. */
     uint64_t started_ns;        /* processor time at the first check; 0: not checked yet */
     uint64_t time_limit_ns;     /* 0: no limit */
-    const char *volatile fault; /* why it is interrupted from outside; null: it is not */
+    const char *volatile fault; /* the reason given to api_interrupt; null: not interrupted */
     struct heap heap;           /* limited while scripts run */
 };
 
-/* What makes the commands of a handler safe to retry: see retries.c. */
+/* The data that makes the commands of a handler safe to retry. See retries.c. */
 struct retries {
-    uint64_t owner;            /* of the client's sessions and keys */
+    uint64_t owner;            /* the owner of the client's sessions and idempotency keys */
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
     size_t key_size;           /* 0: there is none, and the fields below are not used */
     uint64_t request_hash, inputs_hash;
-    uint64_t number; /* of the next command under the key */
-    /* of the last command with that number, which has no final reply; 0: there was none */
+    uint64_t number; /* the number of the next command under the key */
+    /* The hash of the last command with that number, which has no final reply; 0: there was
+     * none. */
     uint64_t unsettled_hash;
-    uint64_t abandoned; /* how often the handler has gone on to another command with that number */
-    /* what the next reply answers */
+    /* How often the handler has given up a command and sent another with the same number. */
+    uint64_t abandoned;
+    /* The kind of request that the next reply answers. */
     enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits;
 };
 
 /* One run of a handler or of a task. */
 struct exchange {
     uint64_t id;         /* the caller's number for it */
-    uint64_t request_id; /* of the reply that it waits for; 0: it runs, or is free */
-    struct vm *vm;       /* null: it is free */
+    uint64_t request_id; /* identifies the awaited reply; 0: the exchange is running or free */
+    struct vm *vm;       /* null: the exchange is free */
     struct thread thread;
     const struct route *route;
     struct retries retries;
-    struct blob *user; /* for ctx.user in its commands and queries; null: none */
-    bool relays;       /* the handler waits in cluster.relay */
-    bool is_head;      /* the request's method is HEAD */
-    bool relayed;      /* The node answers it. */
-    bool parked;       /* the handler has yielded; a luv callback resumes it */
-    uint64_t term;     /* For a task, the fence of its commands. 0 for a handler. */
+    struct blob *user;    /* for ctx.user in its commands and queries; null: none */
+    bool relays;          /* the handler waits in cluster.relay */
+    bool is_head;         /* the request's method is HEAD */
+    bool relayed;         /* The node answers the client, so the exchange sends no response. */
+    bool awaits_callback; /* The handler has yielded, and a callback of luv resumes it. */
+    uint64_t term;        /* For a task, the fence of its commands. 0 for a handler. */
     uint32_t slot;
     struct exchange *next_free;
 };
@@ -131,9 +134,9 @@ struct api {
     size_t slot_count, slot_capacity;
     struct exchange *free;
     uint64_t waits;     /* how many request ids were given out */
-    struct vm *entered; /* in which a script runs; null: none runs */
+    struct vm *entered; /* the VM in which a script is running; null: none is running */
     struct exchange *running;
-    struct buffer scratch; /* valid for one call */
+    struct buffer scratch; /* a temporary buffer, valid for one call */
 };
 
 /* New threads copy the extra space of their state, so this works within any coroutine. */
@@ -143,15 +146,17 @@ static inline struct vm *vm_of(lua_State *L)
 }
 
 /* ---- api.c ---- */
-/* Pops a function, which soon runs in an exchange that no client can cancel. */
+/* Pops a function, and schedules it to run in an exchange that no client can cancel. */
 void exchange_spawn(lua_State *L);
-/* Can this thread wait for a reply? Only a handler or a task can, and only where Lua can yield. */
+/* Returns true if this thread can wait for a reply. Only a handler or a task can, and only where
+ * Lua can yield. */
 bool exchange_can_wait(lua_State *L);
 /* Gives the running exchange a new request id to wait for, and returns it. `relays`: see
  * cluster_push_reply. */
 uint64_t exchange_wait(struct api *api, bool relays);
-/* unpark(thread, ...) resumes a parked handler, like coroutine.resume. */
-int exchange_unpark(lua_State *L);
+/* resume_handler(thread, ...) resumes a handler that awaits a callback of luv, like
+ * coroutine.resume. */
+int exchange_resume(lua_State *L);
 void api_log(lua_State *L, enum log_level level, const char *text);
 /* Logs "WHAT failed: " and the traceback on top of the stack in one line. Leaves values on the
  * stack. */
@@ -160,7 +165,8 @@ void api_log_failure(lua_State *L, const char *what);
 const char *api_one_line(lua_State *L);
 
 /* ---- vm.c ---- */
-/* Loads api.lua and calls its start(config). Returns null after the error SCRIPT. */
+/* Loads api.lua and calls its start(config). If that fails, sets the error SCRIPT and returns
+ * null. */
 struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names,
                   struct error *error);
 /* Calls api.NAME with one msgpack value, or with nil if the bytes are empty. `function` is its
@@ -179,7 +185,7 @@ void vm_give_thread(struct vm *vm, struct thread thread);
 /* Closes a thread that has failed or was cancelled. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted);
 int vm_wait(lua_State *L); /* Yields to the host, through the script's own coroutines. */
-bool vm_is_wait(lua_State *L, int index); /* Is it the value that vm_wait yields? */
+bool vm_is_wait(lua_State *L, int index); /* Returns true for the value that vm_wait yields. */
 /* Takes the error from the top of `from` and pushes it on the VM's stack as text. */
 const char *vm_error_text(struct vm *vm, lua_State *from);
 
@@ -203,11 +209,12 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 /* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
                              struct error *error);
-/* Puts a command, whose body is set, under the request's key. The request must have a key. */
+/* Assigns the request's idempotency key and the next number to a command, whose body must be set.
+ * The request must have a key. */
 void retries_number(struct retries *retries, struct slice name, struct request *command);
-/* Notes that the handler begins to wait for the cluster's reply to this request. */
+/* Records that the handler begins to wait for the cluster's reply to this request. */
 void retries_await(struct retries *retries, const struct request *request);
-/* Notes that the handler is resumed with this reply, from the cluster or from elsewhere. */
+/* Records that the handler is resumed with this reply, from the cluster or from elsewhere. */
 void retries_reply(struct retries *retries, const struct reply *reply);
 
 /* ---- tasks.c ---- */
@@ -218,22 +225,23 @@ extern const luaL_Reg crypto_functions[];
 
 /* ---- request.c ---- */
 int request_json(lua_State *L); /* request:json() */
-/* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for a broken
- * escape. */
+/* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for an
+ * invalid percent escape. */
 enum error_code request_push(lua_State *L, const struct route *route,
                              const struct http_request *request, const struct slice *params);
 /* If the error on top of a thread is meant for the client (a table with a code), makes a response
  * of it, whose body is in `body`. Returns false for any other error, and leaves the stack
  * unchanged. */
-bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body,
-                  struct http_response *response);
+bool rejection_read(struct vm *vm, lua_State *from, struct buffer *body,
+                    struct http_response *response);
 /* Reads the values that a handler returned. The response borrows from the thread, `body` and
  * `headers`. */
 void response_read(lua_State *L, const struct buffer *body,
                    struct http_header headers[API_HEADERS_MAX], struct http_response *response);
 
 /* ---- cluster.c ---- */
-void cluster_add_functions(lua_State *L); /* Adds what api/cluster.lua needs to the table on top. */
+/* Adds the functions that api/cluster.lua needs to the table on top. */
+void cluster_add_functions(lua_State *L);
 /* Pushes the results of propose or query for this reply, or those of relay if `relays` is true.
  * Returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);

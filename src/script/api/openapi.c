@@ -1,5 +1,5 @@
-/* Collects the facts for lua/moonclave/api/openapi.lua. The call is protected: the outline comes
- * from a worker. */
+/* Collects the data from which lua/moonclave/api/openapi.lua writes the OpenAPI description. The
+ * call is protected, because the outline comes from a worker. */
 #include "script/api/internal.h"
 
 #include "script/bundle.h"
@@ -25,7 +25,7 @@ static void write_errors(struct buffer *out)
     }
 }
 
-/* Replaces the facts in the buffer with the description. */
+/* Replaces the collected data in the buffer with the description. */
 static int describe(lua_State *L)
 {
     struct buffer *bytes = lua_touserdata(L, 1);

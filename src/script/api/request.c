@@ -88,7 +88,7 @@ static int handled(lua_State *L, int status, lua_KContext context)
                           lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
     }
     /* A failed call in `return 200, cluster.query(...)` puts its error where the headers belong. */
-    if (lua_isnil(L, 2) && value_is_refusal(L, 3)) return lua_error(L);
+    if (lua_isnil(L, 2) && value_is_rejection(L, 3)) return lua_error(L);
     buffer_clear(scratch);
     if (luaL_testudata(L, 2, RESULT_METATABLE) != NULL)
         buffer_append(scratch, lua_touserdata(L, 2), lua_rawlen(L, 2));
@@ -106,38 +106,38 @@ static int handle(lua_State *L)
 
 /* Runs in protected mode: (error, buffer) -> status. Writes {"error": the table, with a message} to
  * the buffer. */
-static int encode_refusal(lua_State *L)
+static int encode_rejection(lua_State *L)
 {
     struct buffer *body = lua_touserdata(L, 2);
     bool coded = lua_getfield(L, 1, "code") == LUA_TSTRING;
-    value_push_refusal(L, 1, coded ? lua_tostring(L, 3) : error_name(ERROR_REJECTED));
+    value_push_rejection(L, 1, coded ? lua_tostring(L, 3) : error_name(ERROR_REJECTED));
     struct mp_map map = mp_map_begin(body);
     value_encode(L, -1, mp_put(&map, "error"));
     lua_pushinteger(L, cluster_error_status(L, 1));
     return 1;
 }
 
-bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body,
-                  struct http_response *response)
+bool rejection_read(struct vm *vm, lua_State *from, struct buffer *body,
+                    struct http_response *response)
 {
     lua_State *L = vm->L;
-    if (!value_is_refusal(from, -1)) return false;
-    lua_pushcfunction(L, encode_refusal);
+    if (!value_is_rejection(from, -1)) return false;
+    lua_pushcfunction(L, encode_rejection);
     lua_pushvalue(from, -1);
     lua_xmove(from, L, 1);
     lua_pushlightuserdata(L, body);
-    bool refusal = lua_pcall(L, 2, 1, 0) == LUA_OK;
+    bool rejection = lua_pcall(L, 2, 1, 0) == LUA_OK;
     *response = (struct http_response){
         .status = (int)lua_tointeger(L, -1), .kind = HTTP_BODY_VALUE, .body = buffer_slice(body)};
     lua_pop(L, 1);
-    return refusal;
+    return rejection;
 }
 
 static struct slice string_at(lua_State *L, int table, lua_Integer i)
 {
     lua_rawgeti(L, table, i);
     struct slice text = value_text(L, -1);
-    lua_pop(L, 1); /* the table keeps it alive */
+    lua_pop(L, 1); /* The table keeps the string alive. */
     return text;
 }
 

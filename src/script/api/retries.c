@@ -5,14 +5,14 @@
  *
  * Each command has a number under the key, from 0. The number advances only after a reply that the
  * cluster keeps. So a command that the handler sends again after a timeout or a 429 has the same
- * number, and is done once. If the handler sends another command instead, the two compete for the
- * number: the first to be done takes it, and the other is refused (`idempotency_conflict`) in every
- * attempt. No combination of attempts does both.
+ * number, and is applied once. If the handler sends another command instead, the two compete for
+ * the number: the first to be applied takes it, and the other is rejected (`idempotency_conflict`)
+ * in every attempt. No combination of attempts applies both.
  *
  * The arguments may differ between attempts, because the handler makes a salt or reads the clock.
  * The cluster accepts that if the handler's inputs were equal: the request with its headers, and
  * the replies to the handler's queries and to its commands outside the key. If these differ too,
- * the command may be meant for another user or another record, and is refused. That includes a
+ * the command may be meant for another user or another record, and is rejected. That includes a
  * handler that queries what its own command changes and also makes a salt: from the outside, its
  * retry looks like one whose query has found another record.
  */
@@ -22,8 +22,8 @@
 
 #include <string.h>
 
-/* Clients without a token share their keys, so a key that they could choose by accident is
- * refused. */
+/* Clients without a token share their idempotency keys, so a key that is short enough to collide by
+ * accident is rejected. */
 #define ANONYMOUS_KEY_MIN 16
 
 /* Clients and proxies change these headers from one attempt to the next. */
@@ -74,8 +74,8 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
                          ANONYMOUS_KEY_MIN);
     memcpy(retries->key, key.data, key.size);
     retries->key_size = key.size;
-    /* The log gets the hashes, and the body may have a password. The key, which the log does not
-     * get, salts them. */
+    /* The hashes are stored in the log, and the body may contain a password. So they are salted
+     * with the idempotency key, which the log does not store. */
     uint64_t hash = mix(mix(mix(mix(mix(0, key), request->method), request->path), request->query),
                         request->body);
     retries->request_hash = hash;

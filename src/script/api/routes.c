@@ -1,7 +1,7 @@
 /*
- * Matches a request by trying all routes in order; api/load.lua has put the most literal first.
- * Apps have about a dozen routes, which costs less than creating the handler's first table.
- * internal.h has the rules.
+ * Matches a request by trying all routes in order; api/load.lua has sorted the most specific ones
+ * first. Apps have about a dozen routes, and trying that many costs less than creating the
+ * handler's first table. internal.h has the matching rules.
  */
 #include "script/api/internal.h"
 
@@ -113,7 +113,7 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 
 struct outline {
     struct buffer access;
-    struct mp_reader pairs; /* of names and roles, within `access` */
+    struct mp_reader pairs; /* the pairs of names and roles, within `access` */
     bool hears_events, authenticates;
     struct routes routes;
     struct stats *stats; /* one for each route */

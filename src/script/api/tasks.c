@@ -1,5 +1,5 @@
-/* What api.tasks, sleep, moonclave.http and moonclave.jwt need of the ports. The rest is in
- * lua/moonclave/api. */
+/* The C functions through which api.tasks, sleep, moonclave.http and moonclave.jwt reach the ports.
+ * The rest of those features is in lua/moonclave/api. */
 #include "script/api/internal.h"
 
 #include "script/values.h"

@@ -2,10 +2,10 @@
  * One loaded app: a Lua state with the standard libraries, within limits of time and memory.
  *
  * Time: a hook reads the thread's processor time every HOOK_STEPS instructions. When the time limit
- * is spent, it yields and the thread is given up, so that a pcall cannot catch it. Where a thread
- * cannot yield (in the comparison of a sort, or while the app loads) it raises an error instead,
- * again at every instruction until it can. Processor time is used because a node that was suspended
- * must not blame the script.
+ * is spent, the hook yields and the thread is abandoned, so that a pcall cannot catch the
+ * interruption. Where a thread cannot yield (in the comparison of a sort, or while the app loads)
+ * the hook raises an error instead, again at every instruction until it can yield. Processor time
+ * is used because a node that was suspended must not blame the script.
  *
  * Memory: above ports.memory_max the allocations of scripts fail, and Lua raises an error.
  * Allocations of the host itself succeed or stop the node.
@@ -28,7 +28,7 @@
 
 #define HOOK_STEPS 10000
 
-static const char wait_value; /* vm_wait yields its address. */
+static const char wait_value; /* vm_wait yields the address of this variable. */
 
 /* ---- time limits ---- */
 
@@ -58,7 +58,8 @@ void vm_fault(lua_State *L, const char *what)
     abort();
 }
 
-/* The first call only notes the time: most handlers end before it, and never read a clock. */
+/* The first call only records the time. Most handlers end before that call, and so never read a
+ * clock. */
 static void check_time_limit(lua_State *L, lua_Debug *where)
 {
     (void)where;
@@ -112,9 +113,9 @@ void vm_give_thread(struct vm *vm, struct thread thread)
         vm->idle[vm->idle_count++] = thread;
 }
 
-/* Closes the thread's to-be-closed variables, which runs functions of the script; except after an
- * interruption, because an error in a hook leaves the thread without hooks and so without a
- * time limit. */
+/* Closes the thread's to-be-closed variables, which runs functions of the script. That is skipped
+ * after an interruption, because an error in a hook leaves the thread without hooks, and so without
+ * a time limit. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 {
     if (!interrupted) {
@@ -198,7 +199,7 @@ static void open_libraries(lua_State *L)
     static const luaL_Reg functions[] = {
         {"distance", distance},     {"add", add},
         {"limit_time", limit_time}, {"find", find},
-        {"library", library_chunk}, {"unpark", exchange_unpark},
+        {"library", library_chunk}, {"resume_handler", exchange_resume},
         {"json", request_json},     {"key", ranges_key},
         {"unkey", ranges_unkey},    {NULL, NULL},
     };

@@ -21,7 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define TEXT_SHOWN 40 /* An error shows so many bytes of a wrong value. */
+#define TEXT_SHOWN 40 /* An error shows this many bytes of a wrong value. */
 
 /* ---- types: each conversion pushes what the value on top stands for, or returns false. `text` is
  * that value if it is a string, and empty otherwise. ---- */
@@ -44,7 +44,7 @@ static bool to_integer(lua_State *L, struct slice text)
     return true;
 }
 
-/* Only decimal text is accepted, although Lua would also read "0x10" and " 1 ". 1e999 is refused,
+/* Only decimal text is accepted, although Lua would also read "0x10" and " 1 ". 1e999 is rejected,
  * as in JSON. */
 static bool to_number(lua_State *L, struct slice text)
 {
@@ -91,11 +91,12 @@ struct fsm_rule {
     bool required;
 };
 
-/* Where a value is within a call. The outermost place is the command or query. */
+/* The location of a value within a call's arguments. The outermost place is the command or
+ * query. */
 struct place {
     const struct place *outer;
     struct slice name;
-    lua_Integer position; /* in a list; 0: the value has a name */
+    lua_Integer position; /* the index in a list; 0: the value has a name */
 };
 
 static const struct fsm_rule *rule_at(lua_State *L, uint64_t position)
@@ -135,11 +136,12 @@ static const char *push_shown(lua_State *L)
                            shown.size < text.size ? "..." : "");
 }
 
-/* `shown` describes the wrong value; null: the value is missing. */
+/* Returns the message for a value that breaks a rule. `shown` describes the value, or is null if
+ * the value is missing. */
 static const char *explain(lua_State *L, const struct fsm_rule *rule, const struct place *place,
                            const char *shown)
 {
-    luaL_checkstack(L, 100, NULL); /* for the path */
+    luaL_checkstack(L, 100, NULL); /* Building the path needs stack slots. */
     const char *function = push_function(L, place), *path = push_path(L, place),
                *text = value_push_text(L, rule->text);
     if (!shown)
@@ -149,8 +151,8 @@ static const char *explain(lua_State *L, const struct fsm_rule *rule, const stru
                            shown);
 }
 
-/* The table on top has a key that the rule does not have. The order of the walk differs between
- * nodes. */
+/* Returns the message for a key of the table on top that the rule does not allow. The choice of
+ * that key must not depend on the order of the walk, which differs between nodes. */
 static const char *explain_unknown(lua_State *L, const struct fsm_rule *rule,
                                    const struct place *place)
 {
@@ -164,7 +166,7 @@ static const char *explain_unknown(lua_State *L, const struct fsm_rule *rule,
         if (i == rule->count && (!unknown.name.data || slice_compare(name, unknown.name) < 0))
             unknown.name = name;
     }
-    luaL_checkstack(L, 200, NULL); /* for two paths */
+    luaL_checkstack(L, 200, NULL); /* Building two paths needs stack slots. */
     const char *function = push_function(L, place), *path = push_path(L, &unknown);
     const char *owner = place->outer ? push_path(L, place) : "it";
     return lua_pushfstring(L, "%s has no argument '%s': %s takes %s", function, path, owner,
@@ -199,7 +201,7 @@ static const char *check_fields(lua_State *L, const struct fsm_rule *rule,
         if (given == LUA_TNIL || (field->type != any && value_is_null(L, -1))) {
             lua_pop(L, 1);
             if (field->required && !missing) missing = field;
-            /* An empty table is a list. */
+            /* Without the tag, an empty table would be a list. */
             if (field->initial.size > 0) value_set_tag(L, table, VALUE_OBJECT);
             field->initial.size > 0 ? push_declared(L, field->initial) : lua_pushnil(L);
         }
@@ -335,7 +337,7 @@ static void add_rule(struct fsm *fsm, struct slice row)
     buffer_append(&fsm->arguments, &rule, sizeof rule);
 }
 
-/* A declaration holds for the command and for the query of its name. */
+/* A declaration applies to both the command and the query of its name. */
 static void assign_rule(lua_State *L, const struct fsm_rule *rule)
 {
     struct fsm_function *command = fsm_find(&fsm_of(L)->commands, rule->name);

@@ -1,6 +1,6 @@
 /*
  * Assigns Lua values to the state tree. A table is first built outside the tree and then put into
- * it as a whole, so that a refused table changes nothing. Building walks a Lua table in no
+ * it as a whole, so that a rejected table changes nothing. Building walks a Lua table in no
  * particular order. If it fails, value_encode_with walks the table again in the order of its keys
  * to find the reason, so that the error is the same on every node.
  *
@@ -18,7 +18,8 @@
 
 #include <stdlib.h>
 
-#define STACK_SLOTS 8 /* Each level of tables needs so many stack slots, here and in fsm_adopt. */
+#define STACK_SLOTS 8 /* Each level of tables needs this many stack slots, here and in fsm_adopt. \
+                       */
 
 struct builder {
     lua_State *L;
@@ -94,7 +95,7 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
     return table;
 }
 
-/* Returns null if the table is refused. It may have at most `levels` levels of tables. */
+/* Returns null if the table is rejected. It may have at most `levels` levels of tables. */
 static struct state_table *build(struct builder *builder, int at, unsigned levels)
 {
     lua_State *L = builder->L;
@@ -104,7 +105,8 @@ static struct state_table *build(struct builder *builder, int at, unsigned level
     if (has_metatable && sandbox_is_handle(L, at)) return state_build(true);
     if (!lua_istable(L, at) || (has_metatable && !value_is_storable(L, at))) return NULL;
     enum value_tag tag = has_metatable ? value_tag_of(L, at) : VALUE_UNTAGGED;
-    if (has_metatable && tag == VALUE_UNTAGGED) tag = VALUE_ARRAY; /* It has the class of a list. */
+    /* The metatable is a list class. */
+    if (has_metatable && tag == VALUE_UNTAGGED) tag = VALUE_ARRAY;
     if (has_metatable) builder->steps += fsm_class_steps(L, at);
     if (has_metatable && builder->steps > builder->steps_max) return NULL;
     struct state_table *table = build_record(builder, at, tag);
@@ -117,9 +119,9 @@ static bool is_storable(lua_State *L, int at)
     return value_is_storable(L, at);
 }
 
-/* The builder has stopped at the first problem that it met, and another node may have met another
- * one first. So this function looks for a mistake in the value first, and otherwise reports too
- * many steps. */
+/* The builder has stopped at the first problem that it met, but another node may have met a
+ * different problem first. So this function looks for a mistake in the value first, and otherwise
+ * reports too many steps. */
 static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
@@ -129,7 +131,7 @@ static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
         .bytes_max = fsm->budget.block_max,
         .accepts = is_storable,
     };
-    fsm_charge_refused(L, at);
+    fsm_charge_rejected(L, at);
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
     budget_end(L, BUDGET_STEPS);
@@ -178,8 +180,8 @@ static void put(lua_State *L, struct state_table *table, struct state_key key,
     fsm_charge_written(L, before);
 }
 
-/* Raises for the key 1 if the table has the key "1", and the other way round. */
-static void refuse_duplicate(lua_State *L, const struct state_table *table, struct state_key key)
+/* Raises an error for the key 1 if the table has the key "1", and vice versa. */
+static void reject_duplicate(lua_State *L, const struct state_table *table, struct state_key key)
 {
     if (!state_has_json_duplicate(table, key)) return;
     tree_push_key(L, key);
@@ -191,14 +193,14 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
     struct state_value value = tree_value(L, at);
     fsm_expect_value(L, table, key);
     if (value.type != STATE_TABLE) {
-        if (value.type != STATE_NIL) refuse_duplicate(L, table, key);
+        if (value.type != STATE_NIL) reject_duplicate(L, table, key);
         put(L, table, key, value);
         return;
     }
     const bool is_handle = sandbox_is_handle(L, at);
     struct state_table *there = is_handle ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
-    refuse_duplicate(L, table, key);
+    reject_duplicate(L, table, key);
     struct state_table *built = fsm_build(L, at, state_depth(table) + 1);
     /* Without a reference, a record would be packed at once. */
     if (!is_handle) fsm_keep_handle(fsm_of(L), built);

@@ -26,7 +26,7 @@ static int path_of(lua_State *L)
     return 1;
 }
 
-/* The file is loaded for each input, so that the VM keeps nothing of the console. */
+/* The file is loaded again for each input, so that the console leaves nothing in the VM. */
 static int evaluate(lua_State *L)
 {
     const struct fsm_call *call = lua_touserdata(L, 1);

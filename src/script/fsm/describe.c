@@ -1,7 +1,7 @@
 /*
- * What an app's source says about its commands and queries, for the people who call them. Nothing
- * is run: functions know where they are defined, and lua/moonclave/api/about.lua reads the source
- * there.
+ * Extracts the documentation of an app's commands and queries from its source. No code of the app
+ * is run: Lua knows where each function is defined, and lua/moonclave/api/about.lua reads the
+ * source at that position.
  */
 #include "script/fsm/internal.h"
 
@@ -35,7 +35,8 @@ static void note_functions(lua_State *L, int functions, const char *kind, int wr
     lua_pop(L, 1);
 }
 
-/* fsm_about cannot ask the VM, which may be running in the background then. */
+/* The positions are recorded in advance, because the VM may be running in the background when
+ * fsm_about needs them. */
 void fsm_note_places(lua_State *L, int wrapped)
 {
     note_functions(L, fsm_of(L)->command_table, "commands", wrapped);
@@ -71,7 +72,8 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
 {
     struct slice files = {0};
     struct heap heap = {0};
-    lua_State *reader = lua_newstate(heap_allocate, &heap); /* no limit: nothing raises */
+    /* The heap has no limit, so no call raises an error. */
+    lua_State *reader = lua_newstate(heap_allocate, &heap);
     library_open_pure(reader, true);
     library_push(reader, "moonclave/api/about.lua");
     lua_pushlightuserdata(reader, fsm);

@@ -25,7 +25,7 @@ struct hint {
     const char *instead;
 };
 
-/* What to write instead of a missing function. The first row that matches counts. */
+/* The advice for each function that the sandbox lacks. The first row that matches is used. */
 static const struct hint hints[] = {
     {"os", "clock", "use ctx.time"},
     {"os", "getenv", "pass it in the app's config"},
@@ -54,7 +54,8 @@ struct random *fsm_generator(lua_State *L)
 {
     if (fsm_of(L)->is_pure)
         sandbox_raise(L, "math.random would differ in each replay: use flow:random");
-    if (state_reading) state_read_anything(); /* Each entry has another seed. */
+    /* Each entry has a different seed, so a live query depends on all of them. */
+    if (state_reading) state_read_anything();
     return &fsm_of(L)->random;
 }
 
@@ -128,8 +129,8 @@ void fsm_require_ahead(lua_State *L)
     }
 }
 
-/* Is a module of the app being loaded? This searches the stack: a counter would be wrong after
- * pcall(require, ...). */
+/* Returns true while a module of the app is being loaded. This searches the stack, because a
+ * counter would be wrong after pcall(require, ...). */
 static bool in_module(lua_State *L)
 {
     lua_Debug frame;
@@ -167,8 +168,8 @@ static int explain_missing(lua_State *L)
     return 0;
 }
 
-/* The __newindex of a library, which is the upvalue. A module that is being loaded may add what the
- * library lacks. */
+/* The __newindex of a library, which is the upvalue. A module that is being loaded may add fields
+ * that the library lacks. */
 static int change_library(lua_State *L)
 {
     lua_settop(L, 3);
@@ -181,7 +182,7 @@ static int change_library(lua_State *L)
     return 0;
 }
 
-static int refuse_global(lua_State *L)
+static int reject_global(lua_State *L)
 {
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : luaL_typename(L, 2);
     return luaL_error(
@@ -211,7 +212,7 @@ static void push_proxy(lua_State *L, const char *library)
     lua_setmetatable(L, -2);
 }
 
-/* Adds what only a state machine has to the globals on top. */
+/* Adds the functions that only a state machine has to the globals on top. */
 static void add_globals(lua_State *L)
 {
     static const luaL_Reg functions[] = {
@@ -280,7 +281,7 @@ void fsm_freeze_environment(lua_State *L)
 {
     lua_pushglobaltable(L);
     lua_getmetatable(L, -1);
-    lua_pushcfunction(L, refuse_global);
+    lua_pushcfunction(L, reject_global);
     lua_setfield(L, -2, "__newindex");
     lua_pop(L, 2);
 }

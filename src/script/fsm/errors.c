@@ -1,7 +1,8 @@
 /*
- * The reply of a failed command: code, message, traceback. It must be the same on every node, so it
- * has no addresses and nothing in the order of a Lua table. When a query runs out of memory it
- * names no line, because Lua calls no message handler then.
+ * Builds the reply of a failed command: its code, message and traceback. The reply must be the same
+ * on every node, so it contains no addresses, and nothing in it depends on the order of a Lua
+ * table. When a query runs out of memory, the reply names no line, because Lua calls no message
+ * handler then.
  */
 #include "script/fsm/internal.h"
 
@@ -58,7 +59,8 @@ int fsm_trace(lua_State *L)
     return 1;
 }
 
-/* Returns a level of the stack that a script has named, and charges for so many walks to it. */
+/* Returns a stack level that a script has asked for, and charges for walking to that level `walks`
+ * times. */
 static int charge_level(lua_State *L, lua_Integer level, uint64_t walks)
 {
     if (level < 0 || level > INT16_MAX) level = INT16_MAX; /* No stack is so deep. */
@@ -78,7 +80,8 @@ static int debug_traceback(lua_State *L)
     return 1;
 }
 
-/* It gives only the position. With `func`, a script could call the VM's own functions. */
+/* debug.getinfo reports only the position. With the field `func`, a script could call the VM's own
+ * functions. */
 static int debug_getinfo(lua_State *L)
 {
     lua_Debug frame;
@@ -105,7 +108,7 @@ static const char *error_field(lua_State *L, int at, const char *name)
     return NULL;
 }
 
-/* Returns what to add to a message of Lua. */
+/* Returns a hint to append to one of Lua's own error messages. */
 static const char *hint_for(const struct fsm *fsm, const char *message)
 {
     bool lacks_use = !fsm->loaded && strstr(message, "attempt to call a nil value (field 'use')");
@@ -156,8 +159,8 @@ struct slice fsm_traceback(const struct fsm *fsm)
     return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1);
 }
 
-/* Returns the way out of the budget that has stopped the call, or null. */
-static const char *way_out(const struct fsm *fsm)
+/* Returns the remedy for the limit that has stopped the call, or null. */
+static const char *remedy(const struct fsm *fsm)
 {
     switch (fsm->budget.stop) {
     case BUDGET_STEPS:
@@ -170,13 +173,13 @@ static const char *way_out(const struct fsm *fsm)
     }
 }
 
-const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
+const char *fsm_failure_with_remedy(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 {
     size_t size = strlen(fsm_failure_text(fsm, text));
-    /* that message ends with a question */
+    /* The message about steps ends with a question mark. */
     const char *period = fsm->budget.stop == BUDGET_STEPS ? "" : ".";
-    if (way_out(fsm) != NULL)
-        snprintf(text + size, FSM_MESSAGE_MAX - size, "%s %s", period, way_out(fsm));
+    if (remedy(fsm) != NULL)
+        snprintf(text + size, FSM_MESSAGE_MAX - size, "%s %s", period, remedy(fsm));
     return text;
 }
 
@@ -184,7 +187,7 @@ const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX]
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];
-    fsm_failure_with_way_out(fsm, text);
+    fsm_failure_with_remedy(fsm, text);
     bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));
@@ -216,8 +219,9 @@ static bool exceeds_limit(const struct fsm *fsm)
     return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
 }
 
-/* The keys after a gap in a list count more. A full state allows those bytes to a command that only
- * deletes. In return, a command that closes the gap cannot spend them on other data. */
+/* The keys after a gap in a list count as more bytes. A full state allows that growth for a command
+ * that only deletes. In return, a command that closes the gap cannot spend the saved bytes on other
+ * data. */
 static bool has_grown(const struct state *state, uint64_t before)
 {
     const int64_t growth = (int64_t)(state_bytes(state) - before);

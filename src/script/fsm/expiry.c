@@ -16,8 +16,9 @@
 
 #include <assert.h>
 
-#define DETACHED     0xc1 /* Such a path begins with this byte, which msgpack never uses. */
-#define EXPIRY_BYTES 64   /* Each expiry that moves is charged as so many bytes, plus its path. */
+/* The path of a detached table begins with this byte, which msgpack never uses. */
+#define DETACHED     0xc1
+#define EXPIRY_BYTES 64 /* Each expiry that moves is charged as this many bytes, plus its path. */
 
 /* How the elements of a list have moved: to `positions` if that is not null, or else by the
  * rotation. */
@@ -274,7 +275,7 @@ void expiry_rotate(lua_State *L, const struct state_table *table, struct state_r
         move_with_elements(L, table, (struct reordering){.range = rotation});
 }
 
-/* An expiry ends with its key, so the key exists. */
+/* Deleting a key removes its expiry, so the key still exists. */
 bool expiry_fire(struct fsm *fsm, struct slice path)
 {
     struct mp_reader keys = mp_reader_of(path);

@@ -13,12 +13,14 @@
 
 struct fsm_extension {
     char field[16]; /* the name of an optional table in the app */
-    /* Is called while the app loads, when its commands and queries are known. Checks that field of
-     * the table at index `app`, and fills fsm->extension and fsm->dispatching. Raises. */
+    /* Called while the app loads, once its commands and queries are known. Checks `field` of the
+     * table at index `app`, and fills fsm->extension and fsm->dispatching. Raises an error if the
+     * field is invalid. */
     void (*load)(struct lua_State *L, int app);
 
     const char *module_name;
-    /* Adds the module to those of the app. Is called each time the loading app requires it. */
+    /* Adds the extension's module to the app's modules. Called each time the app requires it while
+     * loading. */
     void (*provide_module)(struct lua_State *L, const char *name);
     /* Returns true for a table that belongs to the module, and so cannot be a metatable. */
     bool (*owns_table)(struct lua_State *L, int at);

@@ -26,7 +26,7 @@ void fsm_charge_unpacked(lua_State *L, struct slice bytes)
     budget_charge(L, steps);
 }
 
-/* Is the table a link, or may it have links in it? */
+/* Returns true if the table is a link, or may contain links. */
 static bool leads_to_links(lua_State *L, const struct state_table *table)
 {
     const struct fsm_handle *handle = fsm_handle_of(fsm_of(L), table);
@@ -122,7 +122,7 @@ static void price_value(struct price *price, int at, int depth)
 /* A walk that fails stops at a key that differs between nodes. So the price is that of the whole
  * value, which is a sum and does not depend on the order. A walk may go round a cycle once for each
  * level. */
-void fsm_charge_refused(lua_State *L, int at)
+void fsm_charge_rejected(lua_State *L, int at)
 {
     struct budget *budget = budget_of(L);
     struct price price = {.L = L, .steps_max = budget_steps_available(budget)};
@@ -148,7 +148,7 @@ void fsm_encode_charged(lua_State *L, int at, struct buffer *out)
     int status = lua_pcall(L, 2, 0, 0);
     budget_rethrow(L, status);
     if (status == LUA_OK) return;
-    fsm_charge_refused(L, at);
+    fsm_charge_rejected(L, at);
     sandbox_raise(L, lua_tostring(L, -1));
 }
 

@@ -3,7 +3,7 @@
  *
  * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction
  * on the state tree is committed only if all of that succeeds. A command that raises an error,
- * exceeds its budget, returns something that is not plain data, or refuses (nil or false and an
+ * exceeds its budget, returns something that is not plain data, or is rejected (nil or false and an
  * error, or error{ code = ... }) changes nothing.
  */
 #include "script/fsm/internal.h"
@@ -124,7 +124,7 @@ static void open_fsm(struct fsm *fsm)
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),
                     void *log_context)
 {
-    /* Scripts depend on these. */
+    /* The results of scripts depend on these categories of the locale. */
     static const int categories[] = {LC_COLLATE, LC_CTYPE, LC_NUMERIC, LC_TIME};
     for (size_t i = 0; i < 4; i++)
         assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
@@ -236,26 +236,26 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
     budget_charge_bytes(L, out->size - before);
 }
 
-static void encode_refusal(lua_State *L, int at, struct buffer *out)
+static void encode_rejection(lua_State *L, int at, struct buffer *out)
 {
     fsm_make_plain(L, at);
     if (lua_type(L, at) != LUA_TSTRING && !lua_istable(L, at))
         luaL_error(L, "the error of a refused command is a string or a plain table, not a %s",
                    luaL_typename(L, at));
-    value_push_refusal(L, at, error_help(ERROR_REJECTED));
+    value_push_rejection(L, at, error_help(ERROR_REJECTED));
     fsm_encode_plain(L, lua_gettop(L), out);
 }
 
 /* Runs in protected mode, with an error and the call as its arguments. A raised table with a code
- * or an HTTP status becomes a refusal, like `return nil, err`. */
-static int refuse_raised(lua_State *L)
+ * or an HTTP status becomes a rejection, like `return nil, err`. */
+static int reject_raised(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 2);
     lua_settop(L, 1);
     fsm_make_plain(L, 1);
-    if (!value_is_refusal(L, 1)) return lua_error(L);
+    if (!value_is_rejection(L, 1)) return lua_error(L);
     call->code = ERROR_REJECTED;
-    encode_refusal(L, 1, call->reply);
+    encode_rejection(L, 1, call->reply);
     return 0;
 }
 
@@ -275,7 +275,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     int status = lua_pcall(L, 1, 0, 1);
     if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS &&
         (lua_istable(L, -1) || sandbox_is_handle(L, -1))) {
-        lua_pushcfunction(L, refuse_raised);
+        lua_pushcfunction(L, reject_raised);
         lua_insert(L, -2);
         lua_pushlightuserdata(L, call);
         /* The message handler would replace the script's traceback. */
@@ -295,7 +295,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
 }
 
 /* Ends a call without running the command or query. */
-static int refuse(struct fsm_call *call, enum error_code code, const char *message)
+static int reject(struct fsm_call *call, enum error_code code, const char *message)
 {
     call->code = code;
     reply_write_error(call->reply, code, message);
@@ -313,24 +313,24 @@ static int run_named(lua_State *L)
         fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
     if (!fsm->loaded || !function) {
         if (query && !call->has_database && slice_equal(call->name, slice_text(SELECT_NAME)))
-            return refuse(
+            return reject(
                 call, ERROR_BAD_REQUEST,
                 "the app has no SQL tables: `moonclave help guide/sql` says how to declare them");
         lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command",
                         value_push_text(L, call->name));
-        return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
+        return reject(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
     fsm_push_table(fsm, state_root(fsm->state));
     fsm_charge_unpacked(L, call->arguments);
     const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
-    if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
+    if (objection) return reject(call, ERROR_BAD_REQUEST, objection);
     fsm_push_context(L);
     if (call->has_database) lua_pushinteger(L, call->database);
     lua_call(L, 3 + call->has_database, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
         call->code = ERROR_REJECTED;
-        encode_refusal(L, lua_gettop(L), call->reply);
+        encode_rejection(L, lua_gettop(L), call->reply);
     } else {
         fsm_resolve_links(L);
         fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
@@ -371,7 +371,8 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     fsm->budget.required = &(struct buffer){0};
     struct fsm_call call = {.fsm = fsm, .config = config};
     const uint64_t work_max = fsm->budget.work_max;
-    /* Restoring a snapshot loads the code in the foreground, and cannot be repeated. */
+    /* Restoring a snapshot loads the code in the foreground, and cannot be repeated in the
+     * background, so loading must not be interrupted. */
     fsm->budget.work_max = 0;
     state_begin(fsm->state);
     code = fsm_run(fsm, fsm_load_app, &call, FSM_LOADING);
@@ -437,13 +438,13 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
  * ends. */
 static void count_call(const struct fsm_call *call, uint64_t began_ns, enum error_code code)
 {
-    const bool refused = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
+    const bool rejected = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
     if (call->function && code == ERROR_TIMEOUT)
         stats_add(&call->function->stats, STAT_TIME_NS,
                   budget_clock_ns(CLOCK_MONOTONIC) - began_ns);
     else if (call->function)
         stats_count(&call->function->stats, budget_clock_ns(CLOCK_MONOTONIC) - began_ns,
-                    code != ERROR_OK && !refused, refused);
+                    code != ERROR_OK && !rejected, rejected);
 }
 
 static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
@@ -512,7 +513,7 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
         code = fsm_console(fsm, body, reply);
     else
         reply_write_error(reply, code, "a request is the msgpack array [name, arguments]");
-    /* or the next call would, in the foreground */
+    /* Collect garbage now, or the next call would have to, in the foreground. */
     if (fsm_in_background(fsm)) budget_collect(&fsm->budget);
     return code;
 }

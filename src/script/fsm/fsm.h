@@ -24,10 +24,10 @@ struct state;
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),
                     void *log_context);
 void fsm_free(struct fsm *fsm);
-/* Frees what a large command or query has left in Lua's heap, which would otherwise stay until the
- * next one. */
+/* Frees the garbage that a large command or query has left in Lua's heap, which would otherwise
+ * stay until the next call. */
 void fsm_collect(struct fsm *fsm);
-/* Fills the table; its context is the fsm. */
+/* Fills in the functions of `machine`, with the fsm as their context. */
 void fsm_machine(struct fsm *fsm, struct machine *machine);
 
 void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
@@ -35,14 +35,15 @@ void fsm_end_thread(void); /* A thread that has run calls of a machine calls thi
 /* The functions from here to fsm_dispatches may be called while another thread runs a call of the
  * machine. */
 
-/* Does the app have a command, or a query, of this name? false for both before it is loaded. */
+/* These two return whether the app has a command, or a query, of this name. Both return false
+ * before an app is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
 /* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...]}, borrowed until
  * the next call. */
 struct slice fsm_names(const struct fsm *fsm);
 /* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed
- * takes any. */
+ * accepts any arguments. */
 struct slice fsm_types(const struct fsm *fsm);
 /* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of host/sql/rows.h}, or
  * nothing if the app has none. */
@@ -57,21 +58,21 @@ void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
  * that are internal by `api`, which is from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
-/* Returns the commands and queries that run other ones, which their client names, as a msgpack map
+/* Returns the commands and queries that dispatch to others chosen by the client, as a msgpack map
  * {NAME: true}. It is borrowed until the next call of the machine. */
 struct slice fsm_dispatching(const struct fsm *fsm);
 /* Returns true if fsm_dispatching has this name. */
 bool fsm_dispatches(const struct fsm *fsm, struct slice name);
 
-/* `message` gets what a command has given to ctx.publish, when the command commits. `skipped`
- * reports that the state was restored from a snapshot, so messages may be missing or repeated. Both
- * run within a call of the machine, never in the background. */
+/* `message` receives each message that a command has passed to ctx.publish, when the command
+ * commits. `skipped` reports that the state was restored from a snapshot, so messages may be
+ * missing or repeated. Both run within a call of the machine, never in the background. */
 struct fsm_subscriber {
     void *context;
     void (*message)(void *context, struct slice channel, struct slice message);
     void (*skipped)(void *context);
 };
-/* borrowed; null: none */
+/* The subscriber is borrowed. Null unsubscribes. */
 void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber);
 
 /* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade
@@ -93,18 +94,20 @@ struct slice fsm_traceback(const struct fsm *fsm);
  * tool's Lua state. */
 void fsm_observe_functions(struct lua_State *L);
 
-/* For tests: from the VM's nth allocation on (1: the next; 0: never) the system has no memory for
- * it. */
+/* For tests: makes the VM's allocations fail from the nth on, as if the system had no memory. 1 is
+ * the next allocation, and 0 means never. */
 void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
-/* Has the system refused memory to the VM? Every call since then answers INTERNAL. */
+/* Returns true if the system has failed to allocate memory for the VM. From then on, every call
+ * returns INTERNAL. */
 bool fsm_exhausted(const struct fsm *fsm);
 
 /* Loads another app in a temporary VM, with the settings and the run limits of `fsm`, and appends
- * what fsm_sql gives for it. SCRIPT: it does not load. TIMEOUT: it was interrupted. */
+ * the result of fsm_sql for it. Fails with SCRIPT if the app does not load, and with TIMEOUT if
+ * loading was interrupted. */
 enum error_code fsm_sql_of(const struct fsm *fsm, struct slice bundle, struct buffer *out);
 
-/* Loads the app in a temporary VM and makes its first state from config: `start` does this before
- * it opens anything. SCRIPT with file, line and reason. */
+/* Loads the app in a temporary VM and creates its first state from `config`. `start` does this
+ * before it opens anything. Fails with SCRIPT and the file, line and reason. */
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
                           struct error *error);
 

@@ -20,7 +20,7 @@
 #include "base/memory.h"
 #include "script/tree.h"
 
-/* After a command with more handles, the anchors are not kept for reuse. */
+/* After a command with more handles than this, the anchors are not kept for reuse. */
 #define ANCHORS_KEPT 64
 #define SWEEP_MIN    128 /* Fewer handles are not worth a sweep. */
 
@@ -120,8 +120,8 @@ static void resize_anchors(struct fsm *fsm, uint32_t size)
 }
 
 /* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few
- * numbers become free, their count may grow by a half before the next sweep, so that each new
- * handle pays for a few looks. */
+ * numbers become free, the count of handles may grow by half before the next sweep, so that the
+ * cost of sweeping is amortized over new handles. */
 static void sweep(struct fsm *fsm)
 {
     uint32_t ended = 0;
@@ -192,8 +192,8 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
 
 /* ---- adopting Lua tables ---- */
 
-/* Adopts the tables within the Lua table at `at`. It goes by the order of the copy's keys: where a
- * table occurs twice, all nodes must agree which of the two becomes the link. */
+/* Adopts the tables within the Lua table at `at`, in the order of the copy's keys. If a table
+ * occurs twice, all nodes must agree which occurrence becomes the link. */
 static void adopt_nested(lua_State *L, int at, const struct state_table *copy)
 {
     struct state_cursor cursor;
@@ -208,8 +208,8 @@ static void adopt_nested(lua_State *L, int at, const struct state_table *copy)
     }
 }
 
-/* A frozen table must keep its contents. It stands for its copy all the same, and a write to it
- * raises. */
+/* A frozen table must keep its contents. It still becomes the handle of its copy, and a write to it
+ * raises an error. */
 void fsm_adopt(lua_State *L, int at, struct state_table *copy)
 {
     struct fsm *fsm = fsm_of(L);

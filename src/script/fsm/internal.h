@@ -1,4 +1,5 @@
-/* What the files of the state machine share. src/script/README.md lists them. */
+/* The declarations that the files of the state machine share. src/script/README.md lists those
+ * files. */
 #ifndef MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 #define MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 
@@ -23,13 +24,14 @@ struct fsm_handle {
     uint32_t next;     /* The number of the next link, or of the next free handle; 0: none. */
 };
 
-/* How far a batch or a timer had come when a command in it was too long for the foreground. */
+/* The progress of a batch or a timer at the point where one of its commands was too long for the
+ * foreground. */
 struct fsm_postponed {
     bool batch, timer;
     uint32_t call;         /* The batch's next call, from 1. */
     size_t body_at;        /* The offset of that call in the body. */
     size_t reply_at;       /* The offset of the batch's reply. */
-    uint64_t steps, reads; /* What the earlier calls have used. */
+    uint64_t steps, reads; /* The steps and reads that the earlier calls have used. */
     struct random random;
     uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
 };
@@ -38,8 +40,8 @@ struct fsm_postponed {
 struct fsm_rows {
     uint64_t index;
     struct buffer changes;
-    size_t committed_size; /* The changes after so many bytes belong to the open transaction. */
-    /* The rows of the entry's earlier transactions, and of the open one. */
+    size_t committed_size; /* The changes from this offset on belong to the open transaction. */
+    /* The number of rows put by the entry's earlier transactions, and by the open one. */
     uint64_t committed_puts, puts;
 };
 
@@ -47,7 +49,7 @@ struct fsm_rows {
 struct fsm_function {
     struct slice name; /* borrowed from fsm->names; must be the first field, for fsm_find */
     int reference;     /* in the registry */
-    /* for its arguments, within fsm->arguments; null: none are declared */
+    /* the rule for its arguments, within fsm->arguments; null: none are declared */
     const struct fsm_rule *rule;
     struct stats stats;
 };
@@ -86,18 +88,18 @@ struct fsm {
     struct slice bundle;     /* The bundle, while it is being loaded. */
     struct buffer scratch;   /* A temporary buffer, which a Lua error cannot leak. */
     struct buffer traceback; /* The traceback of the last error. */
-    struct buffer names;     /* What fsm_names returns. */
+    struct buffer names;     /* The result of fsm_names. */
     struct fsm_functions commands, queries;
     struct buffer arguments;   /* The rules for all declared arguments (arguments.c). */
-    struct buffer types;       /* What lua/moonclave/arguments.lua has returned, or nothing. */
-    struct buffer sql;         /* What fsm_sql returns. */
+    struct buffer types;       /* The result of lua/moonclave/arguments.lua, or empty. */
+    struct buffer sql;         /* The result of fsm_sql. */
     struct buffer tables;      /* The SQL tables, as rows.c keeps them. */
-    struct buffer extension;   /* What fsm_extension.load has kept of the app. */
-    struct buffer dispatching; /* What fsm_dispatching returns. */
+    struct buffer extension;   /* The data that fsm_extension.load has extracted from the app. */
+    struct buffer dispatching; /* The result of fsm_dispatching. */
     struct buffer published;   /* The channels and messages of the running command, as msgpack. */
-    /* The same of committed commands, until the call in the background has ended. */
+    /* The messages of committed commands, held until the call in the background has ended. */
     struct buffer unsent;
-    /* The lines of a command that may be interrupted. Each ends with a zero. */
+    /* The log lines of a command that may still be interrupted. Each ends with a zero byte. */
     struct buffer logged;
     struct buffer places; /* Where the commands and queries are defined (describe.c). */
     const struct fsm_subscriber *subscriber;
@@ -112,8 +114,9 @@ struct fsm {
     /* The id and the due time of the timer whose command runs; id 0: none. */
     uint64_t timer, due_ms;
     struct buffer fired; /* The stored bytes of that timer. */
-    uint64_t reads;      /* The values that were read from the state since the last batch began. */
-    uint64_t overdraft_percent; /* What the running command has given to ctx.overdraw, or 0. */
+    uint64_t reads;      /* The number of values read from the state since the last batch began. */
+    /* The percentage that the running command has passed to ctx.overdraw, or 0. */
+    uint64_t overdraft_percent;
     unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
     struct buffer path, carried;  /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
@@ -147,21 +150,21 @@ struct fsm_call {
     bool has_database; /* In a batch, the function gets `database` as a fourth parameter. */
     int64_t database;
     struct slice denied; /* for ctx.denied: one msgpack value, or empty */
-    struct slice user;   /* for ctx.user: the same */
+    struct slice user;   /* for ctx.user: one msgpack value, or empty */
     struct buffer *reply;
     enum error_code code;
-    struct fsm_function *function; /* of that name, once it is found */
+    struct fsm_function *function; /* the function of that name, once it is found */
 };
 
 /* ---- fsm.c ---- */
 /* Makes a protected call, and returns call->code if the function returns. Otherwise returns
  * COMMAND_FAILED, or INTERNAL if the system has no memory, and leaves the error on top of the Lua
- * stack for fsm_failure_text. TIMEOUT: the call was interrupted. */
+ * stack for fsm_failure_text. Returns TIMEOUT if the call was interrupted. */
 enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call,
                         enum fsm_mode mode);
 /* Sets the budget of commands. */
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings);
-/* state_pack skips the latest records, which may soon change again. */
+/* state_pack skips this many of the latest records, which may soon change again. */
 #define RECORDS_UNPACKED 64
 /* These two run a command in its own transaction. `before` is the state's size, for fsm_is_full.
  * fsm_apply also makes `entry` the current entry. */
@@ -169,27 +172,30 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
                           uint64_t before, struct buffer *reply);
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before);
 enum error_code fsm_call_query(struct fsm_call *call);
-bool fsm_read_body(struct slice body, struct fsm_call *call); /* false: the body is not a call. */
+/* Reads the body of a call by name into `call`. Returns false if the body is not such a call. */
+bool fsm_read_body(struct slice body, struct fsm_call *call);
 /* Raises unless the value is plain data. */
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out);
 /* Commits or rolls back the state and the rows. */
 void fsm_end_transaction(struct fsm *fsm, bool commits);
 void fsm_push_context(lua_State *L); /* Pushes ctx. */
 void fsm_reset(struct fsm *fsm);     /* Makes a new VM and an empty state. */
-/* Loads an app, and calls its init unless `config` is null. SCRIPT or INTERNAL, with the reason. */
+/* Loads an app, and calls its init unless `config` is null. Fails with SCRIPT or INTERNAL, and the
+ * reason. */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error);
 
 /* ---- publish.c ---- */
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
-/* Gives them to the subscriber, and frees them. */
+/* Passes the messages to the subscriber, and frees them. */
 void fsm_send_published(struct fsm *fsm, struct buffer *messages);
 
 /* ---- rows.c ---- */
-void fsm_take_sql(lua_State *L, int module); /* Checks and keeps module.sql. Raises. */
-int rows_push_functions(lua_State *L);       /* Pushes ctx.sql, and returns 1. */
-int rows_put(lua_State *L);                  /* ctx.sql.put */
+/* Validates and stores module.sql. Raises an error if it is invalid. */
+void fsm_take_sql(lua_State *L, int module);
+int rows_push_functions(lua_State *L); /* Pushes ctx.sql, and returns 1. */
+int rows_put(lua_State *L);            /* ctx.sql.put */
 /* Returns whether the open transaction has changed an SQL table. */
 static inline bool rows_are_pending(const struct fsm *fsm)
 {
@@ -198,7 +204,8 @@ static inline bool rows_are_pending(const struct fsm *fsm)
 /* Commits or drops the pending changes, in the open transaction. */
 void rows_end(struct fsm *fsm, bool commits);
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next);
-/* May the schema of `next` follow that of `fsm`? OK, or SCRIPT with the reason. */
+/* Checks that the schema of `next` may follow the schema of `fsm`. Fails with SCRIPT and the
+ * reason. */
 enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct error *error);
 /* Makes the VM's schema a pending change. `before` has the previous schema, or is null. */
 void rows_change_schema(struct fsm *fsm, const struct fsm *before);
@@ -235,7 +242,7 @@ static inline bool fsm_in_background(const struct fsm *fsm)
 {
     return fsm->budget.interrupt != NULL;
 }
-/* Walking over one key of the state takes about as long as so many steps. */
+/* Visiting one key of the state takes about as long as this many steps. */
 #define FSM_KEY_STEPS 4
 /* Call these before a walk in C over a table, or over the value of one of its keys. They raise if
  * it is too large for the foreground. */
@@ -253,16 +260,16 @@ void fsm_observe_error(struct fsm *fsm);
 void fsm_observe_end(struct fsm *fsm);
 
 /* ---- describe.c ---- */
-/* Keeps what fsm_about needs to know of the VM. The table at `wrapped` maps wrappers to the
- * functions in them. */
+/* Records where the VM's functions are defined, for fsm_about. The table at `wrapped` maps wrappers
+ * to the functions that they wrap. */
 void fsm_note_places(lua_State *L, int wrapped);
 
 /* ---- modules.c ---- */
 /* savepoint, limited, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
-/* Pushes a table, and returns its index. If lua/moonclave/app.lua has made the app, it adds the
- * modules to the app, and to that table: init(config, ctx, state), migrate, the `modules` of
- * fsm_names, and what fsm_note_places needs. */
+/* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, also adds
+ * the modules to the app, and fills the new table with init(config, ctx, state), migrate, the
+ * `modules` of fsm_names, and the data for fsm_note_places. */
 int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's
@@ -277,20 +284,22 @@ void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, i
 /* ---- load.c ---- */
 int fsm_load_app(lua_State *L);
 void fsm_clear_names(struct fsm *fsm); /* Empties the lists of commands, queries and types. */
-/* Replaces the msgpack value in `bytes` by what a function of a file of the Lua library returns for
- * it, in a Lua state of its own. A null `name` calls what the file returns. false: it has raised
- * *why, which is borrowed from `bytes`. */
+/* Calls a function from a file of the Lua library, in a separate Lua state, with the msgpack value
+ * in `bytes`, and replaces `bytes` with the result. If `name` is null, the file itself returns the
+ * function. Returns false if the function raises an error; *why is then its text, borrowed from
+ * `bytes`. */
 bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struct slice *why);
-/* null: there is none. */
+/* Returns the function of this name, or null. */
 struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name);
 
 /* ---- arguments.c ---- */
-void fsm_take_arguments(lua_State *L, int module); /* Checks and keeps module.arguments. Raises. */
-/* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: the bytes
- * are not exactly one value, or Lua cannot hold it. */
+/* Validates and stores module.arguments. Raises an error if it is invalid. */
+void fsm_take_arguments(lua_State *L, int module);
+/* Pushes one msgpack value as arguments. Empty bytes and nil become an empty table. Returns false
+ * if the bytes are not exactly one value, or if Lua cannot represent it. */
 bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls);
-/* Pushes the arguments of a command or query, as its declaration wants them. Returns null, or what
- * is wrong. */
+/* Pushes the arguments of a command or query, converted as its declaration requires. Returns null,
+ * or a message that says what is wrong with them. */
 const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function,
                                         struct slice bytes);
 
@@ -301,11 +310,11 @@ int fsm_trace(lua_State *L);
 extern const luaL_Reg fsm_debug_functions[]; /* debug.getinfo and debug.traceback */
 /* Writes the text of the error on top of the Lua stack, and returns `text`. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
-/* Returns the same text. If the call has exceeded a budget, the way out follows it. */
-const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
+/* Returns the same text. If the call has exceeded a limit, the remedy is appended. */
+const char *fsm_failure_with_remedy(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
-/* Has the open transaction grown the state, which had `before` bytes, to more than
- * state_bytes_max? */
+/* Returns true if the open transaction has grown the state, which had `before` bytes, to more than
+ * state_bytes_max. */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);
 int fsm_overdraw(lua_State *L); /* ctx.overdraw */
 /* Writes the error for a full state, and returns `text`. Call it while the transaction is open. */
@@ -361,11 +370,12 @@ int fsm_copy(lua_State *L);            /* copy(value) */
 /* ---- assign.c ---- */
 /* Assigns the Lua value at `at` to table[key]. Raises if the value is not plain data. */
 void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at);
-/* Charges for what was written since state_written was `before`. Raises. */
+/* Charges for the bytes written since state_written returned `before`. May raise an error. */
 void fsm_charge_written(lua_State *L, uint64_t before);
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
-/* Copies the table at `at` to one that is not in the tree yet, to be put at `depth`; raises. A
- * handle is not copied: it yields an empty table, which fsm_adopt turns into a link. */
+/* Copies the table at `at` to a new table of the state that is not in the tree yet, and that will
+ * be put at `depth`. Raises an error if it cannot be stored. A handle is not copied: it yields an
+ * empty table, which fsm_adopt turns into a link. */
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 
 /* ---- extent.c ---- */
@@ -378,10 +388,10 @@ void fsm_charge_copy(lua_State *L, int at);
 /* Returns the steps for reading a table's class, which value_is_plain and value_is_storable do; 0:
  * it has none. */
 uint64_t fsm_class_steps(lua_State *L, int at);
-/* Charges for the walks over a value that is refused; `at` is an absolute index. If too few steps
+/* Charges for the walks over a value that is rejected; `at` is an absolute index. If too few steps
  * are left, the caller can still raise its own error, but a script that catches the error ends at
  * its next instruction. */
-void fsm_charge_refused(lua_State *L, int at);
+void fsm_charge_rejected(lua_State *L, int at);
 /* Works like fsm_encode_plain, but a failure is charged, because the script can catch it. */
 void fsm_encode_charged(lua_State *L, int at, struct buffer *out);
 
@@ -399,7 +409,7 @@ enum timers_part {
 uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms);
 uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms);
 void timers_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
-/* null: there is no system root. */
+/* Returns a part of the system root, or null if there is no system root. */
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part);
 /* Returns an argument in ms, rounded up and at least 0. */
 uint64_t timers_check_ms(lua_State *L, int at);
@@ -426,12 +436,12 @@ void expiry_copy_to(lua_State *L, const struct state_table *table);
  * Raises. */
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from,
                     uint32_t count);
-/* The same. */
+/* Does the same for a rotation of the list. */
 void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation);
-/* Does any key expire, at any depth? */
+/* Returns true if any key within the table has an expiry, at any depth. */
 bool expiry_is_within(struct fsm *fsm, const struct state_table *table);
-/* Removes an expired key. A transaction must be open. false: its value is too large for the
- * foreground. */
+/* Removes an expired key. A transaction must be open. Returns false if the key's value is too large
+ * to be removed in the foreground. */
 bool expiry_fire(struct fsm *fsm, struct slice path);
 
 /* ---- environment.c ---- */

@@ -3,7 +3,7 @@
  *
  * The state is a tree, so a table has one parent. When a script assigns a table of the state to
  * another key, that key gets a link: a placeholder table that scripts never see, because reading it
- * gives the target. So a write shows under all keys, as in Lua, and a swap copies nothing.
+ * gives the target. So a write is visible under all keys, as in Lua, and a swap copies nothing.
  *
  * When the command has succeeded, each link that is still in the tree is resolved. If the target
  * has been taken out of the tree, it replaces the link. Otherwise a copy replaces the link.

@@ -133,7 +133,7 @@ bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struc
 {
     struct heap heap = {0};
     struct mp_reader reader = mp_reader_of(buffer_slice(bytes));
-    /* no limit: only a mistake in the value raises */
+    /* The heap has no limit, so only a mistake in the value raises an error. */
     lua_State *L = lua_newstate(heap_allocate, &heap);
     library_open_pure(L, true);
     lua_register(L, "require", require_library);
@@ -153,7 +153,7 @@ bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struc
 /* Raises if the module has a key that looks like a typo for this field, because nothing would read
  * it. Other keys may be the app's own. Of several typos it names the first in sorted order, so that
  * all nodes agree. */
-static void refuse_mistyped(lua_State *L, int module, const struct field *field)
+static void reject_mistyped(lua_State *L, int module, const struct field *field)
 {
     const char *first = NULL;
     for (lua_pushnil(L); lua_next(L, module); lua_pop(L, 1)) {
@@ -170,7 +170,7 @@ static void refuse_mistyped(lua_State *L, int module, const struct field *field)
 
 /* Raises for a field of api.lua. Access rules that are declared in fsm.lua would protect
  * nothing. */
-static void refuse_misplaced(lua_State *L, int module, const char *name, int type)
+static void reject_misplaced(lua_State *L, int module, const char *name, int type)
 {
     if (lua_getfield(L, module, name) == type)
         luaL_error(L, "fsm.lua: nothing reads `%s`: move it to the table that api.lua returns",
@@ -181,14 +181,14 @@ static void refuse_misplaced(lua_State *L, int module, const char *name, int typ
 /* Checks the module's fields, and pushes a private table of them. Returns its index. */
 static int push_fields(lua_State *L, int module)
 {
-    refuse_misplaced(L, module, "access", LUA_TTABLE);
-    refuse_misplaced(L, module, "generic", LUA_TBOOLEAN);
+    reject_misplaced(L, module, "access", LUA_TTABLE);
+    reject_misplaced(L, module, "generic", LUA_TBOOLEAN);
     lua_newtable(L);
     for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields;
          field++) {
         int type = lua_getfield(L, module, field->name);
         if (type == LUA_TNIL)
-            refuse_mistyped(L, module, field);
+            reject_mistyped(L, module, field);
         else if (field->wanted &&
                  (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
             luaL_error(L, "fsm.lua: `%s` must be %s, it is a %s", field->name, field->wanted,
@@ -289,7 +289,7 @@ int fsm_load_app(lua_State *L)
     struct fsm *fsm = call->fsm;
     struct slice source;
     bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
-    assert(found); /* bundle_verify has checked */
+    assert(found); /* bundle_verify has checked that the file exists. */
     sandbox_run_file(L, "fsm", "fsm.lua", source);
     fsm_require_ahead(L);
     int module = lua_gettop(L);

@@ -1,7 +1,7 @@
 /*
- * What modules need of the host: savepoints, a stop that no pcall catches, and the functions from
- * which lua/moonclave/app.lua makes fsm.use. Each protected call here has the arguments and the
- * results of xpcall.
+ * The C support for an app's modules: savepoints, a stop that no pcall catches, and the functions
+ * from which lua/moonclave/app.lua builds fsm.use. Each protected call here has the arguments and
+ * the results of xpcall.
  */
 #include "script/fsm/internal.h"
 
@@ -9,8 +9,8 @@
 
 /* ---- savepoints ---- */
 
-/* Undoes what a savepoint has added to the changes of SQL tables. `before` is a copy from its
- * beginning. */
+/* Rolls back the changes of SQL tables to a savepoint. `before` is a copy of fsm->rows from the
+ * beginning of that savepoint. */
 static void restore_rows(struct fsm *fsm, const struct fsm_rows *before)
 {
     const bool is_same_entry = fsm->rows.index == before->index;
@@ -19,14 +19,14 @@ static void restore_rows(struct fsm *fsm, const struct fsm_rows *before)
     if (!rows_are_pending(fsm)) rows_end(fsm, false);
 }
 
-/* Makes the prepared call, and undoes its changes if it raises. Returns Lua's status. *written is
- * state_written from before the undoing. */
-static int run_undoably(struct fsm *fsm, uint64_t *written)
+/* Makes the prepared call, and rolls back its changes if it raises an error. Returns Lua's status.
+ * *written is the value of state_written before the rollback. */
+static int run_with_rollback(struct fsm *fsm, uint64_t *written)
 {
     const struct fsm_rows rows = fsm->rows;
     const size_t published = fsm->published.size, begun = state_savepoint_begin(fsm->state);
     const uint64_t overdraft_percent = fsm->overdraft_percent;
-    /* It is in no undo log. */
+    /* fsm->detached is in no undo log, so a rollback needs a copy of it. */
     struct state_table *detached = fsm->detached ? state_copy(fsm->detached) : NULL;
     const int status = sandbox_xpcall_run(fsm->L);
     *written = state_written(fsm->state);
@@ -46,13 +46,13 @@ static int run_savepoint(lua_State *L, int64_t steps)
     struct fsm *fsm = fsm_of(L);
     sandbox_xpcall_prepare(L);
     budget_charge(L, SAVEPOINT_STEPS);
-    if (fsm->detached) /* run_undoably copies it. */
+    if (fsm->detached) /* run_with_rollback copies fsm->detached. */
         budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->detached) +
                              state_weight(fsm->detached) / BYTES_PER_STEP);
     const struct budget_share share = budget_begin_share(&fsm->budget, steps);
     const bool may_write = fsm->mode != FSM_QUERY;
     uint64_t written = 0;
-    const int status = may_write ? run_undoably(fsm, &written) : sandbox_xpcall_run(L);
+    const int status = may_write ? run_with_rollback(fsm, &written) : sandbox_xpcall_run(L);
     budget_end_share(&fsm->budget, share);
     const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
     if (may_write && status != LUA_OK && goes_on) fsm_charge_written(L, written);

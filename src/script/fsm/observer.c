@@ -3,9 +3,9 @@
  * coverage are built on this, and a node never uses it. lua/moonclave/observe/README.md describes
  * the three functions and the events.
  *
- * A observed call has the same outcome as any other. The hook runs at every instruction, and counts
- * down to the budget's ticks in Lua's place. It only reads the VM, and the handler runs in the
- * observer's own Lua state.
+ * An observed call has the same outcome as any other. The hook runs at every instruction, and
+ * counts down to the budget's ticks in Lua's place. It only reads the VM, and the handler runs in
+ * the observer's own Lua state.
  */
 #include "script/fsm/internal.h"
 
@@ -20,7 +20,8 @@ struct fsm_observer {
     struct fsm *fsm;  /* The VM whose call is being observed, or null. */
     uint64_t steps;   /* The steps that no event has reported yet. */
     uint64_t charged; /* The part of budget.charged that was counted already. */
-    /* The handler knows of no running function that is deeper. The outermost has depth 1. */
+    /* The depth of the deepest running function that the handler knows of. The outermost has depth
+     * 1. */
     int depth;
 };
 
@@ -52,7 +53,7 @@ static bool report(struct fsm_observer *observer, const char *event)
     return answer;
 }
 
-/* Returns the number of running functions. The search begins at a guess, because each look walks
+/* Returns the number of running functions. The search begins at a guess, because each probe walks
  * the stack. */
 static int depth_of(lua_State *L, int depth)
 {
@@ -89,7 +90,7 @@ static void hook(lua_State *L, lua_Debug *where)
         report(observer, "line");
         observer->steps++;
     } else if (where->event == LUA_HOOKRET) {
-        /* It is a C function that has called no Lua. */
+        /* The function that returns is a C function that has called no Lua. */
         if (lua_getstack(L, observer->depth, &(lua_Debug){0})) return;
         observer->depth = depth_of(L, observer->depth) - 1;
         lua_pushinteger(observer->L, observer->depth + 1);

@@ -20,8 +20,9 @@
 #include <assert.h>
 #include <math.h>
 
-#define ROW_BYTES_MAX (16 << 20) /* This is far below what SQLite refuses, also with an index. */
-/* A table has about so many marks, so rows expire up to keep_ms / 1000 late. */
+/* This is far below SQLite's own limit, even for a row with an index. */
+#define ROW_BYTES_MAX (16 << 20)
+/* An SQL table has about this many marks, so rows expire up to keep_ms / 1000 late. */
 #define MARKS_MAX   1000
 #define MARK_MS_MIN 100
 #define KEPT_BYTES  65536 /* A larger buffer of changes is freed after its entry. */
@@ -285,7 +286,7 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 void rows_declare(struct fsm *fsm)
 {
     if (table_count(fsm) == 0) return;
-    /* drops what the timers of the replaced state have written in this entry */
+    /* This drops the rows that the timers of the replaced state have written in this entry. */
     fsm->rows.index = 0;
     write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
     fsm->rows.committed_size = fsm->rows.changes.size;
@@ -387,7 +388,7 @@ static struct slice read_field(lua_State *L, int at, struct mp_reader *reader,
     return name;
 }
 
-/* Sets a value for each column of the table, from the argument 2. null is the same as a missing
+/* Reads a value for each column of the table from argument 2. null is the same as a missing
  * value. */
 static void read_columns(lua_State *L, const struct table *table, struct mp_reader *reader,
                          struct mp_item *values)
@@ -484,8 +485,9 @@ static void read_range(lua_State *L, struct mp_reader *reader, struct mp_item bo
     }
 }
 
-/* Returns how many columns of the key have a value. A value that is nil by mistake must not delete
- * more rows. So a part of a key needs a range, and nothing at all needs a bound. */
+/* Returns how many columns of the primary key have a value. A value that is nil by mistake must not
+ * delete more rows than intended. So a partial key needs a range, and an empty key needs a range
+ * with a bound. */
 static uint32_t check_key(lua_State *L, const struct table *table, const struct mp_item *values,
                           bool has_range, bool has_bound)
 {

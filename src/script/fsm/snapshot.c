@@ -76,7 +76,7 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
  * same code again.
  */
 
-#define SWEEP_KEYS 1024 /* stage_sweep frees so many keys per call, in under a millisecond. */
+#define SWEEP_KEYS 1024 /* stage_sweep frees this many keys per call, in under a millisecond. */
 
 static enum error_code stage_begin(void *context, const struct settings *settings,
                                    const struct machine_entry *entry, struct slice bundle,
@@ -104,7 +104,8 @@ static enum error_code check_size(const struct state_restore *restore, uint64_t 
         bytes_max);
 }
 
-/* Refuses a state that is too large while it arrives, before it takes the memory. */
+/* Rejects a state that is too large while it is still arriving, before it has taken all that
+ * memory. */
 static enum error_code stage_feed(void *context, struct slice bytes, size_t *used,
                                   struct error *error)
 {
@@ -150,7 +151,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
     return code;
 }
 
-/* Deletes the last key of the last table that has any. false: the tree is empty. */
+/* Deletes the last key of the last table that has any keys. Returns false if the tree is empty. */
 static bool sweep_key(struct state *state)
 {
     struct state_table *table = state_root(state);

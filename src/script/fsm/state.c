@@ -10,7 +10,8 @@
 #include "script/values.h"
 #include "state/readers.h"
 
-/* Moving elements costs a step for so many bytes of their weight, because they are hashed again. */
+/* Moving elements costs a step for this many bytes of their weight, because they are hashed
+ * again. */
 #define MOVED_PER_STEP 128
 
 struct state_table *fsm_table_of(lua_State *L, int at)
@@ -192,7 +193,8 @@ struct walk {
     struct tree_range options; /* options.limit counts down */
 };
 
-/* Raises if the command that has made the iterator has ended. */
+/* Returns the iterator's walk. Raises an error if the command that created the iterator has
+ * ended. */
 static struct walk *running_walk(lua_State *L)
 {
     fsm_table_of(L, lua_upvalueindex(2));
@@ -355,9 +357,9 @@ static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count
     expiry_permute(L, table, order, count);
 }
 
-/* A rotation moves the elements. The places that it has filled with overwritten elements get their
- * own values back. Expiries would move with the elements, which they do not in an assignment, so a
- * list with expiries is left alone. */
+/* Implements an overlapping table.move as a rotation, and then assigns the original values to the
+ * positions that the move must leave unchanged. A rotation would move expiries along with the
+ * elements, which an assignment does not, so this returns false for a list with expiries. */
 static bool shift_elements(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to)
 {
     struct state_table *table = fsm_check_writable(L, 1);

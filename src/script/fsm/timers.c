@@ -7,7 +7,7 @@
  *   2  timers     -id -> time
  *   3  expiries   path -> time
  *   4  the last id
- *   5  the shift, if the time was ever set back: all times here are so much later than the
+ *   5  the shift, if the time was ever set back: all times here are this much later than the
  *      replicated time
  *   6  the hash of all changes of SQL tables, if the app has ever had any (rows.c)
  *   7  marks      table -> time -> index, with 6
@@ -27,7 +27,7 @@
 #define TIMER_KEY  17
 #define TIMER_HEAD 16 /* A stored timer begins with its due time and its period. */
 
-/* A timer that finds the state full is retried after a pause between these two. */
+/* A timer that finds the state full is retried after a pause between these two bounds. */
 #define PAUSE_MIN_MS 1000
 #define PAUSE_MAX_MS 60000
 
@@ -221,9 +221,9 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
 
-/* Sets the timer in fsm->fired again after its command has found the state full, because no client
- * would retry it. A periodic timer is set already. The pause is as long as the timer is late, so
- * the pauses double. */
+/* Schedules the timer in fsm->fired again after its command has found the state full, because no
+ * client would retry it. A periodic timer is scheduled already. The pause equals the timer's
+ * lateness, so successive pauses double. */
 static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     if (get_sorted(fsm->fired.data + 8) != 0) return;

@@ -1,5 +1,5 @@
 /*
- * The first version of the app, and upgrades: another version on the same state.
+ * Loads the first version of the app, and upgrades to another version on the same state.
  *
  * The new code is loaded in a second VM beside the current one. In an upgrade to another version
  * that VM borrows the state, and its migrate(state, from_version) changes the state in one
@@ -149,16 +149,16 @@ static enum error_code migrate(struct fsm *next, int64_t from_version, struct er
     enum error_code code = fsm_run(next, run_migrate, &migration.call, FSM_COMMAND);
     if (code == ERROR_OK && !fsm_is_full(next, bytes)) return code;
     const char *reason =
-        code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_with_way_out(next, text);
+        code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_with_remedy(next, text);
     if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT) code = ERROR_SCRIPT;
     if (next->is_assembled) return error_set(error, code, "%s", reason);
     return error_set(error, code, "migrate from version %" PRId64 ": %s", from_version, reason);
 }
 
 /* Under a plain app the timers of modules would fail and be lost, while their data stays and looks
- * sound to a later version that uses them again. lua/moonclave/app.lua lists the modules in
+ * valid to a later version that uses them again. lua/moonclave/app.lua lists the modules in
  * state._modules. */
-static enum error_code refuse_left_modules(const struct state *state, struct error *error)
+static enum error_code reject_left_modules(const struct state *state, struct error *error)
 {
     const struct state_table *modules =
         state_get_table(state_root(state), state_key_text("_modules"));
@@ -180,7 +180,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, bool migrates,
     if (rows_schema_differs(fsm, next)) rows_change_schema(next, fsm);
     enum error_code code = migrates ? migrate(next, fsm->version, error) : ERROR_OK;
     if (code == ERROR_OK && fsm->is_assembled && !next->is_assembled)
-        code = refuse_left_modules(next->state, error);
+        code = reject_left_modules(next->state, error);
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
     return code;

@@ -16,7 +16,7 @@
     "app's folder. Only " \
     "api.lua can use a module in C"
 
-/* The block of a Lua string is at most so much larger than its text. */
+/* The block of a Lua string is at most this much larger than its text. */
 #define STRING_HEAD_BYTES 25
 
 const char sandbox_handle_key;
@@ -30,7 +30,8 @@ int sandbox_raise(lua_State *L, const char *text)
         lua_pushfstring(L, "%s:%d: %s", frame.short_src, frame.currentline, text);
         return lua_error(L);
     }
-    lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change the steps */
+    /* lua_pushstring is avoided, because its cache would make the steps differ between nodes. */
+    lua_pushfstring(L, "%s", text);
     return lua_error(L);
 }
 

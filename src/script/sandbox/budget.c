@@ -6,13 +6,14 @@
 
 #include <assert.h>
 
-#define YOUNG_PERCENT 10     /* Lua collects young objects after so much growth. */
+/* Lua collects young objects after the heap has grown by this percentage. */
+#define YOUNG_PERCENT 10
 #define COLLECT_BYTES 262144 /* Less memory is not worth a full collection. */
 #define CHARGED_MAX   16384  /* after this many charged steps, the next instruction ticks */
 /* Lua interns short strings, so whether one is allocated depends on earlier calls. No short string
  * has a larger block than this. */
 #define SHORT_STRING_BYTES 96
-#define COLLECTED_PER_STEP 64 /* A full collection costs a query one step for so many bytes. */
+#define COLLECTED_PER_STEP 64 /* A full collection costs a query one step for this many bytes. */
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
@@ -48,7 +49,7 @@ static uint64_t collect(struct budget *budget)
     return budget->memory_used < before ? before - budget->memory_used : 0;
 }
 
-/* Frees what a large command has left, and returns to the generational mode. */
+/* Frees the garbage of a large command, and returns to the generational mode. */
 static void collect_all(struct budget *budget)
 {
     while (budget->memory_used > COLLECT_BYTES && collect(budget) > COLLECT_BYTES)
@@ -95,7 +96,7 @@ static void collect_near_limit(struct budget *budget)
     budget->steps_left -= (int64_t)(budget->memory_used / COLLECTED_PER_STEP);
 }
 
-/* Takes the steps of one tick, and returns why the command must end. */
+/* Takes the steps of one tick, and returns the reason why the command must end, or BUDGET_RUNS. */
 static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 {
     budget->steps_left -= STEPS_PER_TICK;
@@ -103,7 +104,7 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     if (budget->steps_left < 0) return BUDGET_STEPS;
     if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
     budget->ticked_in_script = budget->lua51;
-    /* The check may enlarge the stack, and would take a rejected block for an overflow. */
+    /* The check may enlarge the stack, and would mistake a rejected block for an overflow. */
     const uint64_t memory_max = budget->memory_max;
     if (memory_max > 0) collect_near_limit(budget);
     budget->memory_max = 0;
@@ -117,7 +118,7 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
     if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
-        lua_pushliteral(L, "stack overflow"); /* the text of Lua 5.1 */
+        lua_pushliteral(L, "stack overflow"); /* This is the message of Lua 5.1. */
     else if (budget->stop == BUDGET_STACK)
         lua_pushfstring(L,
                         "stack overflow: more than %d nested calls, or %d values in their "

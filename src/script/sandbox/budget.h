@@ -42,10 +42,10 @@
 #include <time.h>
 
 #define STEPS_PER_TICK 1000
-#define BYTES_PER_STEP 8 /* Copying or scanning so many bytes costs one step. */
-/* Memory that no other charge covers costs one step for so many bytes. */
+#define BYTES_PER_STEP 8 /* Copying or scanning this many bytes costs one step. */
+/* Memory that no other charge covers costs one step for this many bytes. */
 #define MEMORY_PER_STEP 64
-#define RESULTS_MAX     100000 /* A C function may return so many values. */
+#define RESULTS_MAX     100000 /* A C function may return this many values. */
 
 /* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max. BUDGET_STATE: a command adds
  * more to the state than state_bytes_max allows. */
@@ -75,7 +75,7 @@ struct budget {
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;
     uint64_t share;      /* The limit of the innermost budget_begin_share, or 0. */
-    unsigned stoppables; /* The calls of moonclave.stoppable that are running. */
+    unsigned stoppables; /* The number of running calls of moonclave.stoppable. */
     /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
     bool stopping;
     /* The instructions until the next tick, while the hook of the profiler or the debugger counts
@@ -101,7 +101,7 @@ struct budget {
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
     bool block_rejected; /* The allocator has rejected a string above block_max. */
-    bool exhausted;      /* The system had no memory. This stays true. */
+    bool exhausted;      /* The system has run out of memory. This is never reset. */
     uint64_t fail_in;    /* For tests: this allocation fails, counted from now; 0: none does. */
     /* bytecode_load appends the names of required modules here. May be null. */
     struct buffer *required;
@@ -130,9 +130,9 @@ lua_State *budget_new_state(struct budget *budget);
 void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
 /* Restarts the count for work_max. One call of the machine may run many commands. */
 void budget_begin_work(struct budget *budget);
-/* Frees what a large command has left. budget_begin does that, too. */
+/* Frees the garbage of a large command. budget_begin does that, too. */
 void budget_collect(struct budget *budget);
-/* Limits a part of a command to so many steps, if more are left. Call budget_end_share after the
+/* Limits a part of a command to `steps`, if more are left. Call budget_end_share after the
  * part's protected call, and before budget_rethrow. If the part has run out of steps or stack, it
  * has used its share, and the command goes on. */
 struct budget_share {
@@ -158,7 +158,7 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
 void budget_expect(lua_State *L, uint64_t steps);
 /* Returns the steps that a walk in C may take before it must call budget_expect. */
 uint64_t budget_steps_available(const struct budget *budget);
-/* Takes steps without raising. false: too few are left, and nothing was taken. */
+/* Takes steps without raising an error. Returns false, and takes nothing, if too few are left. */
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);

@@ -115,8 +115,8 @@ bool sandbox_sealed(lua_State *L, int at)
 
 /* ---- the globals ---- */
 
-/* Makes methods of strings come from our library, not from Lua's. Arithmetic on strings still
- * works. */
+/* Makes the methods of strings come from the sandbox's library, not from Lua's. Arithmetic on
+ * strings still works. */
 static void replace_string_metatable(lua_State *L, int string_library)
 {
     lua_pushliteral(L, "");

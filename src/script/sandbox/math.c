@@ -36,7 +36,7 @@ static double rounded(unary *one, binary *two, double x, double y)
 /* ---- powers ---- */
 
 /* Writes x as odd * 2^shift. While odd^n has at most 53 bits, it is exact, and its reciprocal is
- * rounded once. false: this power needs MPFR. */
+ * rounded once. Returns false if this power needs MPFR. */
 static bool whole_power(double x, double y, double *result)
 {
     if (!isnormal(x) || !(fabs(y) < DBL_MAX_EXP) || y != (int)y) return false;
@@ -90,7 +90,7 @@ __attribute__((visibility("default"))) double pow(double x, double y)
     return numbers_power(running, x, y);
 }
 
-/* Only our pow charges a budget. */
+/* Tests whether Lua calls this file's pow, which is the only one that charges a budget. */
 void numbers_verify(void)
 {
     struct budget budget = {.L = luaL_newstate(), .steps_left = STEPS_PER_CALL},
@@ -148,7 +148,7 @@ static int call(lua_State *L)
     const struct function *function = lua_touserdata(L, lua_upvalueindex(1));
     double x = luaL_checknumber(L, 1), y = function->two ? luaL_optnumber(L, 2, 1) : 0;
     budget_charge(L, STEPS_PER_CALL);
-    /* strings */
+    /* Arguments that are strings are charged by their length. */
     if (budget_of(L)->lua51)
         budget_charge(L, lua_rawlen(L, 1) + (function->two ? lua_rawlen(L, 2) : 0));
     lua_pushnumber(L, rounded(function->one, function->two, x, y));

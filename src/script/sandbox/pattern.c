@@ -13,7 +13,7 @@
 
 #define DEPTH_MAX     200
 #define STEPS_AT_ONCE 4096
-/* The step of an item pays for finding the end of a set of so many bytes. */
+/* The step of an item also pays for finding the end of a set of up to this many bytes. */
 #define SHORT_SET 64
 
 static const uint8_t *match(struct pattern *p, const uint8_t *s, const uint8_t *t);

@@ -35,7 +35,7 @@ static size_t start_offset(lua_State *L, int at, size_t size)
 
 /* ---- find and match ---- */
 
-#define SCAN_BYTES 256 /* has_specials charges each time that it has read so many bytes. */
+#define SCAN_BYTES 256 /* has_specials charges each time that it has read this many bytes. */
 
 static bool has_specials(lua_State *L, struct slice pattern)
 {

@@ -7,13 +7,13 @@
 
 #include "script/sandbox/math.h"
 
-#define HOLES_MAX  4  /* `#` looks past so many nils in a row. */
+#define HOLES_MAX  4  /* `#` looks past up to this many consecutive nils. */
 #define PROBES_MAX 64 /* One round of sandbox_border pushes fewer values. */
 
 /* ---- length ---- */
 
-/* Has the table a value at this index? The value stays on the stack, because one pop for a whole
- * round is faster. */
+/* Returns true if the table has a value at this index. The value stays on the stack, because one
+ * pop for a whole round is faster. */
 static bool holds(lua_State *L, int at, lua_Integer index)
 {
     return lua_rawgeti(L, at, index) != LUA_TNIL;
@@ -180,8 +180,8 @@ static int table_move(lua_State *L)
         lua_Integer count = last - first + 1;
         luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
         bool backward = to > first && to <= last && lua_compare(L, 1, target, LUA_OPEQ);
-        /* What lands within a list of the state is shifted at once, after the elements that make
-         * the list longer. */
+        /* The elements whose destination is within a list of the state are shifted in one
+         * operation, after those that extend the list have been assigned. */
         bool may_shift = sandbox_is_handle(L, 1) && lua_rawequal(L, 1, target) && first >= 1 &&
                          to >= 1 && last <= length;
         lua_Integer within = !may_shift                 ? 0

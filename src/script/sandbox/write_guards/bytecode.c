@@ -82,9 +82,9 @@ enum {
 #define JUMP_ZERO     0xffffff /* Signed operands are stored with these offsets added. */
 #define LOADI_ZERO    0xffff
 #define SMALL_ZERO    0x7f
-#define FREE_SLOTS    8 /* An instruction that fills so few slots is not charged. */
-#define FREE_UPVALUES 3 /* A closure with so few upvalues is not charged. */
-#define UPVALUE_SLOTS 3 /* An upvalue takes as much memory as so many slots. */
+#define FREE_SLOTS    8 /* An instruction that fills at most this many slots is not charged. */
+#define FREE_UPVALUES 3 /* A closure with at most this many upvalues is not charged. */
+#define UPVALUE_SLOTS 3 /* An upvalue takes as much memory as this many slots. */
 #define FLAG_K        (1u << 15)
 #define LOOP_MAX      0x1ffff
 #define METHOD_GC     2u
@@ -352,7 +352,7 @@ static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_
     buffer_append(out, words, sizeof words);
 }
 
-/* Returns the instruction that stands for `write` after its guard. */
+/* Returns the instruction that replaces `write` after its guard. */
 static uint32_t write_guard(struct buffer *out, struct instruction write, uint32_t spare)
 {
     uint32_t is_upvalue = op_of(write) == SETUPVAL;
@@ -417,8 +417,8 @@ static void write_operands(struct buffer *out, struct instruction concat, bool o
     }
 }
 
-/* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the
- * variable. */
+/* Appends the replacement for a LEN. It still contains a LEN, for __len and for errors, which name
+ * the variable. */
 static void write_length(struct buffer *out, struct instruction length, int spare)
 {
     const uint32_t words[] = {
@@ -431,7 +431,8 @@ static void write_length(struct buffer *out, struct instruction length, int spar
     buffer_append(out, words, sizeof words);
 }
 
-/* Appends what stands for the instruction at pc. `word` is that instruction with its new target. */
+/* Appends the replacement for the instruction at pc. `word` is that instruction with its new
+ * target. */
 static void write_51(const struct function *f, int pc, uint32_t word, struct buffer *out)
 {
     struct instruction now = f->code[pc], before = f->code[pc > 0 ? pc - 1 : pc];

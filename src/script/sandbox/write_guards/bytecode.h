@@ -44,7 +44,7 @@ enum charge_event {
  * syntax error. L needs no budget, and its allocations must not fail. */
 bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out);
 
-/* When a dump is loaded, the block of a long constant is at most so many times as large as the
+/* When a dump is loaded, the block of a long constant is at most this many times as large as the
  * dump. */
 #define BYTECODE_GROWTH_MAX 2
 

@@ -1,8 +1,9 @@
 /*
- * No state outside the state. When the app has loaded, every table, upvalue and iterator that it
- * can reach goes into one set. The guards of bytecode.c and the library's functions reject any
- * change to a member of that set. The tables stay as they are, so reading costs nothing. What a
- * command makes cannot be stored in them, and ends with the command.
+ * Prevents an app from keeping data outside the replicated state. When the app has loaded, every
+ * table, upvalue and iterator that it can reach goes into one set. The guards of bytecode.c and the
+ * library's functions reject any change to a member of that set. The tables stay as they are, so
+ * reading costs nothing. The values that a command creates cannot be stored in them, and so end
+ * with the command.
  *
  * There is one exception. Many classes install their metamethods when their first object is made.
  * Such a lazy field lasts until the call ends, so every call on every node finds the class as it
@@ -106,9 +107,9 @@ lua_Integer frozen_position(lua_State *L)
 /* TypeScriptToLua's errors note that they have installed __tostring. */
 #define LAZY_MARK "__errorToStringPatched"
 
-/* Do the key and the value on top only complete a class? That is so for `Class.__index = Class`. It
- * is also so for a metamethod or the mark, if the table is a class already. Any other field could
- * be data, whose loss must not go unnoticed. */
+/* Returns true if assigning the key and the value on top only completes a class. That holds for
+ * `Class.__index = Class`. It also holds for a metamethod or the mark, if the table is a class
+ * already. Any other field could be data, whose loss must not go unnoticed. */
 static bool is_lazy_field(lua_State *L, int class)
 {
     const struct slice key = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : slice_text("");

@@ -5,8 +5,8 @@
 
 #include "base/error.h"
 
-/* Checks in a temporary Lua state that the guards catch writes. INTERNAL: they do not, and no app
- * may run. */
+/* Checks in a temporary Lua state that the guards catch writes. Fails with INTERNAL if they do not,
+ * and then no app may run. */
 enum error_code write_guards_verify(struct error *error);
 
 #endif

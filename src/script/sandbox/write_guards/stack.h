@@ -15,8 +15,8 @@
 #include <lua.h>
 #include <stdbool.h>
 
-#define CALLS_MAX 10000  /* The most nested calls. */
-#define SLOTS_MAX 200000 /* The most stack slots at a tick. */
+#define CALLS_MAX 10000  /* The maximum number of nested calls. */
+#define SLOTS_MAX 200000 /* The maximum number of stack slots at a tick. */
 /* A stack in a smaller block than this has fewer than SLOTS_MAX slots. */
 #define LARGE_BYTES (SLOTS_MAX * sizeof(lua_Number))
 

@@ -30,7 +30,7 @@
 #include <lua.h>
 #include <stdbool.h>
 
-#define NEWINDEX_CHAIN_MAX 2000 /* Lua follows no longer chain of __newindex. */
+#define NEWINDEX_CHAIN_MAX 2000 /* Lua follows a chain of __newindex up to this length. */
 
 #define FROZEN_ADVICE \
     "a restart would lose the change. Keep the value in `state`, or in a local of the command. " \
