@@ -34,6 +34,17 @@ void client_memory_keep(struct connection *connection, size_t bytes, bool awaits
     connection->kept_bytes = bytes;
 }
 
+void client_memory_log_pause(const struct connection *connection)
+{
+    struct server *server = connection->server;
+    if (net_stream_queued(connection->stream) <= client_memory_connection_max(server)) return;
+    const char *name = net_stream_name(connection->stream);
+    if (net_may_log(server->net, &server->client_memory.pause_gate, name))
+        log_write(LOG_LEVEL_WARN, "net",
+                  "the client %s does not read its answers, so its further requests wait. %s", name,
+                  limit_way_out(LIMIT_CLIENT_MEMORY));
+}
+
 /* ---- the three limits ---- */
 
 /* `what` is a clause that says which limit is exceeded. */

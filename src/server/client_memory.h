@@ -46,7 +46,7 @@ struct client_memory {
     struct shared_answer answers[SHARED_ANSWERS];
     size_t answer_bytes; /* of their values */
     uv_timer_t timer;    /* wakes the loop while `is_near`, or while answers are remembered */
-    struct log_gate log_gate;
+    struct log_gate log_gate, pause_gate; /* for closed clients, and for paused ones */
 };
 
 /* ---- client_memory.c ---- */
@@ -63,6 +63,9 @@ size_t client_memory_connection_max(const struct server *server);
 /* Returns how many bytes of waiting requests, or of unsent answers, a connection may have and still
  * be read. That is its limit, or much less while the total is near its own. */
 size_t client_memory_pause_bytes(const struct server *server);
+/* Logs a warning if the connection's unsent answers exceed its limit. A client that sends a whole
+ * pipeline before it reads would otherwise hang without any explanation. */
+void client_memory_log_pause(const struct connection *connection);
 /* Reports how many bytes the protocol keeps for the connection, besides the stream's buffers. With
  * `awaits_input`, the connection counts as stalled if the client sends nothing. */
 void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input);

@@ -203,6 +203,7 @@ bool connection_is_backlogged(struct connection *connection)
                      ? connection->type->anonymous_bytes_max
                      : client_memory_pause_bytes(connection->server);
     if (net_stream_queued(connection->stream) <= max) return false;
+    client_memory_log_pause(connection);
     net_stream_want_drained(connection->stream);
     return true;
 }

@@ -216,6 +216,16 @@ describe("readers that stall", function()
 end)
 
 describe("the client memory limit", function()
+  scenario("of a connection is logged when it pauses a Redis pipeline", function(self, crowd)
+    local commands = {}
+    for i = 1, 150 do
+      commands[i] = ("text size %d\r\n"):format(70000 + i)
+    end
+    local reader = crowd:open(self.c.redis_port, table.concat(commands) .. "PING\r\n")
+    self:logs "the client 127.0.0.1:%d+ does not read its answers.*config set client_memory_max"
+    assert.equal(150, select(2, reader:read_until("+PONG\r\n"):gsub("%$70%d+\r\n", "")))
+  end, { budget = "16MiB" })
+
   scenario(
     "of a connection rejects its large results until it has read the others",
     function(self, crowd)
