@@ -192,10 +192,11 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
                            struct buffer *out)
 {
     const struct snapshots *snapshots = host->snapshots;
+    bool cannot_receive = host->space.incoming_failed && host->applied < host->space.incoming_index;
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "index", snapshots->index);
     mp_put_u64(&map, "installing", status->installing_index);
-    mp_put_boolean(&map, "lacks_space", snapshots->lacks_space);
+    mp_put_boolean(&map, "lacks_space", snapshots->lacks_space || cannot_receive);
     mp_put_u64(&map, "log_bytes", snapshots->log_bytes);
     mp_put_boolean(&map, "restoring", host->restoring);
     mp_put_u64(&map, "size", snapshots->size);

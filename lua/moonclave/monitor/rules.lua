@@ -239,7 +239,7 @@ return {
   end },
   { "disk", "node", "degrades", function(s)
     return s.snapshot.lacks_space and not s.limits.disk.warning
-      and "cannot write a snapshot, so its log grows: free some space or inodes, or raise its quota"
+      and "cannot write a snapshot: free some space or inodes, or raise its quota"
   end },
   { "memory", "node", "degrades", function(s)
     local kept = s.state_bytes + s.sessions.bytes + s.sessions.key_bytes

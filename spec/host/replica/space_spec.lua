@@ -115,6 +115,24 @@ describe("a follower below its free-space threshold", function()
 end)
 
 describe("a follower without space for the leader's snapshot", function()
+  it("reports it even if the disk seems to have space, as under a quota", function()
+    local w <close> = world.cluster {
+      disk_bytes = LARGE_DISK,
+      settings = { trailing_entries = 0, disk_reserve_bytes = RESERVE },
+    }
+    local function lacks_space() return w.n3.host:status().snapshot.lacks_space end
+    w:isolate "n3"
+    support.write(w, 5, 10000)
+    assert.equal("ok", (w.n1:run_admin "snapshot"))
+    w.n3.rejects_chunks = true
+    w:heal "n3"
+    w:advance(5000)
+    assert.same({ false, true }, { is_below(w.n3), lacks_space() })
+    w.n3.rejects_chunks = false
+    w:advance(3000)
+    assert.same({ 5, false }, { #w.n3.machine.commands, lacks_space() })
+  end)
+
   it("reports the shortage, and catches up when it has space", function()
     local w <close> = world.cluster {
       disk_bytes = LARGE_DISK,

@@ -43,7 +43,8 @@ struct space {
     uint64_t begun_memory_bytes; /* for the sample of the snapshot that is being written */
     uint64_t written_bytes;      /* of that snapshot; 0 if there is none */
 
-    uint64_t incoming_bytes; /* the size of the last snapshot that a leader has sent */
+    uint64_t incoming_bytes;   /* the size of the last snapshot that a leader has sent */
+    raft_index incoming_index; /* the index of that snapshot */
     bool incoming_failed; /* the disk was too full for that snapshot, and no other has followed */
 };
 

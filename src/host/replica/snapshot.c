@@ -427,7 +427,10 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.max_bytes = effect->chunk.max_bytes;
     else
         chunk.bytes = effect->chunk.bytes;
-    if (!reads) host->space.incoming_bytes = chunk.meta.size;
+    if (!reads) {
+        host->space.incoming_bytes = chunk.meta.size;
+        host->space.incoming_index = chunk.meta.index;
+    }
     if (reads && !divergence_allows_send(host, chunk.meta.index))
         chunk.meta.index = UINT64_MAX; /* This makes the read fail, and the core retries later. */
     job(host, &chunk);
