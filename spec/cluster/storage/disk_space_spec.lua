@@ -339,7 +339,15 @@ describe("a cluster on small disks", function()
     local away = c:others(leader)[1]
     write(c, leader, 40, 10)
     c:signal(away, "sigstop")
-    write(c, leader, 40, 80)
+    -- The leader may keep a snapshot and its log for the follower until it is below its threshold.
+    -- It then rejects writes for the moment that it takes to delete them.
+    for i = 1, 80 * MIB // VALUE_BYTES do
+      cluster.eventually("a write is accepted", function()
+        local answer = put(c, leader, i % 40 + 1)
+        assert(answer.status == 200 or answer.body:find "low on disk space", answer.body)
+        return answer.status == 200
+      end)
+    end
     c:signal(away, "sigcont")
     all_apply(c)
     assert.is_true(number(c, away, "snapshots_installed") >= 1)
