@@ -274,7 +274,8 @@ lint-lua:
 QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
 	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec --include=$(QUEUE_HEADER) \
-	    -DMOONCLAVE_WITHOUT_CURL '--suppress=nullPointer:src/bindings/sim/options.c' --error-exitcode=1 src spec/native
+	    -DMOONCLAVE_WITHOUT_CURL '--suppress=nullPointer:src/bindings/sim/options.c' \
+	    '--suppress=nullPointer:spec/native/sim/module.c' --error-exitcode=1 src spec/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
 	@$(STYLUA) --check lua spec scripts examples

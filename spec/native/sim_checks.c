@@ -99,7 +99,7 @@ static int healed_before_founding(lua_State *L)
         struct sim *sim = cluster_new(5);
         random_init(&sim->world.random[STREAM_FAULTS], seed);
         if (plain)
-            phases_on_event(sim, NULL);
+            phases_on_event(sim, &(struct sim_event){0});
         else
             phases_check(sim);
         lua_pushinteger(L, __builtin_popcount(sim->healthy));

@@ -140,7 +140,7 @@ static enum error_code write_all(struct store *store, struct journal_file *file,
 enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at,
                                    struct slice bytes, struct error *error)
 {
-    assert(at + bytes.size <= journal_slot(store, slot)->size);
+    assert(at + bytes.size <= store->journal.slots[slot].size);
     struct journal_file file;
     enum error_code code = journal_file_open(store, slot, true, &file, error);
     if (code) return code;
