@@ -53,17 +53,14 @@ local function book(state, account, amount, other, ctx)
   local after = balance(state, account) + amount
   if after < 0 then refuse("insufficient_funds", ("%s is %d short"):format(account, -after)) end
   state.balances[account], state.lines = after, state.lines + 1
-  ctx.sql.put(
-    "ledger",
-    {
-      account = account,
-      line = state.lines,
-      time = ctx.time,
-      amount = amount,
-      other = other,
-      balance = after,
-    }
-  )
+  ctx.sql.put("ledger", {
+    account = account,
+    line = state.lines,
+    time = ctx.time,
+    amount = amount,
+    other = other,
+    balance = after,
+  })
   return after
 end
 

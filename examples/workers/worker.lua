@@ -17,19 +17,17 @@ http.TIMEOUT = 2 -- the calls of a batch run one after another, and all must fit
 -- its key.
 local function pay(call)
   local body, pieces = json.encode(call.input, "the input"), {}
-  local _, status = assert(
-    http.request {
-      method = "POST",
-      url = PAY .. PATHS[call.action],
-      headers = {
-        ["content-type"] = "application/json",
-        ["content-length"] = #body,
-        ["idempotency-key"] = call.key,
-      },
-      source = ltn12.source.string(body),
-      sink = ltn12.sink.table(pieces),
-    }
-  )
+  local _, status = assert(http.request {
+    method = "POST",
+    url = PAY .. PATHS[call.action],
+    headers = {
+      ["content-type"] = "application/json",
+      ["content-length"] = #body,
+      ["idempotency-key"] = call.key,
+    },
+    source = ltn12.source.string(body),
+    sink = ltn12.sink.table(pieces),
+  })
   if status < 300 then return "result", json.decode(table.concat(pieces)) end
   assert(
     status < 500 and status ~= 408 and status ~= 429,

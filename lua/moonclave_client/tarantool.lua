@@ -17,18 +17,13 @@ function M.post(node, request, deadline)
   for name, value in request.headers:gmatch "([^:]+): ([^\r]*)\r\n" do
     headers[name] = value
   end
-  local fine, response = pcall(
-    http.post,
-    node.url .. request.path,
-    request.body,
-    {
-      headers = headers,
-      proxy = "",
-      timeout = math.max(deadline - M.now(), 0.001),
-      ca_file = node.ca_file,
-      follow_location = false,
-    }
-  )
+  local fine, response = pcall(http.post, node.url .. request.path, request.body, {
+    headers = headers,
+    proxy = "",
+    timeout = math.max(deadline - M.now(), 0.001),
+    ca_file = node.ca_file,
+    follow_location = false,
+  })
   if not fine then
     fiber.testcancel()
     return nil, tostring(response), true

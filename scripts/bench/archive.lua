@@ -51,19 +51,16 @@ end
 
 -- The load comes from another process here, so that this one can watch.
 local function longest_lag(c, address, work)
-  local load = cluster.process(
-    cluster.program,
-    {
-      "bench",
-      address,
-      "--size=" .. SIZE,
-      "--keys=" .. KEYS,
-      "--reads=0",
-      "--clients=" .. work.clients,
-      "--pipeline=" .. (work.pipeline or 1),
-      "--seconds=" .. math.ceil(5 * SECONDS),
-    }
-  )
+  local load = cluster.process(cluster.program, {
+    "bench",
+    address,
+    "--size=" .. SIZE,
+    "--keys=" .. KEYS,
+    "--reads=0",
+    "--clients=" .. work.clients,
+    "--pipeline=" .. (work.pipeline or 1),
+    "--seconds=" .. math.ceil(5 * SECONDS),
+  })
   local waiting, longest = {}, 0
   repeat
     local asked, committed, archived = kit.now(), indexes(c)

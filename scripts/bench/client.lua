@@ -13,20 +13,16 @@ local VALUE = ("x"):rep(256)
 local COROUTINES, KEYS = 64, 100
 
 local function bench(address, ...)
-  local code, text = cluster.execute(
-    cluster.program,
-    {
-      "bench",
-      "--addr",
-      address,
-      "--size=256",
-      "--json",
-      "--warmup=1",
-      "--seconds=" .. SECONDS,
-      ...,
-    },
-    { limit_ms = 600000 }
-  )
+  local code, text = cluster.execute(cluster.program, {
+    "bench",
+    "--addr",
+    address,
+    "--size=256",
+    "--json",
+    "--warmup=1",
+    "--seconds=" .. SECONDS,
+    ...,
+  }, { limit_ms = 600000 })
   assert(code == 0, text)
   local get = text:match '"operation":"get".*'
   return tonumber((get or text):match '"throughput":([%d.]+)'),

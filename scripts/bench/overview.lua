@@ -140,14 +140,11 @@ local function puts()
     )
     for i, c in ipairs(group) do
       list[i] = list[i] or { title = c.name == "now" and "Moonclave, 3 nodes" or c.title }
-      table.insert(
-        list[i],
-        {
-          label = tostring(clients),
-          rate = kit.median(results[c.name], "rate"),
-          ms = kit.median(results[c.name], "p50_ms"),
-        }
-      )
+      table.insert(list[i], {
+        label = tostring(clients),
+        rate = kit.median(results[c.name], "rate"),
+        ms = kit.median(results[c.name], "p50_ms"),
+      })
     end
   end
   shell.must('mkdir -p "$(dirname %s)"', shell.quote(options.plot))

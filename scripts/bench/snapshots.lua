@@ -19,19 +19,15 @@ local function bench(c, ...)
   for i, name in ipairs(c.names) do
     addresses[i] = "127.0.0.1:" .. c.nodes[name].port
   end
-  local code, text = cluster.execute(
-    cluster.program,
-    {
-      "bench",
-      "--addr",
-      table.concat(addresses, ","),
-      "--size=64",
-      "--keys=" .. keys,
-      "--json",
-      ...,
-    },
-    { limit_ms = 3600000 }
-  )
+  local code, text = cluster.execute(cluster.program, {
+    "bench",
+    "--addr",
+    table.concat(addresses, ","),
+    "--size=64",
+    "--keys=" .. keys,
+    "--json",
+    ...,
+  }, { limit_ms = 3600000 })
   assert(code == 0, text)
   return text
 end

@@ -259,17 +259,14 @@ SELECT sum(abs(delta + n)) AS total FROM passes CROSS JOIN history WHERE id <= %
 -- Starts a report at the leader, in another process, because the load blocks this one. Returns a
 -- function that waits for the report, and returns its seconds.
 local function begin_report(c, passes, last_id)
-  local process = cluster.process(
-    "sh",
-    {
-      "-ec",
-      ("date +%%s.%%N; %s sql --addr %s %s; date +%%s.%%N"):format(
-        shell.quote(cluster.program),
-        c:address(c:leader()),
-        shell.quote(REPORT:format(passes, last_id))
-      ),
-    }
-  )
+  local process = cluster.process("sh", {
+    "-ec",
+    ("date +%%s.%%N; %s sql --addr %s %s; date +%%s.%%N"):format(
+      shell.quote(cluster.program),
+      c:address(c:leader()),
+      shell.quote(REPORT:format(passes, last_id))
+    ),
+  })
   return function()
     local began, ended = kit.output(process):match "^(%S+).*\n(%S+)\n$"
     return ended - began

@@ -206,18 +206,14 @@ local function idle(c)
 end
 
 local function steps_in_node(c, system, port)
-  local process = cluster.process(
-    "env",
-    {
-      "NODE_PATH=" .. PACKAGES,
-      "RESTATE_LOGGING=WARN",
-      NODE,
-      APP .. "/steps.js",
-      system,
-      tostring(port),
-    },
-    { log = c.folder .. "/steps.log" }
-  )
+  local process = cluster.process("env", {
+    "NODE_PATH=" .. PACKAGES,
+    "RESTATE_LOGGING=WARN",
+    NODE,
+    APP .. "/steps.js",
+    system,
+    tostring(port),
+  }, { log = c.folder .. "/steps.log" })
   return setmetatable({}, {
     __close = function()
       if process.exited then
@@ -261,13 +257,10 @@ end
 
 -- Only one system runs at a time, because Restate takes processor time when it is idle.
 local function restate()
-  local rounds = kit.alternate(
-    {
-      { name = "theirs", round = round_of_restate },
-      { name = "ours", round = round_of_moonclave },
-    },
-    function(system) return system.round() end
-  )
+  local rounds = kit.alternate({
+    { name = "theirs", round = round_of_restate },
+    { name = "ours", round = round_of_moonclave },
+  }, function(system) return system.round() end)
   local function part(system, name)
     local list = {}
     for i, figures in ipairs(rounds[system]) do

@@ -30,17 +30,14 @@ machine.__index = machine
 
 -- Returns a new state machine. `window` is the window of the sessions that it opens.
 function M.machine(window)
-  return setmetatable(
-    {
-      total = 0,
-      done = 0,
-      sessions = {},
-      next_session = 100,
-      kept = {},
-      window = window or 128,
-    },
-    machine
-  )
+  return setmetatable({
+    total = 0,
+    done = 0,
+    sessions = {},
+    next_session = 100,
+    kept = {},
+    window = window or 128,
+  }, machine)
 end
 
 local function once(self, name, act)

@@ -14,10 +14,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define FEW_KEYS       16
-#define METHODS_MAX    256
-#define TABLE_HINT_MAX 4096 /* At most this many slots are reserved before the elements are read. \
-                             */
+#define FEW_KEYS    16
+#define METHODS_MAX 256
+/* At most this many slots are reserved before the elements are read. */
+#define TABLE_HINT_MAX 4096
 
 /* The path to the current element, for error texts. It is a list on the C stack, from the innermost
  * step outwards. */

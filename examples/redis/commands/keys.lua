@@ -173,25 +173,22 @@ end)
 query(
   "MEMORY",
   -2,
-  registry.subcommands(
-    "MEMORY",
-    {
-      USAGE = {
-        -3,
-        function(state, args, _, database)
-          local samples = SAMPLES
-          for i = 3, #args, 2 do
-            samples = args[i]:upper() == "SAMPLES"
-                and parse.integer(args[i + 1] or parse.syntax())
-              or parse.syntax()
-            if samples < 0 then parse.syntax() end
-          end
-          local value = keys_of(state, database)[args[2]]
-          return value and ITEM_BYTES + #args[2] + bytes_of(value, samples)
-        end,
-      },
-    }
-  )
+  registry.subcommands("MEMORY", {
+    USAGE = {
+      -3,
+      function(state, args, _, database)
+        local samples = SAMPLES
+        for i = 3, #args, 2 do
+          samples = args[i]:upper() == "SAMPLES"
+              and parse.integer(args[i + 1] or parse.syntax())
+            or parse.syntax()
+          if samples < 0 then parse.syntax() end
+        end
+        local value = keys_of(state, database)[args[2]]
+        return value and ITEM_BYTES + #args[2] + bytes_of(value, samples)
+      end,
+    },
+  })
 )
 
 command("MOVE", 3, function(state, args, _, database)

@@ -106,17 +106,14 @@ end
 
 local function move_or_wait(state, database, args, side, to, timeout_ms)
   return move(state, database, args, side, to)
-    or blocking.wait(
-      {
-        database = database,
-        names = { args[1] },
-        kind = "list",
-        side = side,
-        target = args[2],
-        to = to,
-      },
-      timeout_ms
-    )
+    or blocking.wait({
+      database = database,
+      names = { args[1] },
+      kind = "list",
+      side = side,
+      target = args[2],
+      to = to,
+    }, timeout_ms)
 end
 
 local function blocking_popper(side)

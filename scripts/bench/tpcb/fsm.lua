@@ -48,28 +48,22 @@ function fsm.commands.transact(state, command, ctx)
   teller.balance = teller.balance + delta
   branch.balance = branch.balance + delta
   if HISTORY == "state" then
-    table.insert(
-      state.history,
-      {
-        teller = command.teller,
-        branch = command.branch,
-        account = command.account,
-        delta = delta,
-        time = ctx.time,
-      }
-    )
+    table.insert(state.history, {
+      teller = command.teller,
+      branch = command.branch,
+      account = command.account,
+      delta = delta,
+      time = ctx.time,
+    })
   elseif HISTORY == "sql" then
-    ctx.sql.put(
-      "history",
-      {
-        id = ctx.index,
-        teller = command.teller,
-        branch = command.branch,
-        account = command.account,
-        delta = delta,
-        time = ctx.time,
-      }
-    )
+    ctx.sql.put("history", {
+      id = ctx.index,
+      teller = command.teller,
+      branch = command.branch,
+      account = command.account,
+      delta = delta,
+      time = ctx.time,
+    })
   end
   return account.balance
 end

@@ -42,19 +42,16 @@ end
 -- the longest time in which no write was acknowledged. The failed writes are listed in a log with
 -- the scenario's name.
 function M.start(cluster, scenario)
-  local self = setmetatable(
-    {
-      cluster = cluster,
-      prefix = scenario .. ".",
-      keys = {},
-      failed = 0,
-      gap_s = 0,
-      last = tasks.now(),
-      log = assert(io.open("/run/cache/logs/" .. scenario .. ".failed", "w")),
-      joins = {},
-    },
-    M
-  )
+  local self = setmetatable({
+    cluster = cluster,
+    prefix = scenario .. ".",
+    keys = {},
+    failed = 0,
+    gap_s = 0,
+    last = tasks.now(),
+    log = assert(io.open("/run/cache/logs/" .. scenario .. ".failed", "w")),
+    joins = {},
+  }, M)
   for writer = 1, WRITERS do
     self.joins[writer] = tasks.start(write, self, writer)
   end

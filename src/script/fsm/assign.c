@@ -18,8 +18,8 @@
 
 #include <stdlib.h>
 
-#define STACK_SLOTS 8 /* Each level of tables needs this many stack slots, here and in fsm_adopt. \
-                       */
+/* Each level of tables needs this many stack slots, here and in fsm_adopt. */
+#define STACK_SLOTS 8
 
 struct builder {
     lua_State *L;

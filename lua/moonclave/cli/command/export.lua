@@ -94,20 +94,15 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     end
     local names = sql_tables(node, options.keys)
     local tables <close> = rows.new(path)
-    local _ <close>, about = backups.fetch(
-      node,
-      {
-        what = "export",
-        consistency = options.consistency,
-        timeout = options.timeout,
-        stream = feed,
-        tables = names[1] ~= nil,
-        rows = function(bytes) tables:feed(bytes) end,
-        begin = function(index)
-          first_line = printer.json { export = { index = index } } .. "\n"
-        end,
-      }
-    )
+    local _ <close>, about = backups.fetch(node, {
+      what = "export",
+      consistency = options.consistency,
+      timeout = options.timeout,
+      stream = feed,
+      tables = names[1] ~= nil,
+      rows = function(bytes) tables:feed(bytes) end,
+      begin = function(index) first_line = printer.json { export = { index = index } } .. "\n" end,
+    })
     feed(nil)
     if table.concat(sql_tables(node, options.keys), " ") ~= table.concat(names, " ") then
       fail(
