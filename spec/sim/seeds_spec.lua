@@ -61,7 +61,7 @@ describe("simulated clusters #seeds", function()
           or name:find "^coverage%.restores_" -- restores_spec.lua
           or name == "coverage.clock_requests" -- Only live queries send them: live_spec.lua.
           or name:find "^coverage%.copies_" -- copies_spec.lua
-          or name:find "^coverage%.tables_" -- tables_spec.lua
+          or name:find "^coverage%.sql_" -- tables_spec.lua
         if elsewhere then
           assert.are.equal(0, met, name .. " was met without what it belongs to")
         elseif state and not possible[state] then
