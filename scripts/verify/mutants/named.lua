@@ -451,6 +451,8 @@ return {
     "a linearizable query is run on the state as it is",
     "waiter->kind == REQUEST_QUERY && `waiter->consistency == CONSISTENCY_STALE`",
     "(ON || ...)",
+    "if (`waiter->consistency == CONSISTENCY_STALE`) { waiter_move(",
+    "(ON || ...)",
   },
   {
     "read_not_applied",
