@@ -195,6 +195,19 @@ describe("a backup file", function()
       meta[change] = meta[change] ~ 1
     end
   end)
+
+  it("whose head names a size of 2^63 bytes or more is reported as damaged", function()
+    local meta = formats.meta_decode(GOLDEN:sub(49, 48 + string.unpack("<I4", GOLDEN, 13)))
+    for _, size in ipairs { -1, math.mininteger } do -- Lua's integers are signed
+      meta.size = size
+      local fixed, bytes = GOLDEN:sub(1, 40), formats.meta_encode(meta)
+      local checksum = base.hash(bytes, base.hash(fixed))
+      local trailer = string.pack("<c4I4i8", "mcBE", 0, checksum)
+      local code, text = verify(fixed .. string.pack("<i8", checksum) .. bytes .. trailer)
+      assert.equal(70, code)
+      assert.matches("at byte 0: its head is damaged: the size is impossible", text)
+    end
+  end)
 end)
 
 local FAST = { "--election-timeout-ms=400", "--heartbeat-ms=60", "--log-level=info" }

@@ -68,6 +68,8 @@ local function parse_head(self)
   end
   local meta, code, text = archive.meta(encoded)
   if not meta then check(nil, code, ("at byte %d: %s"):format(start + #fixed, text)) end
+  -- The size is unsigned in the file, so 2^63 and more appear negative here.
+  if meta.size < 0 then damaged(start, "its head is damaged: the size is impossible") end
   return { cluster = cluster, time_ms = time_ms, app = app, checksum = checksum, meta = meta }
 end
 
