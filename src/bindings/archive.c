@@ -6,7 +6,7 @@
  *       Returns the XXH3 hash of the bytes. The default seed is 0.
  *   check_format(level) -> true
  *       Fails unless this program reads backups of that format level.
- *   meta(bytes, without_tables) -> { bytes, chain, has_sql_tables, index, size, state_hash, term }
+ *   meta(bytes, without_tables) -> { bytes, chain, has_tables, index, size, state_hash, term }
  *       Decodes a snapshot's meta (raft/snapshot_meta.h). With `without_tables`, the result and its
  *       `bytes` describe the same snapshot without SQL tables.
  *   check_log(bytes, index, chain) -> { size, index, chain, unusual, problem, foreign }
