@@ -112,6 +112,7 @@ describe("a data folder", function()
         (select(2, run("health", "--addr", c:address "n2")))
       )
       c:start "n1"
+      cluster.eventually("n2 has caught up", function() return c:ready "n2", c:log "n2" end)
       has(c, "n2", 1, 47)
     end
   )
