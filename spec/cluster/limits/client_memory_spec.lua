@@ -60,14 +60,6 @@ function node:closes_some()
     "stalled clients are closed",
     function() return self:metric "clients_closed_total" > 0 end
   )
-  -- Requests of the crowd that still wait would fill the memory again.
-  cluster.eventually("no request waits, and the memory is no longer near its limit", function()
-    local text = assert(self.c:http("n1", "GET", "/metrics")).body
-    local function used(limit)
-      return tonumber(text:match('\nmoonclave_limit_used{limit="' .. limit .. '"} (%d+)'))
-    end
-    return used "waiting_requests" == 0 and used "client_memory" < 0.8 * 8 * MIB
-  end)
 end
 
 function node:logs(pattern)
@@ -103,6 +95,16 @@ function node:serves_others()
   self:write(1)
   self:write(300000)
   self:read(300000, "other")
+end
+
+-- Like serves_others, while a crowd is stalling. The crowd's pipelined requests fill the memory
+-- again whenever some is free, and large requests are rejected until those clients have stalled
+-- and been closed too. If they were never closed, the rejections would never end.
+function node:serves_others_in_the_end()
+  self:write(1)
+  local text = ("w"):rep(300000)
+  assert.equal("300000", self:insist("POST", "/v1/command/write", '{"text":"' .. text .. '"}'))
+  assert.equal(300002, #self:insist("GET", "/v1/query/text?size=300000"))
 end
 
 -- Runs `body` with n1 of a cluster, and with a crowd of raw connections. `options` may have
@@ -194,7 +196,7 @@ describe("readers that stall", function()
       end
       self:closes_some()
       self:logs "stopped reading or sending.*config set client_memory_max"
-      self:serves_others()
+      self:serves_others_in_the_end()
       self:grew_less(36 * MIB)
     end)
   end
@@ -345,7 +347,7 @@ describe("uploads that stall", function()
         crowd:open(self[upload[1]], { upload[2], text })
       end
       self:closes_some()
-      self:serves_others()
+      self:serves_others_in_the_end()
       self:grew_less(20 * MIB)
     end)
   end
@@ -355,7 +357,7 @@ describe("uploads that stall", function()
       crowd:open(self.c.redis_port, { "*3\r\n$5\r\nwrite\r\n$4\r\ntext\r\n$1500001\r\n", text })
     end
     self:closes_some()
-    self:serves_others()
+    self:serves_others_in_the_end()
     self:grew_less(20 * MIB)
   end)
 
