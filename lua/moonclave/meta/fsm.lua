@@ -98,7 +98,8 @@ The sandbox has these parts of Lua 5.4:
 ---log's own numbers until a backup is restored or the cluster is recovered. Then both jump far
 ---ahead, and need 64 bits.
 ---@class moonclave.context
----@field index integer  grows with each entry of the log
+---@field index integer grows with each entry of the log. Timers and commands may share an entry, so
+---  use ctx.new_id for ids
 ---@field term integer   grows with each new leader
 ---@field time integer   milliseconds since 1970
 ---@field session integer  0: no session
@@ -167,6 +168,13 @@ function ctx.sql.put(table, row) end
 ---@param key table<string, string|integer>
 ---@param range? { from: string|integer?, to: string|integer? }
 function ctx.sql.delete(table, key, range) end
+
+---Returns an id that is higher than all earlier ones of this cluster, also within one entry and
+---after a restore. Use it to name a record, a row or a job, and as a fencing token. Ids start at 1,
+---have gaps, and stay below 2^53. If the command or savepoint is rolled back, its ids are given out
+---again. Also for timers, init and migrate; a query cannot call it.
+---@return integer id
+function ctx.new_id() end
 
 ---Like math.random, seeded by the entry.
 ---@overload fun(): number

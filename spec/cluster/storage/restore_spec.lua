@@ -10,7 +10,8 @@ local fsm = { commands = {}, queries = {} }
 function fsm.init() return { text = "" } end
 function fsm.commands.fences(state, _, ctx)
   ctx.after(1, "fired")
-  return { index = ctx.index, term = ctx.term, timer = ctx.after(3600000, "fired") }
+  local timer = ctx.after(3600000, "fired")
+  return { id = ctx.new_id(), index = ctx.index, term = ctx.term, timer = timer }
 end
 function fsm.commands.fired(state, _, ctx) state.fired = ctx.index end
 function fsm.commands.append(state, command) state.text = state.text .. command.text return state.text end
@@ -61,6 +62,7 @@ local function fences(c, after)
   end)
   assert.equal(number(state, "term"), number(state, "told"))
   return {
+    id = number(given, "id"),
     index = number(given, "index"),
     term = number(given, "term"),
     timer = number(given, "timer"),

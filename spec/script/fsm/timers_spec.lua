@@ -35,6 +35,44 @@ end
 local function refused(code, words) assert.matches(words, select(2, pcall(run, code)), 1, true) end
 local function notes(time) return run("return state.notes", time) end
 
+describe("ctx.new_id", function()
+  before_each(function() machine = new() end)
+
+  it("gives different ids to timers that are due together, and so share ctx.index", function()
+    run [[for _ = 1, 3 do
+      ctx.after(1, "run", "state.t[ctx.new_id()] = ctx.index state.t[ctx.new_id()] = ctx.index")
+    end]]
+    machine:advance { time = 1001, index = 7 }
+    assert.same({ [4] = 7, [5] = 7, [6] = 7, [7] = 7, [8] = 7, [9] = 7 }, machine:state().t)
+  end)
+
+  it("continues through init, migrate and commands", function()
+    machine = new(nil, "function fsm.init(_, ctx) return { first = ctx.new_id() } end")
+    local migrate = "function fsm.migrate(s, _, ctx) s.second = ctx.new_id() return s end"
+    assert.equal("ok", (machine:upgrade(bundle("fsm.version = 2 " .. migrate), INIT)))
+    assert.same({ 1, 2, 3 }, run "return { state.first, state.second, ctx.new_id() }")
+  end)
+
+  it("continues above the fence offset of a restore, and never goes back to it", function()
+    local function id_with(offset)
+      local _, id = machine:apply({ fence_offset = offset }, "run", "return ctx.new_id()")
+      return id
+    end
+    assert.same(
+      { 1, 1001, 1002, 1003 },
+      { id_with(0), id_with(1000), id_with(1000), id_with(1001) }
+    )
+  end)
+
+  it("is rolled back with its command or savepoint, and is an error in a query", function()
+    refused("ctx.new_id() error 'no'", "no")
+    run "moonclave.savepoint(function() ctx.new_id() error 'no' end, tostring)"
+    local _, err = machine:query("run", "return ctx.new_id()")
+    assert.matches("a query cannot call ctx.new_id", err.message, 1, true)
+    assert.equal(1, run "return ctx.new_id()")
+  end)
+end)
+
 describe("a timer", function()
   before_each(function() machine = new() end)
 

@@ -1,16 +1,16 @@
 /*
  * Offsets that keep the numbers of a cluster apart from those of other clusters.
  *
- * Apps hand out ctx.index, ctx.term and task.term as fencing tokens and revisions, and clients hold
- * session ids. These numbers outlive the log that they come from. A backup may be restored into a
- * cluster with a much shorter log, and `moonclave repair recover` continues from a log that lacks
- * its newest entries. So an offset is added to each of them.
+ * Apps hand out ctx.new_id(), ctx.index, ctx.term and task.term as ids, revisions and fencing
+ * tokens, and clients hold session ids. These numbers outlive the log that they come from. A backup
+ * may be restored into a cluster with a much shorter log, and `moonclave repair recover` continues
+ * from a log that lacks its newest entries. So an offset is added to each of them.
  *
- * The fence offset is added to indexes and terms. It is 0 in a new cluster, and grows with each
- * restore and recovery. It must then exceed numbers that are not known here: those that the
- * previous cluster gave out after the backup, and those of other clusters that were made from its
- * backups. The replicated time bounds them, because no cluster appends more than a million entries
- * a second for long.
+ * The fence offset is added to indexes and terms, and new ids are above it. It is 0 in a new
+ * cluster, and grows with each restore and recovery. It must then exceed numbers that are not known
+ * here: those that the previous cluster gave out after the backup, and those of other clusters that
+ * were made from its backups. The replicated time bounds them, because no cluster appends more than
+ * a million entries a second for long, or gives out that many ids.
  *
  * The session offset is added to the index of the entry that opens a session. It is drawn at random
  * when a cluster gets its first app, and again when it is recovered. So ids never repeat within a

@@ -1,12 +1,12 @@
 /*
- * Timers: ctx.at, ctx.after, ctx.every and ctx.cancel. They share one queue with the expiries
- * (expiry.c), in the system root of the state. That root is a list. Snapshots contain it, so its
- * format must not change:
+ * Timers (ctx.at, ctx.after, ctx.every and ctx.cancel) and unique ids (ctx.new_id). Timers share
+ * one queue with the expiries (expiry.c), in the system root of the state. That root is a list.
+ * Snapshots contain it, so its format must not change:
  *
  *   1  queue      time, 'K', path -> true;  time, 'T', id -> due, period, [command, argument]
  *   2  timers     -id -> time
  *   3  expiries   path -> time
- *   4  the last id
+ *   4  the last id, of a timer or from ctx.new_id
  *   5  the shift, if the time was ever set back: all times here are this much later than the
  *      replicated time
  *   6  the hash of all changes of SQL tables, if the app has ever had any (rows.c)
@@ -105,6 +105,28 @@ uint64_t timers_check_ms(lua_State *L, int at)
     return ms > 0 ? (uint64_t)ms : 0;
 }
 
+/* Returns an id above all earlier ones. A restore takes the counter back with the state, while
+ * clients may still hold later ids. The fence offset is above those (host/backup/offsets.h). */
+static int64_t take_id(struct fsm *fsm)
+{
+    timers_prepare(fsm);
+    struct state_table *root = state_system_root(fsm->state);
+    int64_t id = state_get(root, state_key_integer(PART_LAST_ID)).integer + 1;
+    if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
+    state_put(fsm->state, root, state_key_integer(PART_LAST_ID), state_integer(id));
+    return id;
+}
+
+static int context_new_id(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot call ctx.new_id: use a command");
+    uint64_t before = state_written(fsm->state);
+    lua_pushinteger(L, take_id(fsm));
+    fsm_charge_written(L, before);
+    return 1;
+}
+
 static struct fsm *check_changing(lua_State *L)
 {
     if (fsm_of(L)->mode == FSM_QUERY)
@@ -134,13 +156,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
 
     uint64_t before = state_written(fsm->state),
              earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
-    timers_prepare(fsm);
-    int64_t id =
-        state_get(state_system_root(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
-    /* Clients may still hold the ids of timers that were set after a restored backup was made. */
-    if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
-    state_put(fsm->state, state_system_root(fsm->state), state_key_integer(PART_LAST_ID),
-              state_integer(id));
+    int64_t id = take_id(fsm);
     if (due_ms < earliest_ms) due_ms = earliest_ms;
     store(fsm, (uint64_t)id, timers_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
     fsm_charge_written(L, before);
@@ -182,7 +198,8 @@ int timers_context_field(lua_State *L, const char *name)
     static const luaL_Reg functions[] = {{"after", context_after},
                                          {"cancel", context_cancel},
                                          {"at", context_at},
-                                         {"every", context_every}};
+                                         {"every", context_every},
+                                         {"new_id", context_new_id}};
     const struct fsm *fsm = fsm_of(L);
     for (size_t i = 0; i < sizeof functions / sizeof *functions; i++) {
         if (strcmp(name, functions[i].name) != 0) continue;
