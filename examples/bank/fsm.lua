@@ -4,7 +4,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 local TOTAL_MAX = 1 << 53 -- JSON clients read integers up to here exactly
 
-function fsm.init() return { balances = {}, lines = 0, total = 0 } end
+function fsm.init() return { balances = {}, total = 0 } end
 
 -- Commands decide by the balances, which are in memory. Only people read the ledger, so it is on
 -- disk.
@@ -52,10 +52,10 @@ end
 local function book(state, account, amount, other, ctx)
   local after = balance(state, account) + amount
   if after < 0 then refuse("insufficient_funds", ("%s is %d short"):format(account, -after)) end
-  state.balances[account], state.lines = after, state.lines + 1
+  state.balances[account] = after
   ctx.sql.put("ledger", {
     account = account,
-    line = state.lines,
+    line = ctx.new_id(),
     time = ctx.time,
     amount = amount,
     other = other,

@@ -4,9 +4,7 @@ local fsm = { version = 1, commands = {}, queries = {}, sql = { tables = {}, que
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
 local ONLINE_MS, YEAR_MS = 90 * 1000, 365 * 86400 * 1000
 
-function fsm.init()
-  return { people = {}, rooms = {}, online = {}, attempts = {}, last_room = 0 }
-end
+function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {} } end
 
 -- Messages are on disk. A SELECT cannot read the state, so `members` repeats who may read them.
 local MESSAGE =
@@ -110,11 +108,10 @@ function fsm.commands.here(state, _, ctx)
 end
 
 function fsm.commands.create(state, a, ctx)
-  state.last_room = state.last_room + 1
-  state.rooms[state.last_room] =
-    { id = state.last_room, title = a.title, members = {}, said = 0 }
-  add_member(state, state.rooms[state.last_room], me(ctx), ctx)
-  return state.last_room
+  local id = ctx.new_id()
+  state.rooms[id] = { id = id, title = a.title, members = {}, said = 0 }
+  add_member(state, state.rooms[id], me(ctx), ctx)
+  return id
 end
 
 function fsm.commands.invite(state, a, ctx)

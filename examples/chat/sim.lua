@@ -3,8 +3,8 @@
 local function name(random) return random:choice { "ann", "bob", "eve" } end
 local function nothing() return {} end
 
-local newest = 1
-local function room(random) return { room = math.max(1, newest - random(0, 3)) } end
+local rooms = {} -- the ids that `create` has returned
+local function room(random) return { room = rooms[#rooms - random(0, 3)] or 0 } end
 local function in_room(field, value)
   return function(random) return { room = room(random).room, [field] = value(random) } end
 end
@@ -28,11 +28,13 @@ function rules.leave(model, caller, arguments)
 end
 function rules.messages(model, _, arguments) return model[arguments.room] end
 
-function rules.create(model, caller)
-  local _, refusal = join(model, #model + 1, caller)
+-- If the answer was lost, there is no `id`. No client uses that room, but it counts for its owner.
+function rules.create(model, caller, _, id)
+  if model[id or 0] then return nil, "the id is not new" end
+  local _, refusal = join(model, id or 0, caller)
   if refusal then return nil, refusal end
-  model[#model + 1] = 0
-  return #model
+  model[key(0, caller)] = nil
+  if id then model[id] = 0 end
 end
 
 function rules.say(model, _, arguments)
@@ -50,7 +52,7 @@ local function step(model, operation)
       refusal = "no_room"
     end
   elseif rules[operation.name] then
-    wanted, refusal = rules[operation.name](model, caller, operation.arguments)
+    wanted, refusal = rules[operation.name](model, caller, operation.arguments, result)
   end
   if operation.name == "messages" and result then
     result = result[1] and result[1].number or 0
@@ -72,7 +74,7 @@ return {
   queries = { rooms = nothing, room = room, messages = room },
   weights = { say = 8, messages = 4, invite = 3, leave = 2 },
   answered = function(operation)
-    newest = operation.name == "create" and operation.result or newest
+    if operation.name == "create" then rooms[#rooms + 1] = operation.result end
   end,
   settings = { clients = 3 },
   model = { init = nothing, step = step },

@@ -86,20 +86,25 @@ describe("the chat example", function()
   it("limits rooms and members, and returns messages in pages", function()
     local c <close> = new_cluster()
     local ann = person(c, "ann")
-    for room = 1, 50 do
-      assert.equal(room, ann("create", { title = "tea" }))
+    local room
+    for _ = 1, 50 do
+      room = ann("create", { title = "tea" })
+      assert.is_number(room)
     end
     assert.equal("full", ann("create", { title = "tea" }))
     for i = 2, 51 do
       person(c, "guest" .. i)
-      assert.equal(i == 51 and "full" or nil, ann("invite", { room = 1, name = "guest" .. i }))
+      assert.equal(
+        i == 51 and "full" or nil,
+        ann("invite", { room = room, name = "guest" .. i })
+      )
     end
     for _ = 1, 103 do
-      ann("say", { room = 1, text = "hello" })
+      ann("say", { room = room, text = "hello" })
     end
-    local messages = c:query("messages", { room = 1 }, { user = { id = "ann" } })
+    local messages = c:query("messages", { room = room }, { user = { id = "ann" } })
     assert.same({ 100, 103, 4 }, { #messages, messages[1].number, messages[100].number })
-    messages = c:query("messages", { room = 1, before = 4 }, { user = { id = "ann" } })
+    messages = c:query("messages", { room = room, before = 4 }, { user = { id = "ann" } })
     assert.same({ 3, 3, 1 }, { #messages, messages[1].number, messages[3].number })
   end)
 
@@ -109,25 +114,25 @@ describe("the chat example", function()
       local c <close> = new_cluster()
       local ann, bob = person(c, "ann"), person(c, "bob")
       local function rows() return assert(c:sql "SELECT room FROM messages ORDER BY room") end
-      for room = 1, 2 do
-        ann("say", { room = ann("create", { title = "tea" }), text = "in " .. room })
-      end
-      assert.same({}, c:query("messages", { room = 1 }, { user = { id = "bob" } }))
-      assert.same({}, c:query("messages", { room = 1 }))
-      ann("invite", { room = 1, name = "bob" })
-      local messages = c:live("messages", { room = 1 }, { user = { id = "bob" } })
+      local first, second = ann("create", { title = "tea" }), ann("create", { title = "tea" })
+      ann("say", { room = first, text = "in 1" })
+      ann("say", { room = second, text = "in 2" })
+      assert.same({}, c:query("messages", { room = first }, { user = { id = "bob" } }))
+      assert.same({}, c:query("messages", { room = first }))
+      ann("invite", { room = first, name = "bob" })
+      local messages = c:live("messages", { room = first }, { user = { id = "bob" } })
       assert.equal("in 1", messages()[1].text)
-      bob("leave", { room = 1 })
+      bob("leave", { room = first })
       assert.same({}, messages())
-      assert.same({ { room = 1 }, { room = 2 } }, rows())
-      ann("leave", { room = 1 })
-      assert.same({ { room = 2 } }, rows())
+      assert.same({ { room = first }, { room = second } }, rows())
+      ann("leave", { room = first })
+      assert.same({ { room = second } }, rows())
       for _ = 1, 2 do
         ann "here"
         c:clock_jump("n1", 200 * DAY_S)
         c:run(120)
       end
-      assert.same({ { ann = true }, {} }, { c:state("n1").rooms[2].members, rows() })
+      assert.same({ { ann = true }, {} }, { c:state("n1").rooms[second].members, rows() })
     end
   )
 
@@ -139,17 +144,15 @@ describe("the chat example", function()
       c:run(120) -- the replicated time follows a jump only after a while
       return c:state "n1"
     end
-    ann("invite", { room = ann("create", { title = "tea" }), name = "bob" })
+    local room = ann("create", { title = "tea" })
+    ann("invite", { room = room, name = "bob" })
     after(200)
     bob "here"
-    assert.same({ bob = true }, after(200).rooms[1].members)
+    assert.same({ bob = true }, after(200).rooms[room].members)
     assert.equal(
       "no_room",
-      person(c, "ann")("say", { room = 1, text = "I only have her name" })
+      person(c, "ann")("say", { room = room, text = "I only have her name" })
     )
-    assert.same(
-      { people = {}, rooms = {}, online = {}, attempts = {}, last_room = 1 },
-      after(366)
-    )
+    assert.same({ people = {}, rooms = {}, online = {}, attempts = {} }, after(366))
   end)
 end)

@@ -6,6 +6,48 @@ local sim = require "moonclave.sim"
 
 local function refusal(_, err) return err and err.code end
 
+-- Returns a function that runs commands on the first state of an example. Each restore of that
+-- state has a higher `fence_offset`.
+local function restored(example, fence_offset)
+  local machine = machines.machine(read_file("examples/" .. example .. "/fsm.lua"))
+  return function(name, arguments, user)
+    local entry = { index = 2, fence_offset = fence_offset }
+    return select(2, machine:apply(entry, name, arguments, user))
+  end
+end
+
+describe("after a restore", function()
+  it(
+    "the queue rejects an old worker's ack, and keeps the job that was pushed since",
+    function()
+      local old, new = restored("queue", 0), restored("queue", 1 << 32)
+      old("queue.push", { body = "lost" })
+      local lost = old("queue.take", {})
+      new("queue.push", { body = "new" })
+      local job = new("queue.take", {})
+      local answer = new("queue.ack", { id = lost.id, attempt = lost.attempt })
+      assert.equal("not_taken", answer ~= true and answer.code)
+      assert.is_true(new("queue.ack", { id = job.id, attempt = job.attempt }))
+    end
+  )
+
+  it("a lock gets a higher token than its lost lease had", function()
+    local claim = { name = "a", owner = "ann" }
+    local lost = restored("locks", 0)("locks.acquire", claim)
+    assert.is_true(restored("locks", 1 << 32)("locks.acquire", claim).token > lost.token)
+  end)
+
+  it("a page that shows a lost chat room cannot write into a new room", function()
+    local old, new, ann = restored("chat", 0), restored("chat", 1 << 32), { id = "ann" }
+    old("here", {}, ann)
+    new("here", {}, ann)
+    local lost = old("create", { title = "private" }, ann)
+    assert.is_number(new("create", { title = "public" }, ann))
+    local answer = new("say", { room = lost, text = "a secret" }, ann)
+    assert.equal("no_room", answer ~= 1 and answer.code)
+  end)
+end)
+
 describe("the locks example", function()
   it(
     "renews a lock's lease, expires it under another leader, and then issues a higher token",
@@ -155,7 +197,8 @@ describe("the mailer example", function()
         return c:propose("send", { from = "a", to = "b", text = "", delay_ms = delay_ms })
       end
       assert.equal("bad_request", refusal(send(-1)))
-      assert.same({ 1, 2, 3, "exhausted" }, { send(), send(), send(), refusal(send()) })
+      assert(send() and send() and send())
+      assert.equal("exhausted", refusal(send()))
       assert.equal("bad_request", refusal(c:propose("quota.take", { name = "a", limit = 100 })))
       assert(
         c:propose("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" })

@@ -78,6 +78,7 @@ async function catchUp() {
 }
 
 function showRoom({ members, said: newest }) {
+  if (newest < said) $("#messages").replaceChildren() // a backup was restored, so numbers will be used again
   if (newest !== said) catchUp()
   said = newest
   $("#members").replaceChildren(...Object.entries(members).map(([name, online]) => {

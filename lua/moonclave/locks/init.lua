@@ -4,7 +4,7 @@ local M =
 
 local DAY_MS = 24 * 60 * 60 * 1000
 
-function M.init() return { leases = {}, token = 0 } end
+function M.init() return { leases = {} } end
 
 local NAME = { type = "string", required = true }
 M.arguments = {
@@ -17,18 +17,12 @@ M.arguments = {
   holder = { name = NAME },
 }
 
--- The token is based on the log index, which increases even across a restore from a backup. The
--- counter is needed too, because one entry can run several commands.
-local function new_lease(state, owner, ctx)
-  state.token = math.max(ctx.index, state.token + 1)
-  return { owner = owner, token = state.token, since = ctx.time, ends = 0 }
-end
-
 -- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before
 -- it.
 function M.commands.acquire(state, command, ctx)
   local name, ttl_ms = command.name, command.ttl_ms
-  local lease = state.leases[name] or new_lease(state, command.owner, ctx)
+  local lease = state.leases[name]
+    or { owner = command.owner, token = ctx.new_id(), since = ctx.time, ends = 0 }
   if lease.owner ~= command.owner then
     return nil,
       {

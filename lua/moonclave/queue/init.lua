@@ -61,10 +61,10 @@ local function take_dead(state, id)
   state.dead[id] = nil
 end
 
--- Adds a job, and returns its id.
+-- Adds a job, and returns its id. No other job gets that id, even after a restore.
 function M.commands.push(state, command, ctx)
   local id, job =
-    state.pushed + 1, {
+    ctx.new_id(), {
       body = command.body,
       status = "new",
       attempt = 0,
@@ -72,7 +72,7 @@ function M.commands.push(state, command, ctx)
       retry_ms = command.retry_ms,
     }
   enqueue(state, id, job, command.delay_ms, ctx)
-  state.jobs[id], state.pushed = job, id
+  state.jobs[id], state.pushed = job, state.pushed + 1
   return id
 end
 

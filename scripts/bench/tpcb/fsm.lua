@@ -57,7 +57,7 @@ function fsm.commands.transact(state, command, ctx)
     })
   elseif HISTORY == "sql" then
     ctx.sql.put("history", {
-      id = ctx.index,
+      id = ctx.new_id(),
       teller = command.teller,
       branch = command.branch,
       account = command.account,
