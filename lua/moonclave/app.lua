@@ -17,6 +17,7 @@ local FIELDS = {
   on_deploy = "function",
   options = "table",
   queries = "table",
+  rollback = "table",
   sim = "string",
   sql = "table",
   version = "integer",
@@ -143,6 +144,11 @@ local function table_from(what, value)
   return value
 end
 
+-- Returns true if this app uses a module of that name, and the state records its version.
+local function has_module(state, mounts, name)
+  return mounts[name] and state[VERSIONS] and state[VERSIONS][name]
+end
+
 local function init_module(state, mount)
   local init = mount.module.init
   state[mount.name] = init and table_from(mount.name .. ".init", init(mount.options, mount.ctx))
@@ -153,26 +159,39 @@ end
 local function migrate_module(state, mount)
   local name, migrate = mount.name, mount.module.migrate
   local from, to = state[VERSIONS][name], mount.module.version or 0
-  if from ~= to and migrate then
+  if from > to then -- Only an import or the app's own code can have written such a version.
+    fail("the module %s has version %d, but state._modules gives its data %d", name, to, from)
+  end
+  if from < to and migrate then
     state[name] = table_from(name .. ".migrate", migrate(state[name], from, mount.ctx))
-  elseif from > to then
-    fail(
-      "version %d of the module %s cannot follow version %d: "
-        .. "it has no migrate that knows the way back",
-      to,
-      name,
-      from
-    )
   end
   state[VERSIONS][name] = to
+end
+
+-- Undoes the versions of a running module that are higher than `to`, from the highest down.
+local function roll_back_module(state, mount, to)
+  local name, steps = mount.name, mount.module.rollback or {}
+  for version = state[VERSIONS][name], to + 1, -1 do
+    if not steps[version] then
+      fail(
+        "rollback of the module %s from version %d: the running module has no rollback[%d], and "
+          .. "older code may misread its data. Keep this version of the module, or first deploy it "
+          .. "with that function added",
+        name,
+        version,
+        version
+      )
+    end
+    local what = ("%s.rollback[%d]"):format(name, version)
+    state[name] = table_from(what, steps[version](state[name], mount.ctx))
+    state[VERSIONS][name] = version - 1
+  end
 end
 
 -- Replaces the app's part of the state with the contents of `own`. The modules' parts are kept.
 local function replace_own(state, own, mounts)
   if own == state then return end
-  local function is_own(name)
-    return name ~= VERSIONS and not (state[VERSIONS][name] and mounts[name])
-  end
+  local function is_own(name) return name ~= VERSIONS and not has_module(state, mounts, name) end
   for name in pairs(state) do
     if is_own(name) and own[name] == nil then state[name] = nil end
   end
@@ -196,18 +215,31 @@ local function init_app(app, mounts, state, config, ctx)
 end
 
 local function migrate_app(app, mounts, state, from, ctx)
-  local to = app.version or 0
-  if from ~= to and app.migrate then
+  if from < (app.version or 0) and app.migrate then
     replace_own(state, table_from("fsm.migrate", app.migrate(state, from, ctx)), mounts)
-  elseif from > to then
-    fail(
-      "version %d cannot follow version %d: an older version needs a migrate(state, "
-        .. "from_version) that knows the "
-        .. "way back",
-      to,
-      from
-    )
   end
+end
+
+-- Returns the table `rollback` for src/script/fsm/upgrade.c, which calls its functions in the
+-- running app, before the next app takes the state.
+local function rollbacks_of(app, mounts)
+  local steps = {}
+  -- The host reports a field that is not a table.
+  for version, step in pairs(type(app.rollback) == "table" and app.rollback or {}) do
+    steps[version] = function(state, ctx)
+      replace_own(state, table_from("it", step(state, ctx)), mounts)
+      return state
+    end
+  end
+  function steps.modules(state, next_app)
+    for _, module in ipairs(next_app.modules and next_app.modules.list or {}) do
+      if has_module(state, mounts, module.name) and state[module.name] ~= nil then
+        roll_back_module(state, mounts[module.name], module.version)
+      end
+    end
+    return state
+  end
+  return steps
 end
 
 local function run_hook(hook, state, ctx)
@@ -249,8 +281,8 @@ local function start(app, mounts, state, from, ctx, config)
     if not mounts[name] and state[name] ~= nil then
       fail(
         "the app no longer uses the module %s, whose data is still there: "
-          .. "use the module again, or raise the app's "
-          .. "version and set state.%s = nil in its migrate",
+          .. "use the module again, or change the app's "
+          .. "version and set state.%s = nil in its migrate or rollback",
         name,
         name
       )
@@ -360,13 +392,14 @@ local function data_of(value)
   return data
 end
 
--- Returns the description of the modules for the API workers and the simulator.
+-- Returns the description of the modules for the API workers, the simulator and deploys.
 local function describe(mounts)
   local about = { list = {}, needs_api = false }
   for i, mount in ipairs(mounts) do
     local module = mount.module
     about.list[i] = {
       name = mount.name,
+      version = module.version or 0,
       access = module.access,
       api = module.api,
       sim = module.sim,
@@ -440,6 +473,7 @@ return function(app)
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.bodies = { command = app.commands, query = app.queries or {} }
     assembly.modules = describe(mounts)
+    assembly.rollback = rollbacks_of(app, mounts)
     function assembly.init(config, _, state) start(app, mounts, state, nil, ctx, config) end
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end
   end

@@ -438,7 +438,7 @@ describe("moonclave check", function()
     _, lines = check { ["fsm.lua"] = "return { commands = {}, limits = {} }" }
     assert.equal(
       "app/fsm.lua: nothing reads `limits`: a state machine has version, init, commands, queries, "
-        .. "arguments, sql, redis and migrate [unread]",
+        .. "arguments, sql, redis, migrate and rollback [unread]",
       lines[1]
     )
   end)

@@ -215,7 +215,7 @@ describe("moonclave deploy", function()
           "migrate from version 1: fsm.lua:7: half way",
           "fsm.lua:7: in function <fsm.lua:5>",
         },
-        { app(0), "version 0 cannot follow version 1: an older version needs a migrate" },
+        { app(0), "the running app has no fsm.rollback" },
         {
           app(2, "function fsm.migrate() end"),
           "it must return the state, or a table to take its place",
@@ -336,27 +336,51 @@ describe("moonclave deploy", function()
     assert.matches("there is nothing to do", select(2, deploy(path, "-y")))
   end)
 
-  it(
-    "skips the trial with --no-dry-run, and can downgrade to a version with migrate",
-    function()
-      local back =
-        app(1, "function fsm.migrate(state, from) state.came_from = from return state end")
-      local broken = app(3, "nonsense(")
-      local code, _, complaint = deploy(broken, "--no-dry-run", "-y")
-      assert.equal(1, code)
-      assert.matches("the app does not load, nothing was sent: fsm%.lua:6: ", complaint)
-      local raises = app(3, "function fsm.migrate() error 'not here' end")
-      code, _, complaint = deploy(raises, "--no-dry-run", "-y") -- found by the cluster itself
-      assert.equal(1, code)
-      assert.matches(
-        "the app is refused, nothing has changed: migrate from version 2: fsm%.lua:5: not here",
-        complaint
+  it("rolls back only with an fsm.rollback that undoes the migration", function()
+    local function cents(undo)
+      return app(
+        3,
+        ([[
+function fsm.migrate(state) state.flat.one = state.flat.one * 100 return state end
+fsm.rollback = { [3] = %s }]]):format(undo)
       )
-      local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")
-      assert.equal(0, done)
-      assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
     end
-  )
+    local function one() return tonumber((select(2, eval "state.flat.one"))) end
+    local older = app(2, "fsm.rollback = { [2] = function(state) return state end }")
+    expect.exit(0, deploy(cents "nil", "-y"))
+    for _, flag in ipairs { "--force", "--no-dry-run", "--drop-data" } do
+      local _, complaint = expect.exit(1, deploy(older, "-y", flag))
+      assert.matches("the running app has no fsm.rollback[3]", complaint, 1, true)
+    end
+    expect.exit(0, deploy(cents "function(state) return state end", "-y"))
+    local _, complaint = expect.exit(1, deploy(older, "-y"))
+    assert.matches("same data twice (1 item, first flat.one  100 -> 10000)", complaint, 1, true)
+    local sound =
+      cents "function(state) state.flat.one = state.flat.one // 100 return state end"
+    expect.exit(0, deploy(sound, "-y"))
+    local printed = expect.exit(0, deploy(older, "-y"))
+    assert.matches("\nversion   3 %-> 2, a rollback\n", printed)
+    assert.not_matches("forward again", printed)
+    assert.equal(1, one())
+  end)
+
+  it("skips the trial with --no-dry-run, and leaves the checks to the cluster", function()
+    local back = app(1)
+    local broken = app(3, "nonsense(")
+    local code, _, complaint = deploy(broken, "--no-dry-run", "-y")
+    assert.equal(1, code)
+    assert.matches("the app does not load, nothing was sent: fsm%.lua:6: ", complaint)
+    local raises = app(3, "function fsm.migrate() error 'not here' end")
+    code, _, complaint = deploy(raises, "--no-dry-run", "-y") -- found by the cluster itself
+    assert.equal(1, code)
+    assert.matches(
+      "the app is refused, nothing has changed: migrate from version 2: fsm%.lua:5: not here",
+      complaint
+    )
+    local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")
+    assert.equal(0, done)
+    assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
+  end)
 
   it("is rejected if somebody else has deployed since the dry run", function()
     local bundle = require "moonclave.fsm".bundle(app(7))

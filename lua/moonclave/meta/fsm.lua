@@ -23,13 +23,14 @@ The sandbox has these parts of Lua 5.4:
 ---What fsm.lua returns. Commands change the state, through the log, in the same way on every node;
 ---queries read it.
 ---
----`moonclave deploy` replaces the running version. If the new `version` differs (newer or older),
----`migrate` is called once on every node, in one transaction, with the state and its version. It
----returns the state, or a table to replace the state. If migrate raises an error, every node
----refuses the new version, and nothing changes. Without a migrate, a newer version takes the state
----as it is, and an older one is refused. migrate has its own budget (migrate_steps_max);
----commands and queries wait meanwhile. `init` is not called. The code is
----loaded again after migrate, so variables that migrate sets in its module are lost.
+---`moonclave deploy` replaces the running version. If the new `version` is higher, `migrate` is
+---called once on every node, in one transaction, with the state and its version. It returns the
+---state, or a table to replace the state. If migrate raises an error, every node rejects the new
+---version, and nothing changes. Without a migrate, the state stays as it is. migrate has its own
+---budget (migrate_steps_max); commands and queries wait meanwhile. `init` is not called.
+---
+---If the new `version` is lower, the running app converts the state instead: `rollback[3]` undoes
+---version 3, and returns the state of version 2. The deploy is rejected if a step is missing.
 ---
 ---To refuse, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a
 ---table with a `code`, which is sent to the client as it is, with `message`, `status` (for HTTP,
@@ -42,9 +43,11 @@ The sandbox has these parts of Lua 5.4:
 ---moonclave.argument. Null counts as absent, unless the type is "any". The arguments of a command
 ---or query that is not listed are not checked.
 ---@class moonclave.fsm
----@field version? integer of the code and its state; default 0
+---@field version? integer of the form of the app's data; default 0
 ---@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table converts
 ---  the state
+---@field rollback? table<integer, fun(state: table, ctx: moonclave.context): table> undoes each
+---  version
 ---@field init? fun(config: table, ctx: moonclave.context): table                the first state
 ---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
 ---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>

@@ -603,8 +603,8 @@ end
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
 ---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
 ---  `from` and `to` are the old and new versions; they are absent if this version already ran
----@return moonclave.error? err "script_error" if the app does not load or its `migrate` fails, in
----  which case nothing has changed
+---@return moonclave.error? err "script_error" if the app does not load or the state cannot be
+---  converted, in which case nothing has changed
 function cluster:deploy(app)
   open_box(self)
   if type(app) ~= "table" and type(app) ~= "string" then

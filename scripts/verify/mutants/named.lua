@@ -859,6 +859,13 @@ return {
     "ON || ...",
   },
   {
+    "rollback_skipped",
+    "an older version takes the state as it is, so the next upgrade migrates it again",
+    "for (; code == ERROR_OK && `step.from_version > next->version`; step.from_version--)",
+    "!ON && ...",
+    killed_by = "is rejected without fsm.rollback",
+  },
+  {
     "clock_of_leader",
     "a leader believes its own clock, whatever those of a majority show",
     "ahead_us < clock->max_us) clock->max_us = ahead_us; } `return true;`",

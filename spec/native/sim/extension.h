@@ -55,7 +55,7 @@ void workload_end(struct sim *sim);
 
 enum sim_version_kind {
     VERSION_SOUND,
-    VERSION_ONE_WAY, /* cannot follow a later version */
+    VERSION_ONE_WAY, /* in the C machine, cannot follow a later version */
     VERSION_BROKEN,  /* does not load */
     VERSION_FAILS,   /* its migrate fails half-way */
     VERSION_PICKY,   /* its migrate fails if the last command has an odd index */

@@ -4,8 +4,8 @@
  *
  * For the C machine, versions differ only in an fsm.lua that nothing runs; their kind says how they
  * behave (registers.c). For an app that keeps the workload's contract, a version is the app with
- * its fsm.lua wrapped: the result gets another version number and a migrate that rewrites the whole
- * state. The first line is not broken, so that line numbers stay the same.
+ * its fsm.lua wrapped: the result gets another version number, and a migrate and rollbacks that
+ * rewrite the whole state. The first line is not broken, so that line numbers stay the same.
  */
 #include "native/sim/extension.h"
 
@@ -33,9 +33,7 @@ static const struct {
      "copy end)\n"},
     {3, VERSION_SOUND,
      "migrate(function(state) return state end) -- 3 again, for it was not good enough\n"},
-    {4, VERSION_ONE_WAY,
-     "migrate(function(state, from) if from > fsm.version then error 'no way back' end return "
-     "state end)\n"},
+    {4, VERSION_ONE_WAY, "migrate(function(state) return state end)\n"},
     {5, VERSION_BROKEN, "error 'it does not load'\n"},
     {6, VERSION_FAILS,
      "migrate(function(state) state.registers = {} state.version = 0 error 'half way' end)\n"},
@@ -46,14 +44,22 @@ static const struct {
      "end)\n"},
 };
 
-/* Shared by all: gives every register a form, and counts migrations. */
+/* Shared by all: gives every register a form, and counts migrations and rollbacks. There is no way
+ * back to version 1. The state records its version, so a conversion fails if it is repeated or
+ * left out. */
 static const char common[] =
+    "local function convert(state, from, to)\n"
+    "  assert((state.form or 1) == from, 'the state has the form of another version')\n"
+    "  for _, register in pairs(state.registers) do register.form = to end\n"
+    "  state.form, state.migrations = to, (state.migrations or 0) * 31 + from\n"
+    "  return state\n"
+    "end\n"
+    "fsm.rollback = {}\n"
+    "for from = 3, fsm.version do\n"
+    "  fsm.rollback[from] = function(state) return convert(state, from, from - 1) end\n"
+    "end\n"
     "local function migrate(rest)\n"
-    "  function fsm.migrate(state, from)\n"
-    "    for _, register in pairs(state.registers) do register.form = fsm.version end\n"
-    "    state.migrations = (state.migrations or 0) * 31 + from\n"
-    "    return rest(state, from)\n"
-    "  end\n"
+    "  function fsm.migrate(state, from) return rest(convert(state, from, fsm.version)) end\n"
     "end\n";
 
 static void make_own(struct sim *sim, size_t row);
@@ -68,7 +74,7 @@ void versions_prepare(struct sim *sim)
     versions_add(sim, buffer_slice(&sim->bundle));
     sim->extra->deploys.bundles[0].always_loads = !app;
     sim->extra->versions[1] =
-        /* the app itself has no migrate */
+        /* no version has a rollback to the app itself */
         (struct app_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND};
     for (size_t row = 0; sim->extra->drawn.deploys_us > 0 && row < sizeof rows / sizeof *rows;
          row++) {

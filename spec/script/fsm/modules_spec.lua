@@ -152,11 +152,36 @@ describe("a deploy of an app with modules", function()
       { a = { sum = 10 }, b = { sum = 100 }, _modules = { a = 2, b = 2 } },
       machine:state()
     )
-    assert.matches("version 1 of the module a cannot follow version 2", deploy(machine, A .. B))
     assert.matches(
-      "version 0 cannot follow version 1",
-      deploy(machine, A .. B .. "fsm.version = 0", V2)
+      "of the module a from version 2: .* no rollback%[2%]",
+      deploy(machine, A .. B)
     )
+    assert.matches("no fsm.rollback%[1%]", deploy(machine, A .. B .. "fsm.version = 0", V2))
+  end)
+
+  it("rolls each module back with the code that runs, so that no migration repeats", function()
+    local machine = new(B)
+    local MIGRATE = "function M.migrate(state) return { sum = state.sum * 100 } end "
+    local V2 = MIGRATE
+      .. "M.version, M.rollback = 2, { [2] = function(s) return { sum = s.sum // 100 } end }"
+    for _, row in ipairs { { V2, 10000, 2 }, { MIGRATE, 100, 1 }, { V2, 10000, 2 } } do
+      assert.is_true(deploy(machine, B, row[1]))
+      assert.same({ b = { sum = row[2] }, _modules = { b = row[3] } }, machine:state())
+    end
+  end)
+
+  it("rolls the app back before its modules, and lets it remove a module", function()
+    local machine = new(A)
+    local V2 = "M.version, M.rollback = 2, { [2] = function(s) s.sum = -s.sum return s end }"
+    local UNDO =
+      "fsm.version, fsm.rollback = 2, { [2] = function() return { own = a.add() } end } "
+    assert.is_true(deploy(machine, A .. UNDO, V2))
+    assert.is_true(deploy(machine, A .. "function fsm.migrate() error 'not called' end"))
+    assert.same({ a = { sum = -1 }, own = 1, _modules = { a = 1 } }, machine:state())
+    local REMOVE = "fsm.version, fsm.rollback = 2, { [2] = function(s) s.b = nil return s end }"
+    assert.is_true(deploy(machine, A .. B .. REMOVE))
+    assert.is_true(deploy(machine, A))
+    assert.same({ a = { sum = -1 }, own = 1, _modules = { a = 1 } }, machine:state())
   end)
 
   it("removes a module only if the app's migrate deletes its data", function()

@@ -420,6 +420,48 @@ describe("a new version of an app with SQL tables", function()
     )
   end)
 
+  local ROLLBACK = "fsm.version = 1 "
+    .. "fsm.rollback = { function(s, ctx) ctx.sql.put('log', { id = 1 }) %s return s end }"
+
+  it("cannot drop a table in a rollback unless that is allowed", function()
+    local machine = new()
+    local newer = app(ENTRIES .. "," .. LOG:format(1000), ROLLBACK:format "")
+    assert.equal("ok", machine:upgrade(newer, { index = 2 }))
+    local _, text = machine:upgrade(app(ENTRIES), { index = 3 })
+    assert.matches("--drop-data`: it drops the table log", text, 1, true)
+    assert.equal("ok", machine:upgrade(app(ENTRIES), { index = 4, may_drop = true }))
+    assert.same(
+      { { PUT, "log", 4, 1, 1 }, { SCHEMA, machine:sql().tables } },
+      (machine:changes(4))
+    )
+  end)
+
+  it("applies keep_ms to the rows of a rollback", function()
+    local tables = LOG:format(1000)
+    local machine = new(tables)
+    assert.equal(
+      "ok",
+      machine:upgrade(app(tables, ROLLBACK:format ""), { index = 2, time = 0 })
+    )
+    machine:advance { index = 3, time = 5000 }
+    assert.equal("ok", machine:upgrade(app(tables), { index = 4, time = 5000 }))
+    machine:advance { index = 5, time = 6000 }
+    assert.same({ { EXPIRE, "log", 4 } }, (machine:changes(5)))
+  end)
+
+  it("continues like a restored node after a rollback has written a row and failed", function()
+    local both = ENTRIES .. "," .. LOG:format(1000)
+    local machine, newer = new(both), app(both, ROLLBACK:format "error 'no'")
+    assert.equal("ok", machine:upgrade(newer, { index = 2, time = 0 }))
+    assert.equal("script_error", machine:upgrade(app(both), { index = 3, time = 0 }))
+    assert.same({}, (machine:changes(3)))
+    local other = restored(machine, newer)
+    for _, one in ipairs { machine, other } do
+      run(one, "put('entries', { account = 'a', n = 1 })", { index = 4, time = 500 })
+    end
+    assert.equal(other:hash(), machine:hash())
+  end)
+
   for title, tables in pairs {
     ["an optional column"] = changed("data =", 'extra = "integer?", data ='),
     ["an index"] = changed("key =", 'indexes = { { "memo" } }, key ='),

@@ -122,22 +122,6 @@ log "loads"]]
     assert.same({ false, false }, { machine:has "more" })
   end)
 
-  it("to an older version is rejected unless that version has a migrate", function()
-    local machine = machine_with(app(5), 2)
-    local code, text, from, to = machine:upgrade(app(4), DEPLOY)
-    assert.same({ "script_error", 5, 4 }, { code, from, to })
-    assert.equal(
-      "version 4 cannot follow version 5: an older version needs a migrate(state, "
-        .. "from_version) that "
-        .. "knows the way back",
-      text
-    )
-    assert.same({ "ok", nil, 5, 4 }, { machine:upgrade(app(4, DOUBLES), DEPLOY) })
-    assert.equal(5, machine:state().from)
-    -- An app without a version has the version 0.
-    assert.same({ "ok", nil, 4, 0 }, { machine:upgrade(app("nil", DOUBLES), DEPLOY) })
-  end)
-
   it("may replace the root of the state with the table that migrate returns", function()
     local machine = machine_with(app(1), 3)
     machine:upgrade(
@@ -366,4 +350,89 @@ end]])
     end
     assert.equal(999, machine:state().n)
   end)
+end)
+
+describe("a rollback of the app", function()
+  -- Version 3 keeps prices in cents, and version 4 keeps them in a table.
+  local CENTS = [[
+function fsm.migrate(state, from)
+  if from < 3 and fsm.version >= 3 then state.items.k1 = state.items.k1 * 100 end
+  if from < 4 and fsm.version >= 4 then state.items.k1 = { cents = state.items.k1 } end
+  return state
+end
+fsm.rollback = {}
+]]
+  local UNDO_3 = "fsm.rollback[3] = function(s) s.items.k1 = s.items.k1 // 100 return s end\n"
+  local UNDO_4 =
+    "fsm.rollback[4] = function(s) return { items = { k1 = s.items.k1.cents } } end\n"
+
+  local machine
+  local function deploy(version, body)
+    local code, text = machine:upgrade(app(version, CENTS .. (body or "")), DEPLOY)
+    return code == "ok" and machine:state().items.k1 or text
+  end
+
+  before_each(function()
+    machine = machine_with(app(2, CENTS), 0)
+    put(machine, 10, "k1", 5)
+  end)
+
+  it("is rejected without fsm.rollback, so that a migration cannot run twice", function()
+    assert.equal(500, deploy(3))
+    assert.matches(
+      "^rollback from version 3: the running app has no fsm.rollback%[3%]",
+      deploy(2)
+    )
+    assert.equal(500, deploy(3))
+  end)
+
+  it("uses the rollback of the running version, which may be added later", function()
+    assert.equal(500, deploy(3))
+    assert.matches("has no fsm.rollback%[3%]", deploy(2, UNDO_3))
+    assert.same({ 500, 5, 500 }, { deploy(3, UNDO_3), deploy(2), deploy(3, UNDO_3) })
+  end)
+
+  it(
+    "needs no function if the version is the same",
+    function()
+      assert.same({ 500, 500, 500 }, { deploy(3), deploy(3, "-- a later release"), deploy(3) })
+    end
+  )
+
+  it("undoes each version from the highest down, and is rejected if one is missing", function()
+    assert.same({ cents = 500 }, deploy(4, UNDO_4))
+    local hash = machine:hash()
+    assert.matches("has no fsm.rollback%[3%]", deploy(2))
+    assert.equal(hash, machine:hash())
+    assert.same({ { cents = 500 }, 5 }, { deploy(4, UNDO_3 .. UNDO_4), deploy(2) })
+  end)
+
+  it("has the ctx of the deploy, and the step limit of migrate", function()
+    machine:configure { command_steps_max = 100000, migrate_steps_max = 10000000 }
+    local long = "for i = 1, 1e6 do end s.items.k1 = { ctx.index, ctx.time } return s end"
+    deploy(3, "fsm.rollback[3] = function(s, ctx) " .. long)
+    put(machine, 51, "k1", 7)
+    assert.same({ 50, 5000 }, deploy(2))
+  end)
+
+  for _, where in ipairs { "foreground", "background" } do
+    it("leaves the running version unchanged if it fails in the " .. where, function()
+      machine:configure { command_steps_max = 100000 }
+      deploy(
+        3,
+        [[
+fsm.rollback[3] = function(s, ctx) s.items = nil math.random() error "half way" end
+function fsm.queries.now(_, _, ctx) return { ctx.index, math.random(1 << 40) } end
+function fsm.commands.long() for i = 1, 1e6 do end end]]
+      )
+      put(machine, 51, "k1", 7)
+      local hash, _, now = machine:hash(), machine:query "now"
+      if where == "background" then machine:set_run_limits(1000) end
+      assert.matches("^rollback from version 3: fsm.lua:%d+: half way", deploy(2))
+      assert.matches("fsm.lua:%d+", machine:traceback())
+      assert.same({ hash, now }, { machine:hash(), (select(2, machine:query "now")) })
+      local _, failure = machine:apply({ index = 52, time = 7000 }, "long", {})
+      assert.matches("100000 steps (command_steps_max)", failure.message, 1, true)
+    end)
+  end
 end)

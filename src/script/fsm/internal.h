@@ -72,7 +72,7 @@ struct fsm {
     struct fsm *successor;
     struct fsm_postponed postponed;
     struct fsm_rows rows;
-    bool migrating;
+    bool migrating;         /* A step of a deploy is running. */
     bool is_assembled;      /* The app has modules. Its `migrate` then runs in each upgrade. */
     bool is_pure;           /* moonclave.pure is on. */
     struct state *replaced; /* An old state that is being freed piece by piece, or null. */
@@ -122,6 +122,7 @@ struct fsm {
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, command_table, query_table, migrate, modules;
+    int rollback;        /* A reference to the app's table of that name, or to nil. */
     int lua51_slots[11]; /* enum lua51_slot */
     int64_t version;     /* The app's version, or 0. */
     void (*log)(void *context, const char *text);
@@ -268,8 +269,9 @@ void fsm_note_places(lua_State *L, int wrapped);
 /* savepoint, limited, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
 /* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, also adds
- * the modules to the app, and fills the new table with init(config, ctx, state), migrate, the
- * `modules` of fsm_names, and the data for fsm_note_places. */
+ * the modules to the app, and fills the new table with init(config, ctx, state), migrate,
+ * rollback, the `modules` of fsm_names, and the data for fsm_note_places. `rollback` has the app's
+ * functions by version, and modules(state, the next app's fsm_names). */
 int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's

@@ -1,7 +1,7 @@
 /*
- * Loads an app: runs fsm.lua and the modules that it requires, takes the commands, queries, version
- * and migrate from the table that it returns, freezes the globals, and makes the first state with
- * init(config).
+ * Loads an app: runs fsm.lua and the modules that it requires, takes the commands, queries,
+ * version, migrate and rollback from the table that it returns, freezes the globals, and makes the
+ * first state with init(config).
  *
  * Everything that the app has created is frozen before init runs (sandbox/write_guards). Modules
  * run only while the app loads, because later they would run at different times on different nodes.
@@ -117,6 +117,7 @@ static const struct field {
     {"on_deploy", LUA_TFUNCTION, "a function"},
     {"queries", LUA_TTABLE, "a table of functions"},
     {fsm_extension.field, LUA_TTABLE, "a table"},
+    {"rollback", LUA_TTABLE, "a table of functions by version"},
     {"sql", LUA_TTABLE, "a table"},
     {"version", LUA_TNUMBER, "an integer"},
 };
@@ -247,7 +248,7 @@ static void list_functions(lua_State *L, int table, const char *kind,
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,
+    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,    fsm->rollback,
                          fsm->modules,       fsm->context,     LUA_RIDX_GLOBALS};
     fsm_freeze_environment(L);
     frozen_reject_writers(L, fsm->command_table);
@@ -296,7 +297,7 @@ int fsm_load_app(lua_State *L)
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
     const int assembly = fsm_assemble(L, module), checked = push_fields(L, module);
-    const int hooks = fsm->is_assembled ? assembly : checked; /* This table has init and migrate. */
+    const int hooks = fsm->is_assembled ? assembly : checked; /* init, migrate and rollback */
     if (!fsm->is_assembled && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
         return luaL_error(
             L,
@@ -318,6 +319,8 @@ int fsm_load_app(lua_State *L)
     fsm->version = lua_tointeger(L, -1);
     fsm->migrate =
         lua_getfield(L, hooks, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
+    lua_getfield(L, hooks, "rollback");
+    fsm->rollback = luaL_ref(L, LUA_REGISTRYINDEX);
     freeze(L, module);
     if (call->config) make_first_state(L, hooks, *call->config);
     return 0;

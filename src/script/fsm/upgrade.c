@@ -1,13 +1,20 @@
 /*
- * Loads the first version of the app, and upgrades to another version on the same state.
+ * Loads the first version of the app, and replaces it by another version on the same state.
  *
- * The new code is loaded in a second VM beside the current one. In an upgrade to another version
- * that VM borrows the state, and its migrate(state, from_version) changes the state in one
+ * The new code is loaded in a second VM beside the current one. The state is then converted in one
  * transaction. If everything succeeds, the new VM replaces the old one, which is closed. Otherwise
- * the transaction is rolled back; the old VM was never changed.
+ * the transaction is rolled back, and the old VM continues.
  *
- * The VM that ran migrate is closed too, and a third one, which has only loaded the same code, is
- * used instead. So the node continues with the same VM as a node that is restored from a snapshot.
+ * The app's `version` names the form of its data, and only the code of the higher version knows
+ * both forms. So that code converts the state, in both directions:
+ *
+ *   to a higher version   the new VM runs its migrate(state, from_version, ctx)
+ *   to a lower version    the old VM runs its rollback[v](state, ctx) for each version v that is
+ *                         left, from the highest down. If one of them is missing, the deploy is
+ *                         rejected
+ *
+ * The data therefore always has the version of the code that runs, and a migration runs again only
+ * after it has been undone. lua/moonclave/app.lua applies the same rule to each module.
  *
  * Both calls are rare and may be long, so they make no attempt in the foreground (background.c).
  */
@@ -75,9 +82,7 @@ static enum error_code conclude(struct fsm *fsm, struct fsm *next, enum error_co
         if (!fsm_in_background(fsm)) fsm_take_successor(fsm);
         return code;
     }
-    const struct buffer traceback = fsm->traceback;
-    fsm->traceback = next->traceback;
-    next->traceback = traceback;
+    buffer_append_slice(&fsm->traceback, buffer_slice(&next->traceback));
     if (code == ERROR_INTERNAL) fsm->budget.exhausted = true;
     fsm_free(next);
     return code;
@@ -102,6 +107,7 @@ static enum error_code machine_load(void *context, const struct machine_entry *e
     struct fsm *fsm = context;
     assert(!fsm->loaded);
     if (fsm_in_foreground(fsm)) return ERROR_TIMEOUT;
+    buffer_clear(&fsm->traceback);
     struct fsm *next = new_vm(fsm);
     next->budget.exhausted = fsm->budget.exhausted;
     enum error_code code = fsm_load(next, entry, bundle, &config, error);
@@ -109,50 +115,104 @@ static enum error_code machine_load(void *context, const struct machine_entry *e
     return conclude(fsm, next, code);
 }
 
-/* ---- migrate ---- */
+/* ---- migrate and rollback ---- */
 
-struct migration {
-    struct fsm_call call; /* the first field, so that run_migrate finds the rest */
+struct conversion {
+    struct fsm_call call; /* the first field, so that the protected function finds the rest */
     int64_t from_version;
 };
 
-/* migrate returns the state that it was given, or a table that replaces it. */
-static int run_migrate(lua_State *L)
+/* Calls a function with the state and the `count` values on top of the stack, which follow that
+ * function. It returns the state that it was given, or a table that replaces it. */
+static int replace_state(lua_State *L, int count)
 {
-    const struct migration *migration = lua_touserdata(L, 1);
-    struct fsm *fsm = migration->call.fsm;
-    lua_settop(L, 0);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->migrate);
-    fsm_push_table(fsm, state_root(fsm->state));
-    lua_pushinteger(L, migration->from_version);
-    fsm_push_context(L);
-    lua_call(L, 3, 1);
-    if (!sandbox_is_handle(L, 1) && !lua_istable(L, 1)) {
+    fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
+    lua_insert(L, -1 - count);
+    lua_call(L, 1 + count, 1);
+    if (!sandbox_is_handle(L, -1) && !lua_istable(L, -1)) {
         return luaL_error(L,
                           "it must return the state, or a table to take its place; it returned %s",
-                          luaL_typename(L, 1));
+                          luaL_typename(L, -1));
     }
-    fsm_replace_root(L, 1);
+    fsm_replace_root(L, lua_gettop(L));
     fsm_resolve_links(L);
     return 0;
 }
 
-/* Runs the migrate of `next` in the open transaction. */
-static enum error_code migrate(struct fsm *next, int64_t from_version, struct error *error)
+static int run_migrate(lua_State *L)
 {
-    struct migration migration = {.call = {.fsm = next}, .from_version = from_version};
-    uint64_t bytes = state_bytes(next->state);
+    const struct conversion *conversion = lua_touserdata(L, 1);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->migrate);
+    lua_pushinteger(L, conversion->from_version);
+    fsm_push_context(L);
+    return replace_state(L, 2);
+}
+
+static int run_rollback(lua_State *L)
+{
+    const lua_Integer version = ((const struct conversion *)lua_touserdata(L, 1))->from_version;
+    if (lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->rollback) != LUA_TTABLE ||
+        lua_geti(L, -1, version) == LUA_TNIL)
+        return luaL_error(L,
+                          "the running app has no fsm.rollback[%I], and older code may misread "
+                          "its data. First deploy the running version with that function added: "
+                          "see `moonclave help apps/roll-back-a-deploy`",
+                          version);
+    fsm_push_context(L);
+    return replace_state(L, 1);
+}
+
+/* The call's arguments are the fsm_names of the next app, which has its modules' versions. */
+static int run_module_rollbacks(lua_State *L)
+{
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, call->fsm->rollback);
+    lua_getfield(L, -1, "modules");
+    fsm_push_arguments(L, call->arguments, false);
+    return replace_state(L, 1);
+}
+
+/* Runs one step of a deploy in the open transaction, with the budget of a migration. If `name` is
+ * not null, an error begins with it and with the version. */
+static enum error_code run_step(struct conversion step, lua_CFunction function, const char *name,
+                                struct error *error)
+{
+    struct fsm *vm = step.call.fsm;
+    uint64_t bytes = state_bytes(vm->state);
     char text[FSM_MESSAGE_MAX];
-    next->migrating = true;
-    next->budget.steps_max = next->settings.migrate_steps_max;
-    next->budget.setting_prefix = "migrate";
-    enum error_code code = fsm_run(next, run_migrate, &migration.call, FSM_COMMAND);
-    if (code == ERROR_OK && !fsm_is_full(next, bytes)) return code;
-    const char *reason =
-        code == ERROR_OK ? fsm_full_text(next, text) : fsm_failure_with_remedy(next, text);
+    vm->migrating = true;
+    vm->budget.steps_max = vm->settings.migrate_steps_max;
+    vm->budget.setting_prefix = "migrate";
+    enum error_code code = fsm_run(vm, function, &step.call, FSM_COMMAND);
+    const char *reason = code != ERROR_OK         ? fsm_failure_with_remedy(vm, text)
+                         : fsm_is_full(vm, bytes) ? fsm_full_text(vm, text)
+                                                  : NULL;
+    vm->migrating = false;
+    vm->budget.steps_max = vm->settings.command_steps_max;
+    vm->budget.setting_prefix = "command";
+    fsm_collect(vm); /* Otherwise the next command would have to, in the foreground. */
+    if (!reason) return code;
     if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT) code = ERROR_SCRIPT;
-    if (next->is_assembled) return error_set(error, code, "%s", reason);
-    return error_set(error, code, "migrate from version %" PRId64 ": %s", from_version, reason);
+    if (!name) return error_set(error, code, "%s", reason);
+    return error_set(error, code, "%s from version %" PRId64 ": %s", name, step.from_version,
+                     reason);
+}
+
+/* Has the running VM undo the versions of the app, and then of its modules, that are higher than
+ * those of `next`. */
+static enum error_code roll_back(struct fsm *fsm, const struct fsm *next, struct error *error)
+{
+    const struct machine_entry last = fsm->entry; /* Queries need it if the deploy fails. */
+    struct conversion step = {{.fsm = fsm, .arguments = fsm_names(next)}, fsm->version};
+    enum error_code code = ERROR_OK;
+    fsm->entry = next->entry;
+    fsm->random = next->random;
+    for (; code == ERROR_OK && step.from_version > next->version; step.from_version--)
+        code = run_step(step, run_rollback, "rollback", error);
+    if (code == ERROR_OK && fsm->is_assembled)
+        code = run_step(step, run_module_rollbacks, NULL, error);
+    fsm->entry = last;
+    return code;
 }
 
 /* Under a plain app the timers of modules would fail and be lost, while their data stays and looks
@@ -166,23 +226,27 @@ static enum error_code reject_left_modules(const struct state *state, struct err
     return error_set(error, ERROR_SCRIPT,
                      "the app no longer uses moonclave.app, but the data of its modules is still "
                      "there: use them "
-                     "again, or raise the app's version, and delete state._modules and that data "
-                     "in its migrate");
+                     "again, or change the app's version, and delete state._modules and that data "
+                     "in its migrate or rollback");
 }
 
-/* Lends the state to `next` for one transaction, in which the schema changes and then migrate
- * runs. */
-static enum error_code convert(struct fsm *fsm, struct fsm *next, bool migrates,
-                               struct error *error)
+/* Converts the state in one transaction. Rollbacks write to the old SQL tables, and migrate writes
+ * to the new ones. */
+static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *error)
 {
+    const struct conversion step = {{.fsm = next}, fsm->version};
+    state_begin(fsm->state);
+    enum error_code code = roll_back(fsm, next, error);
     swap_states(fsm, next);
-    state_begin(next->state);
-    if (rows_schema_differs(fsm, next)) rows_change_schema(next, fsm);
-    enum error_code code = migrates ? migrate(next, fsm->version, error) : ERROR_OK;
+    /* Declaring the schema also gives the rows of a rollback their marks for keep_ms. */
+    if (rows_schema_differs(fsm, next) || rows_are_pending(next)) rows_change_schema(next, fsm);
+    if (code == ERROR_OK && next->migrate && (next->is_assembled || next->version > fsm->version))
+        code = run_step(step, run_migrate, next->is_assembled ? NULL : "migrate", error);
     if (code == ERROR_OK && fsm->is_assembled && !next->is_assembled)
         code = reject_left_modules(next->state, error);
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
+    rows_end(fsm, false); /* The old VM forgets to which tables a rollback has written. */
     return code;
 }
 
@@ -193,29 +257,14 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
     struct fsm *fsm = context;
     assert(fsm->loaded);
     if (fsm_in_foreground(fsm)) return ERROR_TIMEOUT;
+    buffer_clear(&fsm->traceback);
     struct fsm *next = new_vm(fsm);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     *versions = (struct machine_versions){.from = fsm->version, .to = next->version};
-    if (code == ERROR_OK && next->migrate == 0 && next->version < fsm->version) {
-        code = error_set(
-            error, ERROR_SCRIPT,
-            "version %" PRId64 " cannot follow version %" PRId64
-            ": an older version needs a migrate(state, from_version) that knows the way back",
-            next->version, fsm->version);
-    }
     if (code == ERROR_OK && rows_schema_differs(fsm, next))
         code = rows_admit_schema(fsm, next, error);
-    if (code != ERROR_OK) return conclude(fsm, next, code);
-    if (next->migrate == 0 || (next->version == fsm->version && !next->is_assembled))
-        return conclude(fsm, next, convert(fsm, next, false, error));
-
-    struct fsm *fresh = new_vm(fsm);
-    fresh->log = NULL; /* Only the first load may write to the log. */
-    code = fsm_load(fresh, entry, bundle, NULL, error);
-    fresh->log = fsm->log;
-    if (code == ERROR_OK) code = convert(fsm, next, true, error);
-    fsm_free(code == ERROR_OK ? next : fresh);
-    return conclude(fsm, code == ERROR_OK ? fresh : next, code);
+    if (code == ERROR_OK) code = convert(fsm, next, error);
+    return conclude(fsm, next, code);
 }
 
 void fsm_machine_upgrade(struct machine *machine)

@@ -37,6 +37,7 @@ local READ = {
   version = true,
   init = true,
   migrate = true,
+  rollback = true,
   arguments = true,
   commands = true,
   queries = true,
@@ -65,7 +66,7 @@ local function check_fields(files, findings)
         "unread",
         (
           "nothing reads `%s`: a state machine has version, "
-          .. "init, commands, queries, arguments, sql, redis and migrate"
+          .. "init, commands, queries, arguments, sql, redis, migrate and rollback"
         ):format(name)
       )
     end

@@ -116,8 +116,9 @@ local function review(options, found)
   local report, trial = found.report, found.trial
   local refused, problem = report.refused, not options.force and report.problems[1]
   local broken = not refused and not options.force and trial and trials.broken(trial)
+  local twice = not options.force and report.migrates_twice
   if not options.json then print(reports.text(found)) end
-  if not refused and not problem and not broken then return end
+  if not refused and not problem and not twice and not broken then return end
   if options.json then print(require "moonclave.cli.printer".json(report)) end
   io.stdout:flush()
   if refused then
@@ -131,6 +132,13 @@ local function review(options, found)
       "nothing was sent: %s: nodes that cannot load this file run without it; --force sends it "
         .. "anyway",
       table.concat(report.problems, "\n")
+    )
+  elseif twice then
+    fail(
+      "script_error",
+      "nothing was sent: the rollback undoes nothing, so the next upgrade would migrate the same "
+        .. "data twice (%s): correct the running version's rollback; --force sends it anyway",
+      twice
     )
   end
   fail(
@@ -235,8 +243,9 @@ are shown as warnings. Then it asks.
 The dry run also repeats the last commands of the log, with the new version and with the running one. If a command
 worked before and now always fails, nothing is sent unless you give --force.
 
-  migrate is called if `version` (an integer, 0 if absent) differs. Without a migrate, a newer version takes the state
-  as it is, and an older one is refused.
+  migrate is called if `version` (an integer, 0 if absent) is higher. Without a migrate, the state stays as it is.
+  To roll back, deploy the older files. If their `version` is lower, the running app's fsm.rollback converts the state,
+  and without one the deploy is rejected: `moonclave help apps/roll-back-a-deploy`.
   api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
   refused unless you give --force: the file may need what only the nodes have.
   SQL tables, optional columns and indexes may be added. A version that drops a table or a column, or keeps rows for
@@ -257,7 +266,7 @@ timeout you can safely repeat the command: nothing is done twice.
     { "dry-run", "only show what would change" },
     {
       "force",
-      "even if api.lua or policy.lua does not load here, commands fail, or a disk is too small",
+      "even if api.lua or policy.lua does not load here, a trial fails, or a disk is too small",
     },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
     {

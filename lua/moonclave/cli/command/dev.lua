@@ -120,7 +120,7 @@ return {
   usage = "APP [flags]",
   help = [[
 Starts a local cluster, and opens its page with $BROWSER or xdg-open. When you save a file of the app, the new
-version is deployed and checked. The state is kept; if `version` has changed, migrate converts it. All data is
+version is deployed and checked. The state is kept; if `version` is higher, migrate converts it. All data is
 removed at the end.
 
 At a terminal there is a prompt, as in `moonclave cluster`: it calls the app, reads `state`, and kills, pauses and

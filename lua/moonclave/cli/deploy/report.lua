@@ -66,6 +66,31 @@ local function failing(trial)
   return list
 end
 
+local function count_of(changes) return changes.added + changes.removed + changes.changed end
+
+-- Reports if the running version would not get the present state back after this rollback. If the
+-- rollback has changed nothing either, migrate would convert data that it has converted before.
+local function check_forward(report, trial)
+  local changes, refused = trial.forward.changes, trial.forward.refused
+  if refused then
+    table.insert(
+      report.warnings,
+      "the running version could not be deployed again: " .. refused
+    )
+  end
+  if refused or count_of(changes) == 0 then return end
+  local first = differences(changes)[1]
+  local text = ("%d item%s, first %s  %s -> %s"):format(
+    count_of(changes),
+    count_of(changes) == 1 and "" or "s",
+    cut(first.path),
+    cut(first.before or "nil"),
+    cut(first.after or "nil")
+  )
+  if count_of(trial.changes) == 0 then report.migrates_twice = text end
+  table.insert(report.warnings, "rolling back and then forward again would change " .. text)
+end
+
 -- Fills the table after the trial.
 function M.complete(found)
   local report, trial = found.report, found.trial
@@ -103,6 +128,7 @@ function M.complete(found)
       ):format(changes.expiries_before, changes.expiries_after)
     )
   end
+  if trial.forward then check_forward(report, trial) end
   report.takes_ms = trial.took_ms
   report.tried = {
     commands = commands.tried,
@@ -151,7 +177,7 @@ end
 
 local function add_state(lines, found)
   local state = found.report.state
-  if state.added + state.removed + state.changed == 0 then
+  if count_of(state) == 0 then
     return add(
       lines,
       "state     stays as it is (%s, %s, as of index %d)",
@@ -222,7 +248,11 @@ function M.text(found)
       lines,
       "version   %s",
       version.from == version.to and version.to .. ", as before: migrate is not called"
-        or ("%d -> %d"):format(version.from, version.to)
+        or ("%d -> %d%s"):format(
+          version.from,
+          version.to,
+          version.to < version.from and ", a rollback" or ""
+        )
     )
   end
   if report.files then add_files(lines, report) end

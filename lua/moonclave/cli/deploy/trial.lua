@@ -148,6 +148,33 @@ local function try_commands(old, new, log, last)
   return list
 end
 
+-- ---- rollbacks ----
+
+-- Returns true if the new version of the app, or of one of its modules, is lower than the old one.
+local function is_rollback(trial)
+  local versions = {}
+  for _, module in ipairs((trial.before.modules or {}).list or {}) do
+    versions[module.name] = module.version
+  end
+  for _, module in ipairs((trial.after.modules or {}).list or {}) do
+    if module.version < (versions[module.name] or module.version) then return true end
+  end
+  return trial.to < trial.from
+end
+
+-- Deploys the running app again on a copy of `new`, which was loaded from `bundle` at `entry`.
+-- Returns { changes } with the differences from the present state, or { refused }.
+local function roll_forward(app, settings, old, new, bundle, entry)
+  local again = restored(
+    { bundle = bundle, init = entry, last = entry },
+    settings,
+    function(take) return each_piece(new, take) end
+  )
+  local code, text = again:upgrade(app.bundle, entry)
+  if code == "internal" then check("", code) end
+  return code == "ok" and { changes = changes.between(old, again) } or { refused = text }
+end
+
 -- ---- the whole trial ----
 
 -- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
@@ -160,6 +187,7 @@ end
 --   bytes_before, bytes_after  the sizes of the states
 --   commands                   the result of try_commands
 --   sql                        the result of schema.compare
+--   forward                    for a rollback, the result of roll_forward
 --   machine                    the new version's machine
 function M.run(reader, about, bundle, log, may_drop)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
@@ -205,6 +233,9 @@ function M.run(reader, about, bundle, log, may_drop)
   trial.sql = schema.compare((old:sql() or {}).tables or {}, (new:sql() or {}).tables or {})
   trial.machine = new
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
+  if trial.had_app and is_rollback(trial) then
+    trial.forward = roll_forward(app, about.settings, old, new, bundle, entry)
+  end
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial
 end
