@@ -53,6 +53,51 @@ describe("a workflow's call", function()
     end
   )
 
+  it("has the same key if its workflow is started again later, after a restore", function()
+    local function key_after(ms)
+      local app = apps.new [[function flows.define.main(flow, invoice)
+        flow:call("x", { invoice = invoice, time = flow:now() })
+      end]]
+      app:pass(ms)
+      app:start("other " .. ms)
+      app:take "x"
+      app:start("invoice 7", { cents = 500, customer = "ann" })
+      return app:take "x"[1].key
+    end
+    assert.equal(key_after(0), key_after(3600000))
+  end)
+
+  it("has a new key if its workflow's id is used again with another input", function()
+    local app =
+      apps.new('function flows.define.main(flow) flow:call "x" end', "{ keep_ms = 100 }")
+    local function key_of(input)
+      app:start("report", input)
+      local call = app:take "x"[1]
+      app:answer(call, {})
+      app:pass(100)
+      return call.key
+    end
+    assert.not_equal(key_of "monday", key_of "tuesday")
+  end)
+
+  it("replaces the abandoned call of an expired workflow that had the same key", function()
+    local app = apps.new(
+      'function flows.define.main(flow) return flow:call "x" end',
+      "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
+    )
+    app:start "w"
+    local abandoned = app:take "x"[1]
+    app:must("flows.cancel", { id = "w", force = true })
+    app:pass(100)
+    app:start "w"
+    local call = app:take "x"[1]
+    assert.equal(abandoned.key, call.key)
+    assert.is_nil(app:answer(call, { result = "paid" }))
+    assert.equal("paid", app:get "w".result)
+    app:pass(30000)
+    assert.same({}, app.machine:state().flows.lanes)
+  end)
+
   it("doubles its pause after each failure, and fails after its max attempts", function()
     local app = caller()
     app:start("w", { tries = 4, retry_ms = 1000 })

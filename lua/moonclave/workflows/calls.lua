@@ -65,18 +65,24 @@ end
 
 -- ---- for workflows ----
 
+---Returns the `origin` of a new workflow: 16 bytes that identify its work. `input` is JSON text.
+---It depends only on the request, so a start that is repeated after a restore has the same origin.
+function M.origin(world, id, name, input)
+  return sha256.digest(key(world.ctx.name, id, name) .. (input or "")):sub(1, 16)
+end
+
 ---Returns the key of a step's call. The key stays the same if the call is repeated after a backup
 ---was restored. The workflow may then call another action at the same place, so the action's name
----is part of the key.
-function M.key(world, run, step)
-  return sha256
-    .hex(key(world.ctx.name, run.id, run.started, run.round, step.place, step.name))
-    :sub(1, 32)
+---is part of the key. The call's input is not, because it may contain a time or a new id.
+function M.key(run, step)
+  return sha256.hex(key(run.origin, run.round, step.place, step.name)):sub(1, 32)
 end
 
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
 function M.add(world, run, step, input, given)
-  local call_key = M.key(world, run, step)
+  local call_key = M.key(run, step)
+  -- A worker may still hold this call for an earlier workflow with the same origin.
+  if world.state.calls[call_key] then M.finish(world, call_key, {}) end
   local call = {
     id = run.id,
     place = step.place,

@@ -50,14 +50,16 @@ function clients.start(world, command)
       ),
     }
   end
+  local input = encode(command.input, "the input")
   local run = {
     id = id,
     name = name,
     status = "running",
     version = world.versions[name] or 1,
+    origin = calls.origin(world, id, name, input),
     round = 1,
     started = world.ctx.time,
-    input = encode(command.input, "the input"),
+    input = input,
   }
   world.state.runs.running[id] = run
   return reply(runs.wake(world, run))
@@ -108,7 +110,7 @@ local function skip_undo(world, run)
   for i = #steps, 1, -1 do
     local step = steps[i]
     if step.kind == "undo" and not step.done and not step.dropped then
-      calls.drop(world, calls.key(world, run, step))
+      calls.drop(world, calls.key(run, step))
       step.dropped = true
       return runs.save(run, steps)
     end
@@ -123,9 +125,7 @@ function clients.retry(world, command)
   if command.skip then skip_undo(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
   for _, step in ipairs(history.decode(run.steps)) do
-    if step.kind == "call" or step.calling then
-      calls.end_pause(world, calls.key(world, run, step))
-    end
+    if step.kind == "call" or step.calling then calls.end_pause(world, calls.key(run, step)) end
   end
   return reply(runs.wake(world, run))
 end

@@ -29,7 +29,7 @@ local function waits_of(world, run, steps)
   for _, step in ipairs(steps) do
     if history.is_pending(step) then
       local wait, at = runs.show_step(step), lines[step.place]
-      local call_key = (step.kind == "call" or step.calling) and calls.key(world, run, step)
+      local call_key = (step.kind == "call" or step.calling) and calls.key(run, step)
       local call = call_key and world.state.calls[call_key]
       if at then
         wait.file, wait.line = at.short_src, at.currentline

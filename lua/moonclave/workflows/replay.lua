@@ -128,7 +128,7 @@ function M.drop(world, run, steps, prefix, force)
   local kept = false
   for _, step in ipairs(steps) do
     if history.is_pending(step) and step.place:sub(1, #prefix) == prefix then
-      local call_key = step.kind == "call" and calls.key(world, run, step)
+      local call_key = step.kind == "call" and calls.key(run, step)
       if call_key and not force and calls.has_begun(world, call_key) then
         kept = true
       else
