@@ -357,6 +357,51 @@ describe("an archive of three nodes", function()
   )
 end)
 
+describe("a node whose archiver has stopped", function()
+  if not shim.library() then return pending "needs a C compiler and LD_PRELOAD" end
+  set_up(1, shim.wrap)
+
+  local function set_free_space(mib)
+    shim.set(c, "n1", { free_mib = mib })
+    cluster.eventually(
+      "the node has measured its disk",
+      function() return number(c:status "n1", "disk_free_bytes") >> 20 == mib end
+    )
+  end
+
+  cluster.it(
+    "keeps the entries that the archive lacks, after a restart on a small disk",
+    function()
+      follow()
+      wait_for_archive()
+      end_archiver "sigkill"
+      compact()
+      c:kill "n1"
+      shim.set(c, "n1", { free_mib = 400 })
+      c:start "n1"
+      set_free_space(210)
+      compact()
+      follow()
+      wait_for_archive()
+      end_archiver "sigkill"
+      must("restore", "--verify", place)
+    end
+  )
+
+  cluster.it("deletes them once half of the free space is gone, and reports the gap", function()
+    c:kill "n1"
+    shim.set(c, "n1", { free_mib = 400 })
+    c:start "n1"
+    compact()
+    set_free_space(190)
+    compact()
+    follow()
+    wait_for_archive()
+    assert.matches('"archive_gap"', c:http("n1", "GET", "/v1/health").body)
+    expect.exit(1, cluster.moonclave("restore", "--verify", place))
+  end)
+end)
+
 describe("an archive of one node #extra", function()
   set_up(1)
 
@@ -407,9 +452,12 @@ describe("an archive of one node #extra", function()
       c:stop "n1"
       shell.must("cp -r %s %s", shell.quote(c.nodes.n1.data), shell.quote(path "old-disk"))
       c:start "n1"
+      ask("backup", "--unfollow")
+      assert.matches('"expected":false', c:status "n1")
       compact()
       follow()
       wait_for_archive()
+      assert.matches("gap from entry " .. last + 1, c:http("n1", "GET", "/v1/health").body)
       assert.matches("no node has entry " .. last + 1, expect.exit(0, end_archiver "sigterm"))
       assert.matches(
         ("not in the archive. The last whole moment is index %d .* The next snapshot"):format(

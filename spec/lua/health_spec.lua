@@ -84,6 +84,7 @@ describe("the health rules", function()
       policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
+      archive = { expected = false, age_ms = 100000, gap = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
       configuration = { { id = "n1", votes = true }, { id = "n2", votes = true } },
       peers = { { id = "n2", silent_us = 0, caught_up = true, lag = 0 } },
@@ -145,6 +146,19 @@ describe("the health rules", function()
     assert.equal("disk n1: uses more\nstate : the cluster uses much", problems(status))
     status.ready = false
     assert.equal("disk n1: uses more", problems(status))
+  end)
+
+  it("report an archive that is more than a minute behind, and note its gap", function()
+    local status = healthy()
+    status.archive = { expected = true, age_ms = 60000, gap = 0 }
+    assert.equal("", problems(status))
+    status.archive.age_ms = 61000
+    assert.matches(
+      "^archive : the archive is at least 61 s behind.*%-%-unfollow`$",
+      problems(status)
+    )
+    status.archive.age_ms, status.archive.gap = 0, 77
+    assert.matches("^archive_gap%? : the archive has a gap from entry 77 ", problems(status))
   end)
 
   it("forget the failure of a task after a minute", function()

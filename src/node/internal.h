@@ -75,7 +75,9 @@ struct node {
     LIST_HEAD(, backup) backups;  /* in progress */
     uint64_t backup_token;        /* the last token used for a backup's read */
     struct {
+        bool expected;     /* an archiver has reported, perhaps to an earlier process */
         raft_index index;  /* the last archived entry; 0: no archiver has reported */
+        raft_index gap;    /* the first entry of the archive's newest gap; 0: it has none */
         uint64_t age_ms;   /* the age of the archive when the archiver last reported */
         uint64_t noted_ms; /* the node's uptime at that report */
     } archive;
@@ -139,6 +141,11 @@ void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
 void crash_marker_close(struct node *node);
 
 /* ---- disk/divergence_dump.c ---- */
+/* A marker is an empty file in the data folder. marker_create syncs it, and returns false with
+ * errno set if that fails. A deletion is not synced. */
+bool marker_exists(const struct node *node, const char *name);
+bool marker_create(const struct node *node, const char *name);
+void marker_delete(const struct node *node, const char *name);
 enum host_consistency divergence_marker_read(const struct node *node);
 /* host_ports.store_consistency */
 void divergence_marker_write(void *node, enum host_consistency consistency);
@@ -155,11 +162,14 @@ void listener_close(struct node *node);
 struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer,
                             void *context, struct error *error);
 struct backup *backup_log(void *node, raft_index first, backup_answer *answer, void *context);
-void backup_archived(void *node, raft_index index, uint64_t age_ms);
+void backup_archived(void *node, struct slice report);
 /* true while an answer is pending; accepts null */
 bool backup_is_busy(const struct backup *backup);
 void backup_next(struct backup *backup); /* requires that the backup is not busy */
 void backup_end(struct backup *backup);  /* null is allowed */
+/* If the cluster has an archiver, keeps the whole log until that archiver reports. Call it before
+ * the host starts. */
+void backups_await_archiver(struct node *node);
 /* Unpins the snapshots before this index. Backups of them fail once they are deleted. */
 void backups_unpin(struct node *node, raft_index before);
 /* Returns true for the token of a read for a backup, whose report must go to backups_read. */

@@ -253,4 +253,5 @@ void ports_start_threads(struct node *node)
     node->log_thread = log_thread_start(node->store, &log, net_wake, node->net);
     node->snapshot_thread = snapshot_thread_start(
         node->store, node->log_thread, node->options->data, &snapshots, net_wake, node->net);
+    backups_await_archiver(node);
 }

@@ -16,8 +16,7 @@
  *   backup/read      the next bytes of either; the empty string at the end
  *   backup/log       params [{"from": index}]: a string of committed entries (raft/entry.h); it may
  *                    be empty
- *   backup/archived  params [{"index", "age_ms"}]: how far the archive has come; {"committed":
- *                    index, "leads"}
+ *   backup/archived  params [a report of an archiver (server.h)]; {"committed": index, "leads"}
  *   state/import     a command whose arguments are those of script/fsm/import.c
  *   auth             params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect   params [cluster id]: later requests are rejected unless this node belongs to
@@ -291,12 +290,9 @@ static enum error_code note_archived(struct rpc_client *client, uint64_t id, str
     const struct server *server = client->base.server;
     struct slice report;
     struct buffer out = {0};
-    uint64_t index, age_ms;
     if (options_read_params(params, &report, &(struct request){0}, NULL, error) != ERROR_OK)
         return error->code;
-    if (!mp_get_u64(report, "age_ms", &age_ms)) age_ms = UINT64_MAX;
-    if (mp_get_u64(report, "index", &index))
-        server->ports.backup_archived(server->ports.context, index, age_ms);
+    server->ports.backup_archived(server->ports.context, report);
     struct mp_map map = mp_map_begin(&out);
     mp_put_u64(&map, "committed", host_committed(server->host));
     mp_put_boolean(&map, "leads", host_is_leader(server->host));

@@ -73,9 +73,10 @@ struct server_ports {
      * first. */
     struct backup *(*backup_log)(void *context, uint64_t first, backup_answer *answer,
                                  void *answer_context);
-    /* Notes that the archive has the entries up to `index`, and was complete `age_ms` ago
-     * (UINT64_MAX: not known). */
-    void (*backup_archived)(void *context, uint64_t index, uint64_t age_ms);
+    /* Takes an archiver's report, a borrowed map whose keys are all optional. The archive has the
+     * entries up to `index`, was complete `age_ms` ago, and has its newest gap at the entry `gap`.
+     * `unfollow` is true to say that the cluster no longer has an archiver. */
+    void (*backup_archived)(void *context, struct slice report);
     /* Returns true while an answer is pending. Accepts null. */
     bool (*backup_is_busy)(const struct backup *backup);
     void (*backup_next)(struct backup *backup); /* must not be called while the backup is busy */

@@ -23,6 +23,7 @@
 local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
 local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node logs a warning
 local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
+local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
 local PENDING_ENTRIES = 10000
 local MIB = 1 << 20
 
@@ -205,6 +206,19 @@ return {
   end },
   { "undone", "node", "degrades", function(s)
     return s.divergence.undone
+  end },
+
+  -- ---- the archive ----
+  { "archive", "cluster", "degrades", function(s)
+    return when(s.archive.expected and s.archive.age_ms > ARCHIVE_AGE_MS,
+      "the archive is at least %d s behind, as far as %s knows: start `moonclave backup --follow`, "
+        .. "or read its output. To end the archiving, run `moonclave backup --unfollow`",
+      s.archive.age_ms // 1000, s.id)
+  end },
+  -- Nothing can fill a gap. The note ends when the archiver deletes the files around it.
+  { "archive_gap", "cluster", "note", function(s)
+    return when(s.archive.gap > 0, "the archive has a gap from entry %d to its next snapshot: "
+      .. "`moonclave restore --verify` lists the moments that it can restore", s.archive.gap)
   end },
 
   -- ---- delays ----

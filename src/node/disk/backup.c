@@ -10,8 +10,10 @@
  * log grow.
  *
  * An archiver (`moonclave backup --follow`) reads committed entries, one piece for each request,
- * and tells all nodes how far it has archived. While it makes progress they keep the entries that
- * it still needs, if their disks have the space.
+ * and tells all nodes how far it has archived. They keep the entries that it still needs, until
+ * a day after its last progress, if their disks have the space (snapshot_thread_hold). The marker
+ * file ARCHIVER_MARKER tells a restarted node that there is an archiver. That node does not know
+ * how far the archive has come, so it keeps its whole log until the next report.
  */
 #include "node/internal.h"
 
@@ -21,15 +23,18 @@
 #include "store/snapshot/backup.h"
 
 #include <assert.h>
+#include <string.h>
 
 #define BACKUPS_MAX 2 /* the most backups that are open at once; each pins a snapshot */
 #define PIECE_BYTES (4 * BACKUP_BLOCK) /* of one read */
 #define LOG_BYTES   (1u << 20)         /* of one read for an archive */
-#define HOLD_MS     60000 /* how long entries are kept for an archiver that has stopped */
+#define HOLD_MS     86400000           /* how long entries are kept for a stopped archiver */
 #define IDLE_MS     60000 /* a backup that is not read for this long may be closed for another */
 /* This bit marks the tokens of reads for backups. The host uses bit 63, and the core uses
  * neither. */
 #define OWN_TOKEN (UINT64_C(1) << 62)
+
+#define ARCHIVER_MARKER "archiver"
 
 enum stage { WAITING, READY, READING, DONE, FAILED };
 
@@ -270,15 +275,30 @@ struct backup *backup_log(void *owner, raft_index first, backup_answer *answer, 
     return backup;
 }
 
-void backup_archived(void *owner, raft_index index, uint64_t age_ms)
+void backups_await_archiver(struct node *node)
+{
+    node->archive.expected = marker_exists(node, ARCHIVER_MARKER);
+    if (node->archive.expected) snapshot_thread_hold(node->snapshot_thread, 0, HOLD_MS);
+}
+
+/* If the marker cannot be created, the next report tries again. */
+void backup_archived(void *owner, struct slice report)
 {
     struct node *node = owner;
-    if (index != node->archive.index || index >= host_committed(node->host))
-        snapshot_thread_hold(node->snapshot_thread, index, HOLD_MS);
-    node->archive.index = index;
-    if (age_ms == UINT64_MAX) return;
-    node->archive.age_ms = age_ms;
-    node->archive.noted_ms = uv_now(&node->loop) - node->started_ms;
+    uint64_t index;
+    if (mp_is_true(report, "unfollow")) {
+        marker_delete(node, ARCHIVER_MARKER);
+        snapshot_thread_hold(node->snapshot_thread, 0, 0);
+        memset(&node->archive, 0, sizeof node->archive);
+    } else if (mp_get_u64(report, "index", &index)) {
+        if (!node->archive.expected) node->archive.expected = marker_create(node, ARCHIVER_MARKER);
+        if (index != node->archive.index || index >= host_committed(node->host))
+            snapshot_thread_hold(node->snapshot_thread, index, HOLD_MS);
+        node->archive.index = index;
+        mp_get_u64(report, "gap", &node->archive.gap);
+        if (mp_get_u64(report, "age_ms", &node->archive.age_ms))
+            node->archive.noted_ms = uv_now(&node->loop) - node->started_ms;
+    }
 }
 
 static void history_read(struct backup *backup, const struct host_snapshot_report *report)

@@ -37,14 +37,6 @@ static const char *path_in(char path[PATH_MAX], const char *folder, const char *
     return path;
 }
 
-enum host_consistency divergence_marker_read(const struct node *node)
-{
-    char path[PATH_MAX];
-    if (access(path_in(path, node->options->data, "diverged", ""), F_OK) == 0) return HOST_DIVERGED;
-    return access(path_in(path, node->options->data, "disputed", ""), F_OK) == 0 ? HOST_DISPUTED
-                                                                                 : HOST_CONSISTENT;
-}
-
 static bool sync_path(const char *path, int flags)
 {
     int file = open(path, flags | O_CLOEXEC, 0600);
@@ -53,14 +45,36 @@ static bool sync_path(const char *path, int flags)
     return synced;
 }
 
+bool marker_exists(const struct node *node, const char *name)
+{
+    char path[PATH_MAX];
+    return access(path_in(path, node->options->data, name, ""), F_OK) == 0;
+}
+
+bool marker_create(const struct node *node, const char *name)
+{
+    char path[PATH_MAX];
+    return sync_path(path_in(path, node->options->data, name, ""), O_WRONLY | O_CREAT) &&
+           sync_path(node->options->data, O_RDONLY);
+}
+
+void marker_delete(const struct node *node, const char *name)
+{
+    char path[PATH_MAX];
+    unlink(path_in(path, node->options->data, name, ""));
+}
+
+enum host_consistency divergence_marker_read(const struct node *node)
+{
+    if (marker_exists(node, "diverged")) return HOST_DIVERGED;
+    return marker_exists(node, "disputed") ? HOST_DISPUTED : HOST_CONSISTENT;
+}
+
 /* A marker that outlives its deletion only costs another comparison or repair. */
 void divergence_marker_write(void *context, enum host_consistency consistency)
 {
-    const char *folder = ((struct node *)context)->options->data;
-    char path[PATH_MAX];
-    path_in(path, folder, host_consistency_name(consistency), "");
     if (consistency != HOST_CONSISTENT &&
-        !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
+        !marker_create(context, host_consistency_name(consistency))) {
         struct error error;
         error_set(
             &error, ERROR_IO,
@@ -69,8 +83,8 @@ void divergence_marker_write(void *context, enum host_consistency consistency)
             host_consistency_name(consistency), strerror(errno));
         node_fatal(context, &error);
     }
-    if (consistency != HOST_DIVERGED) unlink(path_in(path, folder, "diverged", ""));
-    if (consistency != HOST_DISPUTED) unlink(path_in(path, folder, "disputed", ""));
+    if (consistency != HOST_DIVERGED) marker_delete(context, "diverged");
+    if (consistency != HOST_DISPUTED) marker_delete(context, "disputed");
 }
 
 /* Writes `out`, then `state` as the blocks of a backup. */

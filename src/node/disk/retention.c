@@ -13,8 +13,8 @@ void history_check_space(struct history *history, raft_index newest, uint64_t re
     if (history->folder == NULL || meta == NULL) return;
     bool refused = refusals != history->refusals;
     history->refusals = refusals;
-    history->may_hold = !refused && free_bytes >= FREE_BYTES + 2 * meta->size;
-    history->has_space = history->may_hold && meta->size <= SNAPSHOT_BYTES;
+    history->has_space =
+        !refused && free_bytes >= FREE_BYTES + 2 * meta->size && meta->size <= SNAPSHOT_BYTES;
 }
 
 void history_shorten(struct history *history)

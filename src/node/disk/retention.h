@@ -18,11 +18,9 @@ struct history {
     raft_index cut;      /* the history has no entry up to here */
     uint64_t refusals;   /* the number of writes that a full disk had rejected at the last check */
     bool has_space;      /* there is enough disk space for the history */
-    bool may_hold; /* there is space for the entries that an archive lacks, also before the cut */
 };
 
-/* Updates `has_space` and `may_hold`. `refusals` counts all writes that a full disk has
- * rejected. */
+/* Updates `has_space`. `refusals` counts all writes that a full disk has rejected. */
 void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
                          uint64_t free_bytes);
 /* Drops from the history the entries that Raft has released, and their snapshots. */

@@ -64,6 +64,10 @@ struct snapshot_thread {
     uint64_t refusals;
     uint64_t free_bytes; /* as last measured; UINT64_MAX: not known */
     bool hurried;        /* space is short, so a snapshot is written without pauses */
+    /* These limit the hold for an archiver: see apply_hold. */
+    uint64_t free_bytes_unheld; /* free_bytes when the hold last kept no additional entries */
+    uint64_t full_disk_errors;  /* of both threads, at the last measurement */
+    bool was_full;              /* that number has grown between the last two measurements */
     struct buffer scratch;
     uint64_t paused_until_ns; /* no WRITE job runs before this time */
 
@@ -249,14 +253,28 @@ static enum error_code read_log(struct store *store, struct work *work)
     return ERROR_OK;
 }
 
+/* Returns the last index to delete, which is `cut` unless an archiver needs earlier entries. Every
+ * compaction passes through here. The held entries may take half of the space that was free
+ * without them. Beyond that, or if the disk is nearly full, the hold ends: a gap in the archive is
+ * better than a node that cannot write. */
+static raft_index apply_hold(struct snapshot_thread *thread, raft_index cut)
+{
+    uv_mutex_lock(&thread->mutex);
+    if (uv_hrtime() >= thread->held_until_ns || thread->held_after >= cut)
+        thread->free_bytes_unheld = thread->free_bytes;
+    else if (thread->hurried || thread->was_full ||
+             thread->free_bytes < thread->free_bytes_unheld / 2)
+        thread->held_until_ns = 0;
+    else
+        cut = thread->held_after;
+    uv_mutex_unlock(&thread->mutex);
+    return cut;
+}
+
 static enum error_code choose_cut(struct snapshot_thread *thread, struct work *work)
 {
     if (work->job.meta.index > thread->needed) thread->needed = work->job.meta.index;
-    work->job.up_to = history_cut(&thread->history, work->job.up_to);
-    uv_mutex_lock(&thread->mutex);
-    bool holds = thread->history.may_hold && uv_hrtime() < thread->held_until_ns;
-    if (holds && thread->held_after < work->job.up_to) work->job.up_to = thread->held_after;
-    uv_mutex_unlock(&thread->mutex);
+    work->job.up_to = apply_hold(thread, history_cut(&thread->history, work->job.up_to));
     return ERROR_OK;
 }
 
@@ -286,8 +304,11 @@ static enum error_code delete_older(struct snapshot_thread *thread, struct work 
  * node has overtaken. */
 static enum error_code release_files(struct snapshot_thread *thread, struct work *work)
 {
-    uint64_t refusals = thread->refusals + log_thread_counters(thread->log_thread).store.refusals;
-    history_check_space(&thread->history, thread->newest, refusals,
+    uint64_t log_errors = log_thread_counters(thread->log_thread).store.refusals;
+    uint64_t errors = log_errors + snapshot_thread_counters(thread).refusals;
+    thread->was_full = errors != thread->full_disk_errors;
+    thread->full_disk_errors = errors;
+    history_check_space(&thread->history, thread->newest, thread->refusals + log_errors,
                         work->release.spare ? 0 : thread->free_bytes);
     if (work->release.history) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
@@ -452,10 +473,10 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
     thread->history = (struct history){.snapshots = thread->snapshots,
                                        .folder = folder,
                                        .has_space = folder != NULL,
-                                       .may_hold = true,
                                        .released = store_durable(store)->base.index,
                                        .cut = store_base(store)};
-    thread->free_bytes = UINT64_MAX;
+    thread->free_bytes = thread->free_bytes_unheld =
+        folder != NULL ? store_free_bytes(folder) : UINT64_MAX;
     reset_take(thread);
     STAILQ_INIT(&thread->gathered);
     STAILQ_INIT(&thread->queue);

@@ -72,8 +72,8 @@ void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, ra
 #define SNAPSHOT_PINS_MAX 4
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
 void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);
-/* Keeps the entries after this index for an archiver, unless disk space is short. The hold ends
- * after `for_ms`, and the next call replaces it. */
+/* Keeps the entries after this index for an archiver. The hold ends after `for_ms`, when it has
+ * taken half of the free disk space, or when the disk is nearly full. The next call replaces it. */
 void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint64_t for_ms);
 
 /* The first function takes the finished jobs, and the second calls their events. Call

@@ -106,6 +106,8 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     struct mp_map map = host_status(node->host, out);
     struct mp_map archive = mp_put_map(&map, "archive");
     mp_put_u64(&archive, "age_ms", node->archive.age_ms + uptime_ms - node->archive.noted_ms);
+    mp_put_boolean(&archive, "expected", node->archive.expected);
+    mp_put_u64(&archive, "gap", node->archive.gap);
     mp_put_u64(&archive, "index", node->archive.index);
     write_connected(node, mp_put_map(&map, "connected"));
     mp_put_optional_text(&map, "exposed_folder", node->exposed ? options->data : NULL);

@@ -7,11 +7,12 @@
 --   INDEX.skip          a copy of a SKIP entry, which a replay must know before it reaches the
 --                       skipped entry
 --   INDEX-TIME.rewind   an empty file: the entry at INDEX has set the replicated time back to TIME
+--   INDEX.gap           an empty file: no node had the entry at INDEX when the archiver needed it
 --   lock, owner         exclude a second archiver (storage.lua)
 --
 -- An open archive has `storage`, `cluster` (nil without a cluster-ID file), and the lists
--- `snapshots`, `logs`, `skips` and `rewinds` of { name, index }. Snapshots and rewinds also have
--- time_ms.
+-- `snapshots`, `logs`, `skips`, `rewinds` and `gaps` of { name, index }. Snapshots and rewinds also
+-- have time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local dates = require "moonclave.dates"
@@ -71,10 +72,11 @@ end
 local function cluster_of(name) return name:match("^cluster%-(" .. ("%x"):rep(16) .. ")$") end
 
 function M:list()
-  local lists, place = { backup = {}, log = {}, skip = {}, rewind = {} }, self.storage.place
-  self.snapshots, self.logs, self.skips, self.rewinds =
-    lists.backup, lists.log, lists.skip, lists.rewind
-  for _, name in ipairs(self.storage:list()) do
+  local names, place = self.storage:list(), self.storage.place
+  local lists = { backup = {}, log = {}, skip = {}, rewind = {}, gap = {} }
+  self.snapshots, self.logs, self.skips, self.rewinds, self.gaps =
+    lists.backup, lists.log, lists.skip, lists.rewind, lists.gap
+  for _, name in ipairs(names) do
     local cluster, index, time, kind =
       cluster_of(name), name:match("^(" .. ("%d"):rep(16) .. ")%-?(.-)%.(%l+)$")
     local has_time = kind == "backup" or kind == "rewind"
@@ -176,6 +178,8 @@ function M:write_log(log)
 end
 
 function M:write_skip(entry) write(self, ("%016d.skip"):format(entry.index), entry.bytes, {}) end
+
+function M:write_gap(index) write(self, ("%016d.gap"):format(index), "", {}) end
 
 local function timed_name(index, time_ms, kind)
   return ("%016d-%s.%s"):format(index, M.time_text(time_ms):gsub("[-:]", ""), kind)

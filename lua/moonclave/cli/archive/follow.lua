@@ -21,6 +21,8 @@ local ANSWER_S, READ_S = 0.5, 2.0
 -- How often to refresh the member list, and how long a problem must last before it is printed.
 local MEMBERS_S, QUIET_S = 5.0, 5.0
 local ANSWER_S_MAX, RETRY_S_MAX = 8.0, 60.0
+-- How long to wait for a node that does not answer, if the others no longer have the next entry.
+local GAP_WAIT_S = 60.0
 local SHORT_BYTES = 1 << 19 -- a shorter answer means that the node has no more entries
 local FILE_BYTES = 16 << 20
 -- A log file that is below both of these limits is rewritten with the new entries appended.
@@ -37,6 +39,8 @@ local TAKEN = "<i8i8i8"
 --   open          the newest log file, as for write_log, with its `size` and the time it `began`
 --   snapshot      the newest snapshot: { index, size, at, chain or nil }
 --   log_bytes     the size of the log since that snapshot
+--   gap           the first entry of the archive's newest gap, or 0
+--   lacking_since when a node first said that it no longer has the next entry
 --   complete_at   when the archive last had all committed entries
 -- All times are values of channel.clock().
 local Archiver = {}
@@ -75,7 +79,7 @@ local function delete_old(self)
   for _, file in ipairs(kept.snapshots) do
     if file.time_ms <= time_ms then base = file.index end
   end
-  for _, list in ipairs { kept.snapshots, kept.skips, kept.rewinds } do
+  for _, list in ipairs { kept.snapshots, kept.skips, kept.rewinds, kept.gaps } do
     for _, file in ipairs(list) do
       if file.index < base then kept.storage:delete(file.name) end
     end
@@ -134,6 +138,13 @@ function Archiver:make_room(err)
   self.made_room = not failure_of(delete_old, self)
 end
 
+-- Reads which gaps the archive still has, because they are deleted with the other old files.
+function Archiver:find_gap()
+  self.archive:list()
+  local newest = self.archive.gaps[#self.archive.gaps]
+  self.gap = newest and newest.index or 0
+end
+
 function Archiver:collect_snapshot()
   local child = self.child
   if not child then return end
@@ -146,6 +157,7 @@ function Archiver:collect_snapshot()
   end
   if not ended then return end
   self.child = nil
+  if ended.status == 0 and self.gap > 0 then self:find_gap() end
   if ended.status == 0 then return end
   self.retry_at, self.failures =
     channel.clock() + math.min(2 ^ self.failures, RETRY_S_MAX), self.failures + 1
@@ -160,6 +172,7 @@ end
 -- Resumes after the last valid entry of the archive. A damaged file at the end is replaced, if the
 -- nodes still have its entries.
 function Archiver:resume()
+  self:find_gap()
   local logs, newest = self.archive.logs, self.archive.snapshots[#self.archive.snapshots]
   local age = newest and math.max(os.time() - newest.time_ms / 1000, 0) or 0
   self.snapshot = { index = newest and newest.index or 0, size = 0, at = channel.clock() - age }
@@ -185,7 +198,8 @@ function Archiver:report()
     addresses[i] = node.address
   end
   local age_ms = self.complete_at and math.ceil((channel.clock() - self.complete_at) * 1000)
-  local params = channel.pack { channel.object { index = self.last, age_ms = age_ms } }
+  local params =
+    channel.pack { channel.object { index = self.last, age_ms = age_ms, gap = self.gap } }
   local answers = retry.ask_each(
     self.client,
     addresses,
@@ -278,6 +292,26 @@ function Archiver:begin(goal)
     self.last == goal - 1 and goal or goal - 1, nil, goal, nil
 end
 
+-- Gives up the next entry, which `lacking` nodes no longer have. A node that is down or behind may
+-- still have it, so unless all nodes have answered, this first raises an error for some time.
+function Archiver:accept_gap(lacking)
+  local index = self.last + 1
+  self.lacking_since = self.lacking_since or channel.clock()
+  if lacking < #self.client:nodes() and channel.clock() - self.lacking_since < GAP_WAIT_S then
+    fail(
+      "unavailable",
+      "the nodes that answer no longer have entry %d: start the others",
+      index
+    )
+  end
+  self.archive:write_gap(index)
+  self.gap, self.lacking_since = index, nil
+  say(
+    "no node has entry %d any more: the archive has a gap from there to its next snapshot",
+    index
+  )
+end
+
 -- Returns true if the next round should begin at once. Raises if the archive is not complete for
 -- another reason.
 function Archiver:round()
@@ -300,14 +334,14 @@ function Archiver:round()
     size = 0,
     began = began,
   }
-  local dropped, problem = false, nil
+  local lacking, problem = 0, nil
   for _, node in ipairs(self.last and nodes or {}) do
     local wanted = node.committed > batch.last
       and batch.size < FILE_BYTES
       and batch.last < (goal or math.huge)
     local err = wanted and self:read(node, batch)
     if err and err.code == "not_found" then
-      dropped = true
+      lacking = lacking + 1
     elseif err then
       problem = err
     end
@@ -317,6 +351,7 @@ function Archiver:round()
   end
   -- Store the batch even without entries, so that the chain hash is known after a restart.
   if batch.chain ~= self.chain then self:store(batch) end
+  if batch.size > 0 then self.lacking_since = nil end
   if not goal then
     fail("unavailable", "no leader answers%s", reasons ~= "" and ": " .. reasons or "")
   end
@@ -325,13 +360,10 @@ function Archiver:round()
     if self.snapshot.index >= self.due then self.complete_at = began end
     return false
   end
-  if batch.size == 0 and (problem or not dropped) then
+  if batch.size == 0 and (problem or lacking == 0) then
     fail("unavailable", "%s", problem and problem.message or "the nodes send no entries")
   elseif batch.size == 0 then
-    say(
-      "no node has entry %d any more: the archive has a gap from there to its next snapshot",
-      self.last + 1
-    )
+    if self.chain then self:accept_gap(lacking) end -- Otherwise this run has no entry yet.
     self:begin(goal)
   end
   return true

@@ -8,6 +8,7 @@ local readers = require "moonclave.cli.archive.reader"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
+local ANSWER_S = 5.0
 local UNIT_S = { s = 1, m = 60, h = 3600, d = 86400 }
 
 local function seconds_of(flag, text)
@@ -20,7 +21,7 @@ end
 
 local function check_follow(options)
   if options[1] then flags.usage "--follow takes no FILE: its value is the archive" end
-  for _, flag in ipairs { "history", "tables", "verify" } do
+  for _, flag in ipairs { "history", "tables", "unfollow", "verify" } do
     if options[flag] then flags.usage("--%s cannot be used with --follow", flag) end
   end
   if options.consistency == "stale" then
@@ -28,6 +29,24 @@ local function check_follow(options)
   end
   options.keep, options.every =
     seconds_of("keep", options.keep or "7d"), seconds_of("every", options.every or "6h")
+end
+
+-- Tells all members that the cluster no longer has an archiver.
+local function unfollow(cluster)
+  local members, failures = cluster:members(), {}
+  for _, member in ipairs(members) do
+    local where = { address = member.address, timeout = ANSWER_S }
+    local _, err = cluster.client:call("backup/archived", { { unfollow = true } }, where)
+    failures[#failures + 1] = err and ("%s (%s)"):format(member.id, err.message)
+  end
+  if failures[1] then
+    cluster.fail(
+      "unavailable",
+      "these nodes may still keep entries for an archiver: %s. Repeat this command when they run",
+      table.concat(failures, ", ")
+    )
+  end
+  return { nodes = #members }, "no node keeps entries for an archiver now"
 end
 
 return {
@@ -40,6 +59,8 @@ and on disk. `-` writes to stdout. `moonclave restore` restores it.
 
 --follow runs until it is stopped. It keeps snapshots and every committed entry in an archive, so that
 `moonclave restore DIR --to TIME` can bring back any moment. Give it the addresses of all nodes.
+If the archiver stops, the nodes keep their log for it and `moonclave health` warns. To end the archiving for good, stop
+the archiver and then run --unfollow.
 
   moonclave backup kv.backup --addr 127.0.0.1:5002
   moonclave backup - | ssh store 'cat > kv.backup'
@@ -80,6 +101,7 @@ Exit code 70: the file is damaged.
       max = 86400,
       default = 60,
     },
+    { "unfollow", "tell the nodes that the stopped archiver will not return" },
     { "verify", "check an existing FILE; asks no node" },
   },
   check = function(options)
@@ -87,6 +109,10 @@ Exit code 70: the file is damaged.
     if options.follow then return check_follow(options) end
     for _, flag in ipairs { "keep", "every", "via" } do
       if options[flag] then flags.usage("--%s goes with --follow", flag) end
+    end
+    if options.unfollow then
+      if path or options.verify then flags.usage "--unfollow takes no FILE" end
+      return
     end
     if not path then flags.usage("FILE is missing: %s backup FILE", arg[0]) end
     if options.verify and files.is_archive(path) then
@@ -111,6 +137,7 @@ Exit code 70: the file is damaged.
     end
   end,
   run = function(options, cluster)
+    if options.unfollow then return unfollow(cluster) end
     if options.follow then
       local index = follow(options, cluster)
       return { index = index }, ("%s: archived up to index %d"):format(options.follow, index)
