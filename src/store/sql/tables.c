@@ -343,7 +343,8 @@ static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *
 }
 
 /* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always
- * overlap would keep the WAL growing, so it waits a little for them. */
+ * overlap would keep the WAL growing, so it waits a little for them. A freeze truncates a long WAL,
+ * because no checkpoint can do that until the copy ends. */
 static enum error_code after_commit(struct store_sql *tables, const struct sql_job *job,
                                     struct sql_report *report)
 {
@@ -356,8 +357,11 @@ static enum error_code after_commit(struct store_sql *tables, const struct sql_j
     bool insists = job->copy == 0 && tables->tried_pages > 0 && tables->options.make_way != NULL;
     if (insists && !tables->options.make_way(tables->options.context)) return ERROR_OK;
     int mode = job->kind == SQL_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
+    if (job->copy != 0)
+        mode = tables->wal_pages < CHECKPOINT_PAGES ? SQLITE_CHECKPOINT_FULL
+                                                    : SQLITE_CHECKPOINT_TRUNCATE;
     int result = job->copy != 0
-                     ? checkpoint(tables, SQLITE_CHECKPOINT_FULL, FREEZE_WAIT_MS)
+                     ? checkpoint(tables, mode, FREEZE_WAIT_MS)
                      : checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
     if (result == SQLITE_BUSY || result == SQLITE_FULL || result == SQLITE_INTERRUPT)
         return ERROR_OK;
