@@ -58,11 +58,26 @@ static void route_stale(struct host *host, struct waiter *waiter)
         suspend(host, waiter, retry_at(host));
 }
 
-/* Without a leader a linearizable backup waits, like a query. */
+static void wait_for_copy(struct host *host, struct waiter *waiter)
+{
+    if (waiter->deadline_us > host->now_us + FREEZE_US ||
+        host->now_us < waiter->arrived_us + FREEZE_US / 8)
+        suspend(host, waiter, retry_at(host));
+    else
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "the SQL tables are in use by a long SELECT, a transaction of another "
+                     "program, a backup or another node: try again, or back up another node");
+}
+
+/* Without a leader a linearizable backup waits, like a query. While the SQL tables cannot be
+ * frozen,
+ * a backup takes no snapshot, because it could not use it. */
 void snapshot_route(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE;
-    if (!is_admin_action(waiter, "backup", NULL) || (stale && host->raft == NULL)) {
+    if (backup_needs_rows(host, waiter) && sql_retry_freeze(host)) {
+        wait_for_copy(host, waiter);
+    } else if (!is_admin_action(waiter, "backup", NULL) || (stale && host->raft == NULL)) {
         snapshot_ask(host, waiter);
     } else if (stale) {
         route_stale(host, waiter);
@@ -95,14 +110,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
     bool has_rows = backup_needs_rows(host, waiter);
     if (has_rows && copy == 0) {
         if (host->applied == snapshots->index) sql_freeze(host);
-        if (waiter->deadline_us > host->now_us + FREEZE_US ||
-            host->now_us < waiter->arrived_us + FREEZE_US / 8)
-            suspend(host, waiter, retry_at(host));
-        else
-            answer_error(host, waiter, ERROR_UNAVAILABLE,
-                         "the SQL tables are in use by a long read, a backup or another node: try "
-                         "again, or back up "
-                         "another node");
+        wait_for_copy(host, waiter);
         return;
     }
     struct mp_map map = scratch_map(host);

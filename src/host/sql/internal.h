@@ -43,7 +43,8 @@ struct sql {
     unsigned long_writes;       /* long writes since the writer last kept up */
     raft_index first;           /* no earlier entry has unwritten changes; 0: no entry has any */
     raft_index wanted, to_sync; /* the indexes that a reader and a snapshot are waiting for */
-    raft_index to_freeze; /* another node has asked for a copy that includes this index; 0: none */
+    raft_index to_freeze;       /* a copy that includes this index was asked for; 0: none */
+    bool freeze_failed; /* the last attempt to freeze the file was blocked, usually by a reader */
 
     uint64_t hold_until_us; /* a follower has asked this node to keep offering the same snapshot */
 

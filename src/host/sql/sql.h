@@ -47,6 +47,8 @@ bool sql_let_propose(const struct host *host);
 bool sql_sync(struct host *host, raft_index index);
 /* Returns whether the file can be frozen now at the applied index. */
 bool sql_may_back_up(const struct host *host);
+/* Returns true if the last attempt to freeze the file has failed, and then schedules another. */
+bool sql_retry_freeze(struct host *host);
 /* Returns the number of the copy that is frozen at exactly this index, or 0 if there is none. Sets
  * *size to its size. */
 uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size);

@@ -25,7 +25,8 @@
  * Copies. A copy is the file frozen at one index, which costs nothing except that the WAL grows
  * meanwhile. There is one at a time, and nodes and backups share it. It is abandoned when the pages
  * added since would take half of the free disk space. A backup freezes the file when its snapshot
- * begins, so that the state and the rows have the same index.
+ * begins, so that the state and the rows have the same index. The file cannot be frozen during a
+ * long SELECT, so backups and other nodes wait for its end, while writes and SELECTs go on.
  */
 #include "host/sql/internal.h"
 
@@ -394,6 +395,7 @@ static void written(struct host *host, const struct sql_job *job, const struct s
     if ((job->sync || job->copy != 0) && !tables->discards) tables->synced = job->position.index;
     if (job->copy == 0) return;
     tables->frozen.size = report->size;
+    tables->freeze_failed = report->size == 0;
     tables->frozen.until_us = host->now_us + timeouts_us(host, SHARED_TIMEOUTS);
 }
 
@@ -498,6 +500,13 @@ void sql_freeze(struct host *host)
 bool sql_may_back_up(const struct host *host)
 {
     return may_freeze(host) && host->sql->verified;
+}
+
+bool sql_retry_freeze(struct host *host)
+{
+    if (!host->sql->freeze_failed) return false;
+    host->sql->to_freeze = sql_offer(host);
+    return host->sql->to_freeze != 0;
 }
 
 uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size)

@@ -85,6 +85,8 @@ static void end_long(struct select_threads *all, const struct job *job)
     all->guests -= job->is_guest;
     if (all->crowded && all->long_running == all->guests)
         all->pause_until_us = net_now_us() + PAUSE_US;
+    /* The writer may never ask again, for example because a backup was cancelled. */
+    all->crowded &= all->long_running > 0;
 }
 
 static struct job *take(struct select_threads *all)

@@ -5,6 +5,10 @@
  * and the log has the rest. Only this connection makes checkpoints. After a complete one, the
  * database file alone has all rows, and it does not change until the next one. That is how the file
  * is frozen: its bytes are a copy, while writes go on in the WAL.
+ *
+ * A checkpoint must wait for readers of older versions. No write happens meanwhile, so new SELECTs
+ * wait too. It therefore waits only for short SELECTs. While a long SELECT or another program is
+ * reading, the attempt fails at once, and is repeated later.
  */
 #include "store/sql/internal.h"
 
@@ -23,9 +27,10 @@
 #define CHECKPOINT_PAGES   8192 /* the length of the WAL at which a checkpoint is made: 32 MiB */
 #define SIMULATED_PAGES    24   /* the same on a simulated disk */
 #define CHECKPOINT_WAIT_MS 20   /* how long an ordinary checkpoint waits for readers */
-/* How long a checkpoint waits after one has failed. This is enough for all short SELECTs. */
+/* How long a checkpoint waits if it freezes the file, or after one has failed. This is enough for
+ * all short SELECTs. */
 #define INSIST_WAIT_MS 400
-#define FREEZE_WAIT_MS 3000 /* for a checkpoint that must be complete */
+#define LOCK_WAIT_MS   1000 /* how long a write waits while another program has locked the file */
 /* A received file is synced after every so many bytes, so that no sync delays the writes of the
  * log. */
 #define SYNC_BYTES     (8u << 20)
@@ -44,6 +49,8 @@ struct store_sql {
     struct sql_writer writer;
     /* the length of the WAL now, and at the last checkpoint that could not empty it */
     int wal_pages, tried_pages;
+    int copied_pages; /* how far into the WAL the last checkpoint got */
+    bool blocked;     /* another program's transaction keeps checkpoints from getting further */
     uint64_t copy, copy_size; /* the frozen file; copy 0: none */
     bool unfinished;          /* the file may have a part of a write, so readers are excluded */
     size_t done;              /* the bytes of that write's changes that are committed */
@@ -91,7 +98,7 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
                                  tables->vfs->zName);
     if (result != SQLITE_OK) return result;
     sqlite3_progress_handler(*db, PROGRESS_STEPS, is_stopping, tables);
-    sqlite3_busy_timeout(*db, simulated ? 0 : FREEZE_WAIT_MS);
+    sqlite3_busy_timeout(*db, simulated ? 0 : LOCK_WAIT_MS);
     if (simulated || file != SQL_OWN) result = execute(*db, "PRAGMA locking_mode = EXCLUSIVE");
     if (simulated && result == SQLITE_OK)
         result = execute(*db, "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY");
@@ -143,8 +150,13 @@ static int create_position(sqlite3 *db)
 static int checkpoint(struct store_sql *tables, int mode, int wait_ms)
 {
     sqlite3 *db = tables->writer.db;
-    sqlite3_busy_timeout(db, tables->options.vfs != NULL ? 0 : wait_ms);
-    int result = sqlite3_wal_checkpoint_v2(db, NULL, mode, NULL, NULL);
+    const int before = tables->copied_pages;
+    sqlite3_busy_timeout(db, tables->blocked ? 0 : wait_ms);
+    int result = sqlite3_wal_checkpoint_v2(db, NULL, mode, NULL, &tables->copied_pages);
+    sqlite3_busy_timeout(db, LOCK_WAIT_MS);
+    /* This node's own SELECTs never outlast INSIST_WAIT_MS. */
+    tables->blocked = result == SQLITE_BUSY && (tables->blocked ? tables->copied_pages == before
+                                                                : wait_ms == INSIST_WAIT_MS);
     if (result == SQLITE_OK && mode == SQLITE_CHECKPOINT_TRUNCATE) tables->wal_pages = 0;
     tables->tried_pages =
         result == SQLITE_OK && mode != SQLITE_CHECKPOINT_FULL ? 0 : tables->wal_pages;
@@ -354,15 +366,14 @@ static enum error_code after_commit(struct store_sql *tables, const struct sql_j
     int due =
         tables->tried_pages + (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
     if (job->copy == 0 && (tables->copy != 0 || tables->wal_pages < due)) return ERROR_OK;
-    bool insists = job->copy == 0 && tables->tried_pages > 0 && tables->options.make_way != NULL;
+    bool insists = (job->copy != 0 || tables->tried_pages > 0) && !tables->blocked &&
+                   tables->options.make_way != NULL;
     if (insists && !tables->options.make_way(tables->options.context)) return ERROR_OK;
     int mode = job->kind == SQL_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
     if (job->copy != 0)
         mode = tables->wal_pages < CHECKPOINT_PAGES ? SQLITE_CHECKPOINT_FULL
                                                     : SQLITE_CHECKPOINT_TRUNCATE;
-    int result = job->copy != 0
-                     ? checkpoint(tables, mode, FREEZE_WAIT_MS)
-                     : checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
+    int result = checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
     if (result == SQLITE_BUSY || result == SQLITE_FULL || result == SQLITE_INTERRUPT)
         return ERROR_OK;
     if (result != SQLITE_OK || job->copy == 0)

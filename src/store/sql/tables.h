@@ -37,8 +37,9 @@ struct store_sql_options {
      * has no other connection to the file, and none may be opened until the call with false. May be
      * null. */
     void (*exclude_readers)(void *context, bool excluded);
-    /* Called after each commit while readers keep the WAL from being emptied. Returns false while a
-     * long SELECT is running. After true, none starts for a while. May be null. */
+    /* Called before the file is frozen, and after each commit while readers keep the WAL from being
+     * emptied. Returns false while a long SELECT is running. After true, none starts for a while.
+     * May be null. */
     bool (*make_way)(void *context);
     /* Once this flag is set, long statements end with UNAVAILABLE. May be null. */
     const atomic_bool *stopping;
