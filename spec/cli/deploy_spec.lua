@@ -129,6 +129,7 @@ describe("moonclave deploy", function()
         before = old:names(),
         after = old:names(),
         commands = {},
+        timers = { before = 0, after = 0 },
         sql = { adds = {}, drops = {} },
       },
     }
@@ -380,6 +381,29 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")
     assert.equal(0, done)
     assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
+  end)
+
+  it("checks all pending timers, and tries some of them", function()
+    local LATER = [[
+function fsm.commands.later(_, _, ctx) for i = 1, 50 do ctx.after(1e9, "remind", { who = i }) end end
+function fsm.commands.%s(_, command, ctx) assert(ctx.timer and ctx.due == ctx.time) return %s end
+fsm.commands.later = %s]]
+    local function version(name, result) return app(1, LATER:format(name, result, "nil")) end
+    expect.exit(0, deploy(app(1, LATER:format("remind", "1", "fsm.commands.later")), "-y"))
+    expect.exit(0, eval "command.later{}")
+    local renamed = version("notify", "1")
+    for _, flag in ipairs { "--force", "--no-dry-run" } do
+      local _, complaint = expect.exit(1, deploy(renamed, "-y", flag))
+      assert.matches("50 of the pending timers would fail.*no command 'remind'", complaint)
+    end
+    local printed, complaint =
+      expect.exit(1, deploy(version("remind", "command.user.id"), "-y"))
+    assert.matches("\n +! remind  10 of 10: fsm.lua:6: attempt to index", printed)
+    assert.matches("pending timers of remind fail only with the new version", complaint)
+    printed = expect.exit(0, deploy(version("remind", "command.who + 1"), "-y"))
+    assert.matches("\ntimers    50 pending; 10 tried: none breaks\n", printed)
+    printed = expect.exit(0, deploy(renamed, "-y", "--drop-data"))
+    assert.matches("\ntimers    50 %-> 0 pending; 0 tried\n", printed)
   end)
 
   it("is rejected if somebody else has deployed since the dry run", function()

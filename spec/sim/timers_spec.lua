@@ -82,12 +82,13 @@ describe("a cluster with timers", function()
   )
 
   it(
-    "runs timers that are due during a deploy in the new version, or drops them if it lacks them",
+    "runs timers that are due during a deploy in the new version, which must have their commands",
     function()
       c:propose("set", { how = "every", ms = 1 })
-      c:propose("set", { how = "every", ms = 1, name = "raise" })
+      local _, err = c:deploy(next_version "fsm.commands.ring = nil")
+      assert.matches("1 of the pending timers would fail", err.message)
       local deployed = assert(c:deploy(next_version [[
-      fsm.version, fsm.commands.raise = 2, nil
+      fsm.version = 2
       function fsm.migrate(state, _, ctx)
         for _ = 1, 1000000 do end
         return { before = state.rung, began = ctx.time }

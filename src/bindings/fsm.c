@@ -137,6 +137,17 @@ static int machine_advance(lua_State *L)
     return 1;
 }
 
+/* machine:try_timer(entry, key): the results of fsm_try_timer, as from machine:apply; nothing if
+ * the timer does not exist */
+static int machine_try_timer(lua_State *L)
+{
+    struct machine_entry entry = check_entry(L, 2);
+    struct buffer reply = {0};
+    enum error_code code =
+        fsm_try_timer(check_machine(L, 1)->fsm, &entry, check_slice(L, 3), &reply);
+    return reply.size > 0 ? push_reply(L, code, &reply) : 0;
+}
+
 /* machine:query(name, arguments, user): code, reply, the reply's bytes */
 static int machine_query(lua_State *L)
 {
@@ -183,6 +194,15 @@ static int machine_scan(lua_State *L)
     state_scan(lua_newuserdatauv(L, sizeof(struct state_cursor), 0), table, NULL);
     lua_pushcclosure(L, scan_next, 1);
     return 1;
+}
+
+/* machine:system_root(): a pointer for machine:scan to the table with the timers
+ * (script/fsm/timers.c), or nothing if there is none */
+static int machine_system_root(lua_State *L)
+{
+    struct state_table *root = state_system_root(fsm_state(check_machine(L, 1)->fsm));
+    lua_pushlightuserdata(L, root);
+    return root != NULL;
 }
 
 /* machine:encode(table, bytes_max): the table, by default the whole state, as msgpack; nil if it is
@@ -385,6 +405,8 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"restore_finish", machine_restore_finish},
         {"upgrade", machine_upgrade_whole},
         {"advance", machine_advance},
+        {"try_timer", machine_try_timer},
+        {"system_root", machine_system_root},
         {"__gc", machine_gc},
         {NULL, NULL},
     };

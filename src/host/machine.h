@@ -30,7 +30,7 @@ struct machine_entry {
     uint64_t sequence;
     /* disk space is short: commands that make the state larger are rejected with STATE_FULL */
     bool no_growth;
-    /* for upgrade: the operator allows the new version to drop rows or columns of SQL tables */
+    /* for upgrade: the new version may drop rows or columns of SQL tables, and pending timers */
     bool may_drop;
 };
 

@@ -599,7 +599,8 @@ function cluster:snapshot(node)
   return nil, new_error({ code = code, message = node .. " took no snapshot" }, "failed")
 end
 
----Deploys another version of the app, and waits until it runs. It may drop data of SQL tables.
+---Deploys another version of the app, and waits until it runs. If the running app has SQL tables,
+---this works like `moonclave deploy --drop-data`.
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
 ---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
 ---  `from` and `to` are the old and new versions; they are absent if this version already ran

@@ -866,6 +866,13 @@ return {
     killed_by = "is rejected without fsm.rollback",
   },
   {
+    "deploy_ignores_timers",
+    "a deploy removes the command of pending timers, which are then lost",
+    "if (code == ERROR_OK && `state_system_root(next->state)`)",
+    "!ON && ...",
+    killed_by = "is rejected if the command of a timer is gone",
+  },
+  {
     "clock_of_leader",
     "a leader believes its own clock, whatever those of a majority show",
     "ahead_us < clock->max_us) clock->max_us = ahead_us; } `return true;`",

@@ -306,3 +306,64 @@ describe("an expiry", function()
     end
   )
 end)
+
+describe("a deploy with pending timers", function()
+  local RENAMED = "fsm.commands.memo, fsm.commands.note = fsm.commands.note, nil "
+
+  local function deploy(more, may_drop)
+    local code, text = machine:upgrade(bundle(more), { time = 1000, may_drop = may_drop })
+    return code == "ok" or text
+  end
+
+  before_each(function() machine = new() end)
+
+  it("is rejected if the command of a timer is gone, and no timer is lost", function()
+    run "for i = 1, 50 do ctx.after(i, 'note', 'a') end ctx.after(1, 'run', '')"
+    assert.matches(
+      "^50 of the pending timers would fail.* timer 1: the app has no command 'note'$",
+      deploy(RENAMED)
+    )
+    assert.is_true(deploy "fsm.commands.memo = fsm.commands.note")
+    assert.equal(50, #notes(2000))
+    assert.is_true(deploy(RENAMED))
+  end)
+
+  it("is rejected if the command of a periodic timer is gone", function()
+    run "ctx.every(10, 'note', 'a')"
+    assert.equal(1, #notes(1010))
+    assert.matches("^1 of the pending timers would fail", deploy(RENAMED))
+  end)
+
+  it("is rejected if the declared arguments no longer accept those of a timer", function()
+    run "ctx.after(1, 'note', { n = 1 }) ctx.after(1, 'note', { n = 20 }) ctx.after(1, 'note')"
+    local DECLARED = "fsm.arguments = { note = { n = { type = 'integer', max = %d } } }"
+    assert.matches(
+      "^1 of .* timer 2: note: the argument 'n' must be",
+      deploy(DECLARED:format(10))
+    )
+    assert.is_true(deploy(DECLARED:format(20)))
+  end)
+
+  it("is accepted if migrate replaces the timers", function()
+    run "state.id = ctx.every(10, 'note', 'a')"
+    assert.is_true(
+      deploy(
+        RENAMED
+          .. [[fsm.version = 1
+      function fsm.migrate(state, _, ctx) ctx.cancel(state.id) ctx.every(10, 'memo', 'b') return state end]]
+      )
+    )
+    assert.same({ "b 1010 1010" }, notes(1010))
+  end)
+
+  it("deletes only the timers that would fail if it may drop data", function()
+    run [[for i = 1, 500 do
+      ctx.every(i, 'note', 'a') ctx.after(i, 'run', 'state.t.n = (state.t.n or 0) + 1')
+    end
+    state.t.key = 1 expire(state.t, 'key', 5000)]]
+    assert.is_true(deploy(RENAMED, true))
+    assert.matches("deletes 500 of the pending timers", machine:logged())
+    assert.equal(500, #machine:advance { time = 2000 })
+    assert.same({ n = 500, key = 1 }, machine:state().t)
+  end)
+end)

@@ -5,7 +5,7 @@
  *   {"bundle": bytes, "drop_data"?: true, "replaces": hash}
  *
  * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
- * any. `drop_data` allows a schema that loses rows or columns of SQL tables.
+ * any. `drop_data` allows an app that loses rows or columns of SQL tables, or pending timers.
  *
  * Whether it is valid depends only on what has been applied, so all nodes accept it or all reject
  * it. Deploying the bundle that is already running changes nothing and gets the reply of its first

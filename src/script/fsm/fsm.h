@@ -30,6 +30,12 @@ void fsm_collect(struct fsm *fsm);
 /* Fills in the functions of `machine`, with the fsm as their context. */
 void fsm_machine(struct fsm *fsm, struct machine *machine);
 
+/* For the dry run of a deploy: runs a timer out of turn, as a command of `entry`, whose time must
+ * not be before the timer's. `key` is its key in the queue (timers.c). Returns NOT_FOUND, without a
+ * reply, if there is no such timer. */
+enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry, struct slice key,
+                              struct buffer *reply);
+
 void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
 
 /* The functions from here to fsm_dispatches may be called while another thread runs a call of the

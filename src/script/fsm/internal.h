@@ -415,6 +415,10 @@ void timers_prepare(struct fsm *fsm); /* Makes the system root, if there is none
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part);
 /* Returns an argument in ms, rounded up and at least 0. */
 uint64_t timers_check_ms(lua_State *L, int at);
+/* A protected call for a deploy, in a state that has a system root. Raises an error if the app
+ * lacks the command of a pending timer, or rejects its arguments. With entry.may_drop it removes
+ * such timers instead. */
+int timers_check_pending(lua_State *L);
 /* Pushes a field of ctx and returns 1, or returns 0. */
 int timers_context_field(lua_State *L, const char *name);
 static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */

@@ -72,14 +72,20 @@ static uint64_t get_sorted(const uint8_t *at)
     return __builtin_bswap64(get_u64(at));
 }
 
+/* Returns a timer's key in the queue, which borrows `bytes`. */
+static struct state_key queue_key(uint8_t bytes[TIMER_KEY], uint64_t id, uint64_t time_ms)
+{
+    put_sorted(bytes, time_ms);
+    bytes[8] = 'T';
+    put_sorted(bytes + 9, id);
+    return state_key_string(slice_of(bytes, TIMER_KEY));
+}
+
 /* Stores a timer in the queue and under its id. A nil value removes the timer. */
 static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_value value)
 {
-    uint8_t key[TIMER_KEY] = {[8] = 'T'};
-    put_sorted(key, time_ms);
-    put_sorted(key + 9, id);
-    state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(slice_of(key, sizeof key)),
-              value);
+    uint8_t key[TIMER_KEY];
+    state_put(fsm->state, timers_part(fsm, PART_QUEUE), queue_key(key, id, time_ms), value);
     state_put(fsm->state, timers_part(fsm, PART_TIMERS), state_key_integer(-(int64_t)id),
               value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
 }
@@ -212,6 +218,50 @@ int timers_context_field(lua_State *L, const char *name)
     return 1;
 }
 
+/* ---- for deploys ---- */
+
+/* Returns why the app would reject the call of a stored timer, or null. */
+static const char *push_objection(lua_State *L, struct slice timer)
+{
+    struct fsm_call call = {0};
+    fsm_read_body(slice_of(timer.data + TIMER_HEAD, timer.size - TIMER_HEAD), &call);
+    const struct fsm_function *command = fsm_find(&fsm_of(L)->commands, call.name);
+    budget_charge(L, FSM_ITEM_STEPS);
+    if (!command)
+        return lua_pushfstring(L, "the app has no command '%s'", value_push_text(L, call.name));
+    return command->rule ? fsm_push_declared_arguments(L, command, call.arguments) : NULL;
+}
+
+/* The walk goes from the last key to the first, so a removal does not move the remaining keys. */
+int timers_check_pending(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct state_table *timers = timers_part(fsm, PART_TIMERS);
+    lua_Integer failing = 0;
+    for (uint64_t left = state_count(timers); left > 0; left--, lua_settop(L, 1)) {
+        const struct state_key key = state_key_at(timers, left - 1);
+        const uint64_t id = (uint64_t)-key.integer,
+                       time_ms = (uint64_t)state_get(timers, key).integer;
+        uint8_t bytes[TIMER_KEY];
+        const char *objection = push_objection(
+            L, state_get(timers_part(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string);
+        if (!objection) continue;
+        if (fsm->entry.may_drop) store(fsm, id, time_ms, state_nil());
+        if (failing++ > 0) continue;
+        lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)id, objection);
+        lua_replace(L, 1);
+    }
+    if (failing == 0) return 0;
+    if (!fsm->entry.may_drop)
+        return luaL_error(L,
+                          "%I of the pending timers would fail. Keep a command that accepts "
+                          "them, or delete them with `moonclave deploy --drop-data`; %s",
+                          failing, lua_tostring(L, 1));
+    fsm_log(fsm, lua_pushfstring(L, "warning: --drop-data deletes %I of the pending timers; %s",
+                                 failing, lua_tostring(L, 1)));
+    return 0;
+}
+
 /* ---- for the host ---- */
 
 /* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time
@@ -309,6 +359,19 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         return ERROR_COMMAND_FAILED;
     }
     return run_timer(fsm, entry, timer, bytes, reply);
+}
+
+enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry, struct slice key,
+                              struct buffer *reply)
+{
+    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
+    const struct state_value value = queue ? state_get(queue, state_key_string(key)) : state_nil();
+    struct machine_timer timer;
+    if (value.type != STATE_STRING) return ERROR_NOT_FOUND;
+    state_begin(fsm->state);
+    take_timer(fsm, key, value.string, entry->time_ms, &timer);
+    state_commit(fsm->state);
+    return run_timer(fsm, entry, &timer, state_bytes(fsm->state), reply);
 }
 
 static uint64_t machine_advance(void *context, uint64_t time_ms)

@@ -16,7 +16,11 @@
  * The data therefore always has the version of the code that runs, and a migration runs again only
  * after it has been undone. lua/moonclave/app.lua applies the same rule to each module.
  *
- * Both calls are rare and may be long, so they make no attempt in the foreground (background.c).
+ * The last step checks that the new app accepts the call of every timer that is still pending. It
+ * runs at the deploy's own index, so it also sees the timers that were set after a dry run.
+ *
+ * Loading and replacing an app are rare and may be long, so they make no attempt in the foreground
+ * (background.c).
  */
 #include "script/fsm/internal.h"
 
@@ -244,6 +248,8 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
         code = run_step(step, run_migrate, next->is_assembled ? NULL : "migrate", error);
     if (code == ERROR_OK && fsm->is_assembled && !next->is_assembled)
         code = reject_left_modules(next->state, error);
+    if (code == ERROR_OK && state_system_root(next->state))
+        code = run_step(step, timers_check_pending, NULL, error);
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
     rows_end(fsm, false); /* The old VM forgets to which tables a rollback has written. */

@@ -111,45 +111,50 @@ local function check_without_state(options, cluster, found)
   check_source(found)
 end
 
+-- Returns the finding of the dry run that --force overrides, or nil.
+local function objection(found)
+  local report, trial = found.report, found.trial
+  if report.problems[1] then
+    return table.concat(report.problems, "\n")
+      .. ": nodes that cannot load this file run without it;"
+  end
+  if not trial then return nil end
+  if report.migrates_twice then
+    return (
+      "the rollback undoes nothing, so the next upgrade would migrate the same data twice (%s): "
+      .. "correct the running version's rollback;"
+    ):format(report.migrates_twice)
+  end
+  local broken, timers = trials.broken(trial), trial.timers.failing[1]
+  if broken then
+    return (
+      "every %s fails with the new version, %d of %d, and %d with the one that runs: %s: "
+      .. "does migrate give the state what the new code needs?"
+    ):format(broken.name, broken.after, broken.tried, broken.before, broken.error)
+  end
+  return timers
+    and (
+      "pending timers of %s fail only with the new version, %d of the %d that were tried: %s: "
+      .. "the command must still handle the arguments that the running version has stored;"
+    ):format(timers.name, timers.failed, timers.tried, timers.error)
+end
+
 -- Prints the report. Raises an error if the app must not be sent.
 local function review(options, found)
-  local report, trial = found.report, found.trial
-  local refused, problem = report.refused, not options.force and report.problems[1]
-  local broken = not refused and not options.force and trial and trials.broken(trial)
-  local twice = not options.force and report.migrates_twice
+  local report = found.report
+  local why = not report.refused and not options.force and objection(found)
   if not options.json then print(reports.text(found)) end
-  if not refused and not problem and not twice and not broken then return end
+  if not report.refused and not why then return end
   if options.json then print(require "moonclave.cli.printer".json(report)) end
   io.stdout:flush()
-  if refused then
-    if report.traceback and not options.json then
-      io.stderr:write(table.concat(report.traceback, "\n"), "\n")
-    end
-    fail("script_error", "the cluster would refuse this app, nothing was sent: %s", refused)
-  elseif problem then
-    fail(
-      "script_error",
-      "nothing was sent: %s: nodes that cannot load this file run without it; --force sends it "
-        .. "anyway",
-      table.concat(report.problems, "\n")
-    )
-  elseif twice then
-    fail(
-      "script_error",
-      "nothing was sent: the rollback undoes nothing, so the next upgrade would migrate the same "
-        .. "data twice (%s): correct the running version's rollback; --force sends it anyway",
-      twice
-    )
+  if why then fail("script_error", "nothing was sent: %s --force sends it anyway", why) end
+  if report.traceback and not options.json then
+    io.stderr:write(table.concat(report.traceback, "\n"), "\n")
   end
   fail(
     "script_error",
-    "nothing was sent: every %s fails with the new version, %d of %d, and %d with the one that "
-      .. "runs: %s: does migrate give the state what the new code needs? --force sends it anyway",
-    broken.name,
-    broken.after,
-    broken.tried,
-    broken.before,
-    broken.error
+    "the cluster would refuse this app, nothing was sent: %s",
+    report.refused
   )
 end
 
@@ -241,7 +246,8 @@ takes. If the cluster would refuse the app, nothing is sent: exit code 1, with t
 are shown as warnings. Then it asks.
 
 The dry run also repeats the last commands of the log, with the new version and with the running one. If a command
-worked before and now always fails, nothing is sent unless you give --force.
+worked before and now always fails, nothing is sent unless you give --force. The same holds for a pending timer that
+fails only with the new version; the ten earliest timers of each command are tried.
 
   migrate is called if `version` (an integer, 0 if absent) is higher. Without a migrate, the state stays as it is.
   To roll back, deploy the older files. If their `version` is lower, the running app's fsm.rollback converts the state,
@@ -250,6 +256,7 @@ worked before and now always fails, nothing is sent unless you give --force.
   refused unless you give --force: the file may need what only the nodes have.
   SQL tables, optional columns and indexes may be added. A version that drops a table or a column, or keeps rows for
   a shorter time, is refused unless you give --drop-data.
+  So is a version that lacks the command of a pending timer, or rejects its arguments. --drop-data deletes those timers.
   If a node lacks the disk space to add an index or to drop a column, nothing is sent unless you give --force.
   Every node is asked whether it has the secrets of api.secrets. If one is missing, nothing is sent.
 
@@ -262,7 +269,10 @@ timeout you can safely repeat the command: nothing is done twice.
   connects = true,
   arguments = { "APP" },
   flags = {
-    { "drop-data", "even if the new version drops rows or columns of SQL tables" },
+    {
+      "drop-data",
+      "even if the new version drops rows or columns of SQL tables, or pending timers",
+    },
     { "dry-run", "only show what would change" },
     {
       "force",

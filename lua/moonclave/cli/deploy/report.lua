@@ -129,6 +129,7 @@ function M.complete(found)
     )
   end
   if trial.forward then check_forward(report, trial) end
+  if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
   report.takes_ms = trial.took_ms
   report.tried = {
     commands = commands.tried,
@@ -231,6 +232,19 @@ local function add_commands(lines, found)
   end
 end
 
+local function add_timers(lines, timers)
+  add(
+    lines,
+    "timers    %s pending; %d tried%s",
+    timers.before == timers.after and timers.after or timers.before .. " -> " .. timers.after,
+    timers.tried,
+    timers.tried > 0 and not timers.failing[1] and ": none breaks" or ""
+  )
+  for _, one in ipairs(timers.failing) do
+    add(lines, "          ! %s  %d of %d: %s", one.name, one.failed, one.tried, one.error)
+  end
+end
+
 function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
@@ -269,6 +283,7 @@ function M.text(found)
       report.takes_ms >= LONG_MS and ": commands and queries wait for about as long" or ""
     )
     if version then add_commands(lines, found) end
+    if report.timers then add_timers(lines, report.timers) end
   end
   for _, line in ipairs(report.logged or {}) do
     add(lines, "it logs   %s", line)

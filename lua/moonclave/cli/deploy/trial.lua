@@ -8,11 +8,12 @@ local fail = require "moonclave.cli.cluster".fail
 local failures = require "moonclave.failures"
 local fsm = require "moonclave.fsm"
 local schema = require "moonclave.schema"
+local timers = require "moonclave.cli.deploy.timers"
 
 local M = {}
 
 local STEP_BYTES = 1 << 20
-local TRY_S = 5.0 -- how long to try commands
+local TRY_S = 5.0 -- how long to try commands, and how long to try timers
 
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
 local function check(what, code, ...)
@@ -178,7 +179,7 @@ end
 -- ---- the whole trial ----
 
 -- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
--- commands in `log`. `may_drop` allows a version that drops data of SQL tables.
+-- commands in `log`. `may_drop` allows a version that drops data of SQL tables, or timers.
 --
 -- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
 -- result also has `refused` and `traceback`. Otherwise it also has:
@@ -186,6 +187,7 @@ end
 --   changes                    the differences between the states, as in changes.lua
 --   bytes_before, bytes_after  the sizes of the states
 --   commands                   the result of try_commands
+--   timers                     the result of timers.try
 --   sql                        the result of schema.compare
 --   forward                    for a rollback, the result of roll_forward
 --   machine                    the new version's machine
@@ -236,6 +238,7 @@ function M.run(reader, about, bundle, log, may_drop)
   if trial.had_app and is_rollback(trial) then
     trial.forward = roll_forward(app, about.settings, old, new, bundle, entry)
   end
+  trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial
 end

@@ -148,7 +148,7 @@ M.functions = {
     "The new version is first tried on a copy of the state. If the cluster would refuse "
       .. "it, nothing is sent. "
       .. "dry_run = true only shows the changes, and drop_data = true allows dropping data "
-      .. "of SQL tables. "
+      .. "of SQL tables, and timers. "
       .. "See `moonclave help deploy`.",
     { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
   },
