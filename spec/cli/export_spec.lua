@@ -103,9 +103,7 @@ end
 
 local function eval(...) return (must(repl(...)):gsub("\n$", "")) end
 
-local function export(...)
-  return (must(run("export", ...)):gsub('^{"export":{"index":%d+}}\n', ""))
-end
+local function export(...) return (must(run("export", ...)):gsub('^{"export":%b{}}\n', "")) end
 
 local function import(text, ...)
   shell.write(path "lines", text)
@@ -330,6 +328,13 @@ describe("a cluster's state", function()
     assert.equal("0", eval "count(state.items)")
   end)
 
+  it("is not changed by an export whose numbers are out of range", function()
+    for _, numbers in ipairs { '"index":-1', '"index":1,"fence_offset":9007199254740991' } do
+      local lines = ('{"export":{%s}}\n%s{"end":true}\n'):format(numbers, records(1, 1))
+      assert.matches("line 1: the index and the fence_offset", complaint(1, import(lines)))
+    end
+  end)
+
   it("has a log that shows what an import wrote", function()
     must(import '{"path":["items","fig"],"value":7}')
     local index = eval "status().applied_index"
@@ -342,6 +347,8 @@ describe("a cluster's state", function()
       1,
       true
     )
+    must(import('{"export":{"index":12}}\n' .. records(1, 1) .. '{"end":true}\n'))
+    assert.matches("$import { fence = 12 }", replay("--from", index), 1, true)
     assert.matches(
       '"arguments":[{"path":["items","fig"],"value":7}]',
       replay("--from", index, "--json"),
@@ -378,7 +385,8 @@ describe("a cluster's state", function()
   it("is not changed by a batch that `import` would never send", function()
     local hash = eval "status().state_hash"
     for _, batch in ipairs {
-      "1",
+      "-1",
+      "1 << 52",
       '"\\xc1"',
       "pack{ 1 }",
       "pack{ { path = {} } }",

@@ -133,6 +133,21 @@ describe("fences and revisions", function()
     end
   )
 
+  cluster.it("continue above those of a cluster whose export is imported", function()
+    local old <close> = started(1)
+    for _ = 1, 2 do -- the second restore puts its numbers ahead of the clock
+      restore(old, backup_of(old))
+    end
+    local path = old.folder .. "/export"
+    expect.exit(0, moonclave("export", path, "--addr", old:address "n1"))
+    local before = fences(old)
+    local new <close> = started(1)
+    expect.exit(0, moonclave("import", path, "--addr", new:address "n1", "--yes"))
+    new:stop "n1" -- the import may have replaced what the task had written
+    new:start()
+    assert_far_above(before, fences(new, before))
+  end)
+
   cluster.it(
     "continue above those of entries lost in a recovery, also on nodes that join later",
     function()

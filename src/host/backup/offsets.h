@@ -7,10 +7,11 @@
  * from a log that lacks its newest entries. So an offset is added to each of them.
  *
  * The fence offset is added to indexes and terms, and new ids are above it. It is 0 in a new
- * cluster, and grows with each restore and recovery. It must then exceed numbers that are not known
- * here: those that the previous cluster gave out after the backup, and those of other clusters that
- * were made from its backups. The replicated time bounds them, because no cluster appends more than
- * a million entries a second for long, or gives out that many ids.
+ * cluster, and grows with each restore and recovery, and when an export is imported. It must then
+ * exceed numbers that are not known here: those that the previous cluster gave out after the
+ * backup, and those of other clusters that were made from its backups. The replicated time bounds
+ * them, because no cluster appends more than a million entries a second for long, or gives out that
+ * many ids.
  *
  * The session offset is added to the index of the entry that opens a session. It is drawn at random
  * when a cluster gets its first app, and again when it is recovered. So ids never repeat within a

@@ -11,6 +11,7 @@
 #include "host/backup/backup.h"
 #include "host/divergence/divergence.h"
 #include "host/sql/sql.h"
+#include "protocol/import.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -370,6 +371,8 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
     enum error_code code;
     if (!sessions_admit(sessions, &host->settings, entry, &code, reply)) return code;
     if (skip_due(host, entry->index)) return command_ran(host, entry, refuse_skipped(host));
+    uint64_t fence;
+    if (import_read_fence(entry->payload.bytes, &fence)) system_pass_fence(host->system, fence);
     host->system->entry = stamps_of(host, entry);
     return apply_call(host, entry, run_command, command_ran);
 }

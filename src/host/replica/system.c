@@ -358,6 +358,13 @@ void system_recover(struct system *system, const struct raft_entry *entry)
     system->session_offset = session_offset_of(entry->seed);
 }
 
+void system_pass_fence(struct system *system, uint64_t fence)
+{
+    const struct history_end end = {.fence_offset = fence, .time_ms = system_now_ms(system)};
+    const uint64_t offset = fence_offset_after(&end, end.time_ms);
+    if (offset > system->fence_offset) system->fence_offset = offset;
+}
+
 void system_chain(struct system *system, raft_index index, enum error_code code, struct slice reply,
                   uint64_t state_hash)
 {

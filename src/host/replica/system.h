@@ -106,6 +106,9 @@ void system_rewind(struct system *system, uint64_t rewind_ms);
 /* Renews both offsets at the entry that `moonclave repair recover` wrote. Call it before
  * system_advance. */
 void system_recover(struct system *system, const struct raft_entry *entry);
+/* Raises the fence offset above the numbers of the cluster that made an export at the ctx.index
+ * `fence`. That cluster may have gone on since. */
+void system_pass_fence(struct system *system, uint64_t fence);
 void system_chain(struct system *system, raft_index index, enum error_code code, struct slice reply,
                   uint64_t state_hash);
 /* Completes the tree with the time, the chain, the offsets, the last entry and the hash of the

@@ -75,6 +75,10 @@ static int import_lines(lua_State *L)
 enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
                            struct buffer *reply)
 {
+    if (import_read_fence(body, &(uint64_t){0})) {
+        mp_write_nil(reply);
+        return ERROR_OK;
+    }
     struct fsm_call call = {fsm, slice_text(IMPORT_NAME), body, .run = import_lines,
                             .reply = reply};
     return fsm_call_command(&call, before);

@@ -79,15 +79,19 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
   end,
   run = function(options, cluster)
     if options.redis then return redis.run(options, cluster, false) end
-    local path, first_line, size = options[1] or "-", nil, 0
+    local path, size = options[1] or "-", 0
+    local first, feed, counts
     local file <close> = backups.create(path)
     local function write(text) -- the first line waits until the table is found
       if text == "" then return end
-      text, first_line = (first_line or "") .. text, nil
+      if size == 0 then
+        first.fence_offset = counts.fence_offset > 0 and counts.fence_offset or nil
+        text = printer.json { export = first } .. "\n" .. text
+      end
       size = size + #text
       file:write(text)
     end
-    local feed, counts = writer.new(options.keys, write)
+    feed, counts = writer.new(options.keys, write)
     local node = backups.one_node(cluster)
     if path == "-" and tty.isatty(1) then
       node = setmetatable({ wait_text = function() end }, { __index = node })
@@ -101,7 +105,7 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
       stream = feed,
       tables = names[1] ~= nil,
       rows = function(bytes) tables:feed(bytes) end,
-      begin = function(index) first_line = printer.json { export = { index = index } } .. "\n" end,
+      begin = function(index) first = { index = index } end,
     })
     feed(nil)
     if table.concat(sql_tables(node, options.keys), " ") ~= table.concat(names, " ") then

@@ -61,6 +61,8 @@ local function add_line(plan, text)
       error("an export begins before the previous one has ended", 0)
     end
     plan.is_open = line.export ~= nil
+    local fence = reader.fence(line.export)
+    if fence then plan.fence = math.max(fence, plan.fence or 0) end
     plan.timers = lost_timers(line["end"], plan.keys[1]) or plan.timers
     return
   end
@@ -208,6 +210,13 @@ local function send(job, batch, first, last)
   send(job, batch, (first + last) // 2 + 1, last)
 end
 
+-- The lines of an export may contain ids and revisions of another cluster. This makes the cluster
+-- continue above those (src/protocol/import.h). Repeating the request does no harm.
+local function send_fence(client, fence, timeout)
+  local _, err = client:call("state/import", { fence }, { again = true, timeout = timeout })
+  if err then fail(err.code, "%s. Nothing was imported", err.message) end
+end
+
 local function send_all(job, spool)
   spool:seek "set"
   for size in spool:lines(4) do
@@ -324,6 +333,7 @@ This needs the role `admin`.
     local lines = ("%d line%s"):format(plan.lines, plan.lines == 1 and "" or "s")
     print_what_is_replaced(plan, cluster)
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
+    if plan.fence then send_fence(cluster.client, plan.fence, options.timeout) end
     local progress <close> = backups.progress(cluster, "import", plan.bytes)
     send_all({
       client = cluster.client,

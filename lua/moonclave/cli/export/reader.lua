@@ -178,6 +178,19 @@ function M.check_columns(line, tables)
   end
 end
 
+-- Returns the ctx.index at which an export was made, or nil if its first line has no index.
+-- `export` is the value in that line. Raises an error message if the numbers are invalid.
+function M.fence(export)
+  if type(export) ~= "table" or export.index == nil then return nil end
+  local index, offset = export.index, export.fence_offset or 0
+  for _, number in ipairs { index, offset } do
+    if math.type(number) ~= "integer" or number < 0 or number >= 1 << 51 then
+      refuse "the index and the fence_offset of an export must be integers from 0 to 2^51"
+    end
+  end
+  return index + offset
+end
+
 -- Returns the line as a table. If the line has a `path` or a `row`, also returns its writes as
 -- msgpack, and their number. Otherwise it is the first or the last line of an export. Raises an
 -- error message if the line is invalid. `keys` is the path of the table to import.

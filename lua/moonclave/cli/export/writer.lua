@@ -258,8 +258,20 @@ function writer:system_root()
   end
 end
 
+-- Reads the first tree (src/host/replica/system.h), and keeps only its fence offset.
+function writer:system_tree()
+  for _ = 1, select(2, self:next()) do
+    if select(2, self:next()) == "fence_offset" then
+      self.counts.fence_offset = select(2, self:next())
+    else
+      self:skip(1)
+    end
+  end
+end
+
 function writer:run()
-  self:skip(2)
+  self:system_tree()
+  self:skip(1) -- the sessions
   self:need(1)
   if self.at > #self.bytes then
     fail("script_error", "the cluster has no state, because its app did not load")
@@ -277,6 +289,7 @@ end
 --   value, expires  the number of lines of each kind
 --   timers          the number of timers
 --   module_timers   the number of timers of each module, by name
+--   fence_offset    ctx.index minus the log's index; this is known before the first line
 function M.new(keys, write)
   local self = setmetatable({
     bytes = "",
