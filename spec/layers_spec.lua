@@ -157,7 +157,7 @@ local TOKENS_MAX = {
   base = 17600,
   bindings = 41000,
   cli = 1500,
-  host = 139500,
+  host = 139800,
   ["main.c"] = 100,
   net = 15900,
   node = 38900,
@@ -169,7 +169,7 @@ local TOKENS_MAX = {
   server = 45200,
   sim = 56200,
   state = 39200,
-  store = 62300,
+  store = 64600,
   worker = 16100,
 }
 local MARKDOWN_FILES_MAX = 20

@@ -313,6 +313,7 @@ struct host_sql {
     raft_index reached;
     uint64_t generation;               /* changes when the file is replaced */
     uint64_t copied_bytes, copy_bytes; /* of the copy that is being fetched; 0: none */
+    const char *damage; /* why a file was last set aside since the start; empty: none was */
 };
 #define SQL_LOST_ADVICE \
     "If none does, start the members that are down. If no member has the rows, start a new " \

@@ -297,6 +297,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
                                   : "none");
     if (tables.copy_bytes > 0)
         put_transfer(&map, "tables_copy", tables.copied_bytes, tables.copy_bytes);
+    if (tables.damage[0] != 0) mp_put_text(&map, "tables_damage", tables.damage);
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_ms", system_now_ms(host->system));

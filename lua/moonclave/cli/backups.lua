@@ -255,8 +255,8 @@ function M.describe(cluster, path, take_rows)
     }, "\n  ")
 end
 
--- Runs SQLite's check on the tables of the backup `name`, which are in `folder`. A node sends the
--- file as it is, so the backup's checksums do not reveal damage that the file already had.
+-- Verifies the pages and the structure of the tables of the backup `name`, which are in `folder`.
+-- The backup's own checksums cover only what has happened since the node has read the file.
 function M.check_tables(name, folder)
   local sound, code, why = archive.check_tables(folder)
   if code == "corrupt" then

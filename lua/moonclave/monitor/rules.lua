@@ -204,6 +204,9 @@ return {
     return s.tables == "delayed" and not s.tables_copy
       and "is building an index, deleting many rows or has a slow disk: SELECTs wait meanwhile"
   end },
+  { "tables_damage", "node", "note", function(s)
+    return when(s.tables_damage, "has set a file of the SQL tables aside: %s", s.tables_damage)
+  end },
   { "undone", "node", "degrades", function(s)
     return s.divergence.undone
   end },

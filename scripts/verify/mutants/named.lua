@@ -123,7 +123,7 @@ return {
   {
     "rows_written_twice",
     "a batch does not record its index, so its rows are written again after a start",
-    "if (`result == SQLITE_OK`) result = write_position(writer->db, job->position); return",
+    "if (`result == SQLITE_OK`) result = write_position(writer->db, job->position); if (result",
     "(!ON || job->sync || job->copy != 0) && ...",
   },
   {

@@ -1,6 +1,7 @@
 -- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3
 -- program.
 local cluster = require "support.cluster"
+local pages = require "support.pages"
 local shim = require "support.shim"
 local strace = require "support.strace"
 local uv = require "luv"
@@ -184,7 +185,7 @@ describe("the SQL tables of a cluster", function()
   )
 
   cluster.it(
-    "can be compared between members, which finds a wrong value that SQLite cannot detect",
+    "can be compared between members, which finds a wrong value in a page with a right checksum",
     function()
       local function compare()
         return moonclave("repair", "doctor", "--rows", "--addr", c:address "n1")
@@ -194,11 +195,10 @@ describe("the SQL tables of a cluster", function()
           assert.matches("entries: %d+ rows, the same on 4 members", select(2, compare()))
         end
       )
-      sqlite(
-        file "n3",
-        "PRAGMA busy_timeout = 10000; UPDATE entries SET text = 'y' WHERE n = 301",
-        true
-      )
+      c:stop "n3"
+      sqlite(file "n3", "UPDATE entries SET text = 'y' WHERE n = 301", true)
+      pages.seal(file "n3")
+      c:start "n3"
       local code, text = compare()
       assert.equal(70, code, text)
       assert.matches(
@@ -325,6 +325,7 @@ describe("the SQL tables of a cluster", function()
         path,
         bytes:sub(1, 20 * 4096) .. ("\255"):rep(4096) .. bytes:sub(21 * 4096 + 1)
       )
+      pages.seal(path) -- Otherwise the node would notice the damage, and make no backup.
       alone:start()
       run("backup", backup, "--addr", address)
       local code, text = moonclave("backup", "--verify", backup, "--tables", backup .. ".db")

@@ -277,12 +277,15 @@ static void received(struct host *host, const struct sql_job *job, const struct 
 void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     enum error_code code = report->error.code;
+    if (job->kind == SQL_SCAN) host->sql->scan_us = host->now_us + timeouts_us(host, 1);
     if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE &&
         code != ERROR_CORRUPT)
         host_fatal(host, &report->error);
+    else if (code == ERROR_CORRUPT && job->file == SQL_OWN && host->sql->open)
+        sql_discard(host, report->error.text);
     else if (job->kind == SQL_READ)
         send_piece(host, job, report);
-    else if (job->kind != SQL_THAW && job->kind != SQL_DELETE)
+    else if (job->kind == SQL_RECEIVE || job->kind == SQL_CHECK)
         (job->file == SQL_OF_BACKUP ? upload_reported : received)(host, job, report);
 }
 

@@ -25,6 +25,8 @@ struct sql {
     /* writes that can wait do not begin before next_write_us, and no job begins before again_us */
     uint64_t next_write_us, again_us;
     uint64_t generation;
+    uint64_t scan_us;    /* when the next SCAN job is due; UINT64_MAX: one is pending */
+    struct error damage; /* why a file was last set aside since the start; code OK: none was */
     /* for each of the other files: it may exist, and must be deleted when it is no longer used */
     bool exists[SQL_FILES];
 

@@ -37,12 +37,14 @@ enum sql_kind {
     SQL_RESTORE,
 
     /* These serve the file as it was frozen by a WRITE. Later writes continue meanwhile. */
-    SQL_READ, /* reads `size` bytes at `offset`, or fewer at the end */
+    SQL_READ, /* reads and verifies `size` bytes at `offset`, or fewer at the end */
     SQL_THAW,
+
+    SQL_SCAN, /* verifies the next megabyte of the node's file, and begins again at its end */
 
     /* These work on `file`. */
     SQL_RECEIVE, /* writes `bytes` at `offset`. Offset 0 begins a new file */
-    SQL_CHECK,   /* syncs and checks the file, and reports its position */
+    SQL_CHECK,   /* syncs the file, verifies all its pages, and reports its position */
     SQL_DELETE,
 };
 

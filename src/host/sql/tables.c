@@ -16,6 +16,10 @@
  * a copy begins to arrive. A node whose file lacks rows applies nothing, forwards queries and gives
  * up leadership, but still stores entries and votes.
  *
+ * Damage. The store verifies each page that it reads for a write, a SELECT, a copy or a backup. A
+ * scan also verifies a megabyte in each election timeout, so that pages which nobody reads do not
+ * decay on one node after another.
+ *
  * Slow writes. With BEHIND_BYTES of unwritten changes a leader proposes nothing, and with four
  * times as many a node applies nothing, so memory is bounded. Once a write has taken half an
  * election timeout, as for a new index, later changes go to a queue on the disk and do not count as
@@ -94,6 +98,7 @@ void sql_discard(struct host *host, const char *why)
     if (!tables->active || tables->discards) return;
     host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s",
              why);
+    error_set(&tables->damage, ERROR_CORRUPT, "%s", why);
     tables->discards = true;
     tables->synced = 0;
 }
@@ -353,6 +358,10 @@ bool sql_poll(struct host *host)
         tables->queue_end = 0;
     }
     if (!tables->busy && host->now_us >= tables->again_us) start_job(host);
+    if (may_write(host) && host->now_us >= tables->scan_us) {
+        tables->scan_us = UINT64_MAX;
+        sql_submit(host, &(struct sql_job){.kind = SQL_SCAN});
+    }
     queue_pending(host);
     note_lack(host);
     return more || (waited && sql_let_apply(host)) || (refused && sql_let_propose(host));
@@ -550,6 +559,7 @@ struct host_sql host_sql(const struct host *host)
                    : tables->first != 0 ? tables->first - 1
                                         : host->applied,
         .generation = tables->generation,
+        .damage = tables->damage.text,
         .copied_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.offset : 0,
         .copy_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.size : 0,
     };

@@ -348,7 +348,6 @@ static struct backup *reader_of(struct node *node, uint64_t token)
 void backups_read_tables(struct node *node, uint64_t token, const struct sql_report *report)
 {
     struct backup *backup = reader_of(node, token);
-    if (report->error.code == ERROR_IO) node_fatal(node, &report->error);
     if (backup == NULL) return;
     if (report->error.code != ERROR_OK) {
         answer_bytes(backup, FAILED, report->error.code, report->error.text);

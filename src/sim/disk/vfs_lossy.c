@@ -523,7 +523,7 @@ static const sqlite3_io_methods methods = {
 static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int flags,
                     int *out_flags)
 {
-    struct vfs_lossy *disk = (struct vfs_lossy *)vfs;
+    struct vfs_lossy *disk = vfs->pAppData;
     struct handle *handle = (struct handle *)base;
     base->pMethods = NULL;
     /* temporary files have no name, and stay in memory */
@@ -549,7 +549,7 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int 
 
 static int vfs_delete(sqlite3_vfs *vfs, const char *name, int sync_folder)
 {
-    struct vfs_lossy *disk = (struct vfs_lossy *)vfs;
+    struct vfs_lossy *disk = vfs->pAppData;
     if (disk->crashed) return SQLITE_IOERR_DELETE;
     struct lossy_file *file = lossy_find(disk, name);
     if (!file) return SQLITE_IOERR_DELETE_NOENT;
@@ -563,7 +563,7 @@ static int vfs_delete(sqlite3_vfs *vfs, const char *name, int sync_folder)
 
 static int vfs_access(sqlite3_vfs *vfs, const char *name, int flags, int *result)
 {
-    struct vfs_lossy *disk = (struct vfs_lossy *)vfs;
+    struct vfs_lossy *disk = vfs->pAppData;
     (void)flags;
     if (disk->crashed) return SQLITE_IOERR_ACCESS;
     *result = lossy_find(disk, name) != NULL;
@@ -581,7 +581,7 @@ static int vfs_full_pathname(sqlite3_vfs *vfs, const char *name, int capacity, c
 
 static int vfs_randomness(sqlite3_vfs *vfs, int size, char *out)
 {
-    struct vfs_lossy *disk = (struct vfs_lossy *)vfs;
+    struct vfs_lossy *disk = vfs->pAppData;
     for (int i = 0; i < size; i++)
         out[i] = (char)random_below(&disk->random, 256);
     return size;
@@ -607,6 +607,7 @@ struct vfs_lossy *vfs_lossy_new(const char *name, uint64_t seed)
     random_init(&disk->random, seed);
     disk->vfs = (sqlite3_vfs){
         .iVersion = 1,
+        .pAppData = disk,
         .szOsFile = sizeof(struct handle),
         .mxPathname = 512,
         .zName = disk->name,

@@ -3,6 +3,7 @@
 #define MOONCLAVE_STORE_SQL_INTERNAL_H
 
 #include "base/msgpack/mp.h"
+#include "store/sql/checksums.h"
 #include "store/sql/tables.h"
 
 #include <sqlite3.h>

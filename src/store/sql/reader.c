@@ -11,6 +11,7 @@
 #include "protocol/request.h"
 #include "host/sql/rows.h"
 #include "store/file.h"
+#include "store/sql/checksums.h"
 #include "store/sql/tables.h"
 
 #include <assert.h>
@@ -41,7 +42,8 @@
 #define PRINTF_DIGITS_MAX (1 << 24)
 
 struct sql_reader {
-    const char *path;     /* null: the connection is borrowed */
+    const char *path; /* null: the connection is borrowed */
+    struct sql_vfs vfs;
     sqlite3_mutex *mutex; /* guards changes of `db` against sql_reader_interrupt */
     sqlite3 *db;          /* null: not open */
     sqlite3 *plain;      /* an empty database, on which SQLite's own functions run for call_plain */
@@ -265,8 +267,8 @@ static int restrict_connection(struct sql_reader *reader)
 static int open_connection(struct sql_reader *reader)
 {
     sqlite3 *db = NULL;
-    int status =
-        sqlite3_open_v2(reader->path, &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
+    int status = sqlite3_open_v2(reader->path, &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX,
+                                 reader->vfs.name);
     if (status != SQLITE_OK) {
         sqlite3_close(db);
         return status;
@@ -280,6 +282,7 @@ struct sql_reader *sql_reader_new(const char *folder)
 {
     struct sql_reader *reader = memory_zero(1, sizeof *reader);
     reader->path = store_name_in(folder, SQL_FILE);
+    sql_vfs_init(&reader->vfs, store_vfs(NULL), SQL_PAGE_BYTES);
     reader->mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_FAST);
     return reader;
 }
@@ -295,6 +298,7 @@ void sql_reader_close(struct sql_reader *reader)
 void sql_reader_free(struct sql_reader *reader)
 {
     sql_reader_close(reader);
+    sqlite3_vfs_unregister(&reader->vfs.base);
     sqlite3_mutex_free(reader->mutex);
     sqlite3_free_filename((char *)(uintptr_t)reader->path);
     memory_free(reader);
@@ -328,7 +332,8 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
         return error_set(error, ERROR_TIMEOUT,
                          "the SELECT ran until its time limit: let it read less, or add an index");
     case SQLITE_CORRUPT:
-    case SQLITE_NOTADB: return error_set(error, ERROR_CORRUPT, "%s", text);
+    case SQLITE_NOTADB:
+        return error_set(error, ERROR_CORRUPT, SQL_FILE ": %s", sql_take_damage(text));
     default:
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node cannot read its tables now (%s): try again", text);

@@ -35,8 +35,9 @@
  * log. */
 #define SYNC_BYTES     (8u << 20)
 #define PROGRESS_STEPS 100000
-#define PAGE_BYTES     4096
-#define ROW_PAGES      8 /* that changing one row may write, with its indexes */
+#define PAGE_BYTES     SQL_PAGE_BYTES
+#define SCAN_PAGES     256 /* that one SQL_SCAN job verifies */
+#define ROW_PAGES      8   /* that changing one row may write, with its indexes */
 #define STEP_PAGES_MIN 256
 
 static const char *const file_names[SQL_FILES] = {SQL_FILE, "tables.damaged", "tables.incoming",
@@ -44,7 +45,9 @@ static const char *const file_names[SQL_FILES] = {SQL_FILE, "tables.damaged", "t
 
 struct store_sql {
     struct store_sql_options options;
-    sqlite3_vfs *vfs;
+    sqlite3_vfs *vfs;       /* for the files as bytes */
+    struct sql_vfs checked; /* for connections */
+    int64_t scanned;        /* the offset at which the next SQL_SCAN job begins */
     const char *names[SQL_FILES];
     struct sql_writer writer;
     /* the length of the WAL now, and at the last checkpoint that could not empty it */
@@ -67,12 +70,22 @@ static enum error_code failure(const char *name, sqlite3 *db, int result, struct
     if (code == ERROR_OK) return code;
     bool is_last = db != NULL && (sqlite3_errcode(db) & 0xff) == (result & 0xff);
     return error_set(error, code, "%s: %s", name,
-                     is_last ? sqlite3_errmsg(db) : sqlite3_errstr(result));
+                     sql_take_damage(is_last ? sqlite3_errmsg(db) : sqlite3_errstr(result)));
 }
 
 static int execute(sqlite3 *db, const char *sql)
 {
     return sqlite3_exec(db, sql, NULL, NULL, NULL);
+}
+
+/* Returns 0 if the statement fails. */
+static uint64_t select_number(sqlite3 *db, const char *sql)
+{
+    sqlite3_stmt *row;
+    sqlite3_prepare_v2(db, sql, -1, &row, NULL);
+    uint64_t number = sqlite3_step(row) == SQLITE_ROW ? (uint64_t)sqlite3_column_int64(row, 0) : 0;
+    sqlite3_finalize(row);
+    return number;
 }
 
 static int is_stopping(void *context)
@@ -95,13 +108,15 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
 {
     bool simulated = tables->options.vfs != NULL;
     int result = sqlite3_open_v2(tables->names[file], db, STORE_CREATE | SQLITE_OPEN_NOMUTEX,
-                                 tables->vfs->zName);
+                                 tables->checked.name);
     if (result != SQLITE_OK) return result;
+    sqlite3_file_control(*db, NULL, SQLITE_FCNTL_RESERVE_BYTES, &(int){SQL_TRAILER_BYTES});
     sqlite3_progress_handler(*db, PROGRESS_STEPS, is_stopping, tables);
     sqlite3_busy_timeout(*db, simulated ? 0 : LOCK_WAIT_MS);
     if (simulated || file != SQL_OWN) result = execute(*db, "PRAGMA locking_mode = EXCLUSIVE");
-    if (simulated && result == SQLITE_OK)
-        result = execute(*db, "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY");
+    if (result == SQLITE_OK)
+        result = execute(*db, simulated ? "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY"
+                                        : "PRAGMA page_size = 4096");
     if (result != SQLITE_OK) return result;
     return execute(
         *db, "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL; PRAGMA cache_size = -32768;"
@@ -136,6 +151,14 @@ static int write_position(sqlite3 *db, struct sql_position position)
              ", commits = commits + 1",
              (int64_t)position.index, (int64_t)position.hash);
     return execute(db, sql);
+}
+
+/* The pages of a write that takes several transactions have the stamp of the last one. */
+static int verify_wal(sqlite3 *db)
+{
+    return sql_verify_wal(db, select_number(db, "SELECT commits + (SELECT count(*) FROM "
+                                                "sqlite_master WHERE name = '_unfinished') FROM "
+                                                "_moonclave"));
 }
 
 static int create_position(sqlite3 *db)
@@ -186,6 +209,7 @@ static enum error_code open_own(struct store_sql *tables, struct sql_report *rep
     if (result == SQLITE_OK) sqlite3_wal_hook(writer->db, committed, tables);
     if (result == SQLITE_OK) result = create_position(writer->db);
     if (result == SQLITE_OK) result = sql_read_position(writer->db, &report->position, writer);
+    if (result == SQLITE_OK) result = verify_wal(writer->db);
     if (result == SQLITE_OK) {
         result = checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, CHECKPOINT_WAIT_MS);
         if (result == SQLITE_OK || result == SQLITE_BUSY)
@@ -209,15 +233,6 @@ static struct store_file own_file(struct store_sql *tables)
     struct store_file file = {.name = tables->names[SQL_OWN]};
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_FILE_POINTER, &file.handle);
     return file;
-}
-
-static uint64_t select_number(struct store_sql *tables, const char *sql)
-{
-    sqlite3_stmt *row;
-    sqlite3_prepare_v2(tables->writer.db, sql, -1, &row, NULL);
-    uint64_t number = sqlite3_step(row) == SQLITE_ROW ? (uint64_t)sqlite3_column_int64(row, 0) : 0;
-    sqlite3_finalize(row);
-    return number;
 }
 
 /* Returns UINT64_MAX if the free space is not known. */
@@ -332,9 +347,12 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
     int result = execute(writer->db, job->sync || job->copy != 0
                                          ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
                                          : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
+    tables->checked.stamp = select_number(writer->db, "SELECT commits + 1 FROM _moonclave");
     if (result == SQLITE_OK) result = change_in_steps(tables, job->position, changes);
     if (result == SQLITE_OK) result = write_position(writer->db, job->position);
-    return result == SQLITE_OK ? execute(writer->db, "COMMIT") : result;
+    if (result == SQLITE_OK) result = execute(writer->db, "COMMIT");
+    tables->checked.stamp = 0;
+    return result;
 }
 
 /* Empties a WAL that has grown beside a frozen file, and takes much of the disk. The checkpoint
@@ -343,7 +361,7 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
  * attempt. */
 static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *report)
 {
-    uint64_t size = select_number(tables, "PRAGMA page_count") * PAGE_BYTES;
+    uint64_t size = select_number(tables->writer.db, "PRAGMA page_count") * PAGE_BYTES;
     if (tables->copy != 0 && size <= tables->copy_size + free_space(tables) / 2) return ERROR_OK;
     report->thawed = tables->copy != 0;
     tables->copy = 0;
@@ -482,8 +500,23 @@ static enum error_code read_frozen(struct store_sql *tables, const struct sql_jo
     struct store_file file = own_file(tables);
     buffer_reserve(&report->bytes, (size_t)(left < job->size ? left : job->size));
     report->bytes.size = (size_t)(left < job->size ? left : job->size);
-    return store_file_read(&file, job->offset, report->bytes.data, report->bytes.size,
-                           &report->error);
+    int result = file.handle->pMethods->xRead(file.handle, report->bytes.data,
+                                              (int)report->bytes.size, (int64_t)job->offset);
+    return failure(file.name, NULL, result, &report->error);
+}
+
+/* A page that only the WAL has so far looks damaged in the database file. So unless the file is
+ * frozen, a page counts as damaged only after a complete checkpoint. */
+static enum error_code scan(struct store_sql *tables, struct error *error)
+{
+    sqlite3 *db = tables->writer.db;
+    int result = db != NULL ? sql_verify_pages(db, &tables->scanned, SCAN_PAGES) : SQLITE_OK;
+    if (result == SQLITE_CORRUPT && tables->copy == 0) {
+        sql_take_damage(NULL);
+        result = checkpoint(tables, SQLITE_CHECKPOINT_RESTART, CHECKPOINT_WAIT_MS);
+        if (result == SQLITE_OK) result = sql_verify_pages(db, &tables->scanned, 1);
+    }
+    return failure(tables->names[SQL_OWN], NULL, result, error);
 }
 
 /* ---- files ---- */
@@ -598,6 +631,7 @@ static enum error_code check_received(struct store_sql *tables, enum sql_file wh
     store_file_close(&file);
     if (code != ERROR_OK) return code;
     int result = connect(tables, which, &db);
+    if (result == SQLITE_OK) result = sql_verify_pages(db, &(int64_t){0}, INT64_MAX);
     if (result == SQLITE_OK)
         result = sqlite3_exec(db, "PRAGMA quick_check(1)", note_damage, &damaged, NULL);
     if (result == SQLITE_OK)
@@ -678,13 +712,14 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
         tables->copy = 0;
         code = after_commit(tables, job, report);
         break;
+    case SQL_SCAN: code = scan(tables, &report->error); break;
     case SQL_RECEIVE: code = receive(tables, job, &report->error); break;
     case SQL_CHECK: code = check_received(tables, job->file, report); break;
     case SQL_DELETE: code = delete_database(tables, job->file, true, &report->error); break;
     }
     if (code == ERROR_OK && job->kind <= SQL_RESTORE)
         report->unused_bytes = select_number(
-            tables,
+            tables->writer.db,
             "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size");
     report->error.code = code;
     if (code == ERROR_IO) tables->failed = true;
@@ -695,6 +730,7 @@ struct store_sql *store_sql_new(const struct store_sql_options *options)
     struct store_sql *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
     tables->vfs = store_vfs(options->vfs);
+    sql_vfs_init(&tables->checked, tables->vfs, options->vfs != NULL ? 512 : PAGE_BYTES);
     for (int i = 0; i < SQL_FILES; i++)
         tables->names[i] = store_name_in(options->folder, file_names[i]);
     return tables;
@@ -704,6 +740,7 @@ void store_sql_free(struct store_sql *tables)
 {
     if (tables == NULL) return;
     close_own(tables, !tables->failed);
+    sqlite3_vfs_unregister(&tables->checked.base);
     for (int i = 0; i < SQL_FILES; i++)
         sqlite3_free_filename((char *)(uintptr_t)tables->names[i]);
     buffer_deinit(&tables->writer.schema);
@@ -729,21 +766,28 @@ bool store_sql_exist(const char *folder, enum sql_file file)
     return found;
 }
 
-/* The overlay keeps what SQLite writes when it recovers a WAL. */
+/* The overlay keeps what SQLite writes when it recovers a WAL. Beside a WAL the file may lack
+ * pages, so only the pages in use are verified, by reading them. */
 enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
                                   struct error *error)
 {
     const char *name = store_name_in(folder, SQL_FILE);
     sqlite3 *db = NULL;
     bool damaged = false;
-    int result = sqlite3_open_v2(name, &db, SQLITE_OPEN_READWRITE, store_overlay()->zName);
+    struct sql_vfs checked;
+    sql_vfs_init(&checked, store_overlay(), PAGE_BYTES);
+    int result = sqlite3_open_v2(name, &db, SQLITE_OPEN_READWRITE, checked.name);
     if (result == SQLITE_OK) sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     if (result == SQLITE_OK) result = execute(db, "PRAGMA locking_mode = EXCLUSIVE");
+    if (result == SQLITE_OK && access(sqlite3_filename_wal(name), F_OK) != 0)
+        result = sql_verify_pages(db, &(int64_t){0}, INT64_MAX);
     if (result == SQLITE_OK)
         result = sqlite3_exec(db, "PRAGMA integrity_check(1)", note_damage, &damaged, NULL);
     if (result == SQLITE_OK) result = damaged ? SQLITE_CORRUPT : store_sql_digest(db, digest);
+    if (result == SQLITE_OK) result = verify_wal(db);
     enum error_code code = failure(SQL_FILE, db, result, error);
     sqlite3_close(db);
+    sqlite3_vfs_unregister(&checked.base);
     sqlite3_free_filename((char *)(uintptr_t)name);
     return code;
 }

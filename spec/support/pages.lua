@@ -1,0 +1,47 @@
+-- Changes the pages of a file of SQL tables. src/store/sql/checksums.c describes their format.
+local archive = require "moonclave.archive"
+
+local M = { BYTES = 4096 }
+
+local SEALED_BYTES = M.BYTES - 16
+
+--- Inverts one bit of a file in place. Bits are counted from 0, eight to a byte.
+function M.flip(path, bit)
+  local file <close> = assert(io.open(path, "r+b"))
+  assert(file:seek("set", bit // 8))
+  local byte = assert(file:read(1)):byte()
+  assert(file:seek("set", bit // 8))
+  assert(file:write(string.char(byte ~ 1 << bit % 8)))
+end
+
+local function sealed(page, number)
+  local body = page:sub(1, SEALED_BYTES)
+  body = body .. ("<i8"):pack(archive.checksum(body, number))
+  local a, b, c, d = ("=I4I4I4I4"):unpack(body, SEALED_BYTES - 7)
+  local first = a + c + (a + b)
+  local second = (a + b) + d + first
+  return body .. ("=I4I4"):pack(-(first + second) & 0xffffffff, -second & 0xffffffff)
+end
+
+--- Returns the numbers of the pages in these bytes whose checksums are wrong.
+function M.damaged(bytes)
+  local numbers = {}
+  for number = 1, #bytes // M.BYTES do
+    local page = bytes:sub((number - 1) * M.BYTES + 1, number * M.BYTES)
+    if page ~= sealed(page, number) then numbers[#numbers + 1] = number end
+  end
+  return numbers
+end
+
+--- Gives every page of a file a correct checksum, as if a node had written it.
+function M.seal(path)
+  local file <close> = assert(io.open(path, "r+b"))
+  for number = 1, file:seek "end" // M.BYTES do
+    assert(file:seek("set", (number - 1) * M.BYTES))
+    local page = sealed(file:read(M.BYTES), number)
+    assert(file:seek("set", (number - 1) * M.BYTES))
+    assert(file:write(page))
+  end
+end
+
+return M

@@ -1,0 +1,248 @@
+/*
+ * The checksums of the pages of the SQL tables. SQLite lets a file reserve bytes at the end of each
+ * page, and ignores them, so any program can still read the file. They hold a trailer:
+ *
+ *   8 bytes   the stamp: the number of the commit that has written the page, or 0
+ *   8 bytes   the hash of all bytes before it, seeded with the page's number
+ *   8 bytes   the filler
+ *
+ * The seed exposes a page in the wrong place. A page of zeros, or one beyond the end of a truncated
+ * file, has a wrong hash too, and so has every page that another program has written. A page whose
+ * last write the disk has lost is not noticed.
+ *
+ * The WAL. A page gets its trailer when it is written to the WAL, because another program may make
+ * the checkpoint that copies it to the database file. By then SQLite has computed its own checksum
+ * of the WAL frame, and recovery drops a frame that does not match it. That checksum is linear
+ * (section 4.2 of SQLite's file format), and the filler is chosen so that the trailer adds the same
+ * to it as zeros do. One trailer can therefore replace another. The filler has the byte order of
+ * the machine, as SQLite's checksum has.
+ *
+ * Recovery. SQLite takes a damaged frame for the torn end of the WAL, and drops it with all later
+ * commits. That is harmless, since the log or another node has their rows, unless a checkpoint has
+ * already copied some of their pages. The file would then mix sound pages of different times. The
+ * stamps reveal this.
+ */
+#include "store/sql/checksums.h"
+
+#include "base/buffer.h"
+#include "base/hash.h"
+#include "store/walscan.h"
+
+#include <assert.h>
+#include <stdio.h>
+
+#define FILE_HEADER_BYTES  100
+#define FRAME_HEADER_BYTES 24         /* it begins with the number of the frame's page */
+#define LOCK_PAGE_OFFSET   0x40000000 /* SQLite never reads or writes the page at this offset */
+
+/* The addition to an open database or WAL. It follows the file of the VFS below, whose pMethods
+ * points to it. */
+struct checked {
+    sqlite3_io_methods methods; /* those of `plain`, except for xRead and xWrite */
+    const sqlite3_io_methods *plain;
+    const struct sql_vfs *vfs;
+    bool is_wal;
+};
+
+static _Thread_local char damage[128];
+static _Thread_local bool has_damage;
+
+static const struct checked *checked_of(const sqlite3_file *file)
+{
+    return (const struct checked *)file->pMethods;
+}
+
+/* ---- a page ---- */
+
+/* Computes the 16 bytes that must follow the page's stamp. */
+static void compute_seal(const uint8_t *page, int size, uint32_t number, uint8_t *seal)
+{
+    uint32_t words[4], first = 0, second = 0;
+    put_u64(seal, hash_seeded(page, (size_t)size - 16, number));
+    memcpy(words, page + size - SQL_TRAILER_BYTES, 8);
+    memcpy(words + 2, seal, 8);
+    for (int i = 0; i < 4; i += 2) {
+        first += words[i] + second;
+        second += words[i + 1] + first;
+    }
+    memcpy(seal + 8, (uint32_t[]){-(first + second), -second}, 8);
+}
+
+static bool is_sound(const uint8_t *page, int size, uint32_t number)
+{
+    uint8_t seal[16];
+    compute_seal(page, size, number, seal);
+    return memcmp(seal, page + size - sizeof seal, sizeof seal) == 0;
+}
+
+static int report_damage(uint32_t number, const char *where, const char *what)
+{
+    snprintf(damage, sizeof damage, "page %u%s %s", (unsigned)number, where, what);
+    has_damage = true;
+    return SQLITE_CORRUPT;
+}
+
+const char *sql_take_damage(const char *otherwise)
+{
+    const char *text = has_damage ? damage : otherwise;
+    has_damage = false;
+    return text;
+}
+
+/* Finds the number of the page at this offset. SQLite writes a frame's header before its page. */
+static int page_number(sqlite3_file *file, int64_t at, uint32_t *number)
+{
+    const struct checked *own = checked_of(file);
+    uint8_t bytes[4] = {0};
+    int result =
+        own->is_wal ? own->plain->xRead(file, bytes, 4, at - FRAME_HEADER_BYTES) : SQLITE_OK;
+    *number = own->is_wal ? get_u32_big(bytes) : (uint32_t)(at / own->vfs->page_bytes + 1);
+    return result;
+}
+
+/* SQLite's VFS reports an unreadable sector as IOERR_CORRUPTFS. */
+static int read_page(sqlite3_file *file, uint8_t *page, int64_t at)
+{
+    const struct checked *own = checked_of(file);
+    const int size = own->vfs->page_bytes;
+    const char *where = own->is_wal ? " in its WAL" : "";
+    uint32_t number;
+    if (at == LOCK_PAGE_OFFSET && !own->is_wal) {
+        memset(page, 0, (size_t)size);
+        return SQLITE_OK;
+    }
+    int result = page_number(file, at, &number);
+    if (result == SQLITE_OK) result = own->plain->xRead(file, page, size, at);
+    if (result == SQLITE_IOERR_SHORT_READ || result == SQLITE_IOERR_CORRUPTFS)
+        return report_damage(number, where, "is missing or cannot be read");
+    if (result != SQLITE_OK || is_sound(page, size, number)) return result;
+    return report_damage(number, where,
+                         "has a wrong checksum: it is damaged, or another program has written it");
+}
+
+/* ---- the calls that are changed ---- */
+
+/* SQLite reads the file's header before it looks at the WAL, which may have a sound version of a
+ * torn first page. It reads that page again before it relies on the header. */
+static int read_database(sqlite3_file *file, void *out, int size, sqlite3_int64 at)
+{
+    const struct checked *own = checked_of(file);
+    const int page_bytes = own->vfs->page_bytes;
+    uint8_t page[SQL_PAGE_BYTES];
+    if (at + size <= FILE_HEADER_BYTES) return own->plain->xRead(file, out, size, at);
+    for (int done = 0, part; done < size; done += part) {
+        const int skipped = (int)((at + done) % page_bytes);
+        const int result = read_page(file, page, at + done - skipped);
+        if (result != SQLITE_OK) return result;
+        part = page_bytes - skipped < size - done ? page_bytes - skipped : size - done;
+        memcpy((uint8_t *)out + done, page + skipped, (size_t)part);
+    }
+    return SQLITE_OK;
+}
+
+/* Recovery reads whole frames. SQLite's checksum does not notice a frame that is torn only in its
+ * trailer, so such a frame is given an invalid header, which ends the WAL there. */
+static int read_wal(sqlite3_file *file, void *out, int size, sqlite3_int64 at)
+{
+    const struct checked *own = checked_of(file);
+    const int page_bytes = own->vfs->page_bytes;
+    uint8_t *frame = out;
+    if (size == page_bytes) return read_page(file, out, at);
+    const int result = own->plain->xRead(file, out, size, at);
+    if (result == SQLITE_OK && size == FRAME_HEADER_BYTES + page_bytes &&
+        !is_sound(frame + FRAME_HEADER_BYTES, page_bytes, get_u32_big(frame)))
+        memset(frame, 0, FRAME_HEADER_BYTES);
+    return result;
+}
+
+/* A checkpoint keeps the stamp that the page has in the WAL. */
+static int checked_write(sqlite3_file *file, const void *bytes, int size, sqlite3_int64 at)
+{
+    const struct checked *own = checked_of(file);
+    uint8_t page[SQL_PAGE_BYTES];
+    uint32_t number;
+    if (own->is_wal && size <= STORE_WAL_HEADER_SIZE)
+        return own->plain->xWrite(file, bytes, size, at);
+    assert(size == own->vfs->page_bytes);
+    const int result = page_number(file, at, &number);
+    if (result != SQLITE_OK) return result;
+    memcpy(page, bytes, (size_t)size);
+    if (own->is_wal) put_u64(page + size - SQL_TRAILER_BYTES, own->vfs->stamp);
+    compute_seal(page, size, number, page + size - 16);
+    return own->plain->xWrite(file, page, size, at);
+}
+
+static int checked_open(sqlite3_vfs *base, const char *name, sqlite3_file *file, int flags,
+                        int *out_flags)
+{
+    const struct sql_vfs *vfs = (struct sql_vfs *)base;
+    const int result = vfs->below->xOpen(vfs->below, name, file, flags, out_flags);
+    if (result != SQLITE_OK || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL))) return result;
+    struct checked *own = (void *)((char *)file + vfs->below->szOsFile);
+    *own = (struct checked){*file->pMethods, file->pMethods, vfs, flags & SQLITE_OPEN_WAL};
+    assert(own->methods.iVersion < 3); /* SQLite cannot map the file, so it reads every page */
+    own->methods.xRead = own->is_wal ? read_wal : read_database;
+    own->methods.xWrite = checked_write;
+    file->pMethods = &own->methods;
+    return SQLITE_OK;
+}
+
+/* The other methods of the VFS below find their state through pAppData, which is copied. */
+void sql_vfs_init(struct sql_vfs *vfs, sqlite3_vfs *below, int page_bytes)
+{
+    assert(page_bytes <= SQL_PAGE_BYTES);
+    assert(below->szOsFile % (int)_Alignof(struct checked) == 0);
+    *vfs = (struct sql_vfs){.base = *below, .below = below, .page_bytes = page_bytes};
+    snprintf(vfs->name, sizeof vfs->name, "checked-%p", (void *)vfs);
+    vfs->base.zName = vfs->name;
+    vfs->base.szOsFile += (int)sizeof(struct checked);
+    vfs->base.xOpen = checked_open;
+    sqlite3_vfs_register(&vfs->base, 0);
+}
+
+/* ---- whole files ---- */
+
+/* Gets a connection's database file or WAL, and its size. */
+static int file_of(sqlite3 *db, int which, sqlite3_file **file, sqlite3_int64 *size)
+{
+    sqlite3_file_control(db, NULL, which, file);
+    *size = 0;
+    return (*file)->pMethods != NULL ? (*file)->pMethods->xFileSize(*file, size) : SQLITE_OK;
+}
+
+int sql_verify_pages(sqlite3 *db, int64_t *at, int64_t count)
+{
+    uint8_t page[SQL_PAGE_BYTES];
+    sqlite3_file *file;
+    sqlite3_int64 size;
+    int result = file_of(db, SQLITE_FCNTL_FILE_POINTER, &file, &size);
+    while (result == SQLITE_OK && *at < size && count-- > 0) {
+        result = read_page(file, page, *at);
+        if (result == SQLITE_OK) *at += checked_of(file)->vfs->page_bytes;
+    }
+    if (*at >= size) *at = 0;
+    return result;
+}
+
+/* Only the pages that the WAL's frames name can be affected. A checkpoint syncs the WAL first, so a
+ * power cut never causes this. */
+int sql_verify_wal(sqlite3 *db, uint64_t stamp)
+{
+    sqlite3_file *file, *wal;
+    sqlite3_int64 size, wal_size;
+    int result = file_of(db, SQLITE_FCNTL_FILE_POINTER, &file, &size);
+    if (result == SQLITE_OK) result = file_of(db, SQLITE_FCNTL_JOURNAL_POINTER, &wal, &wal_size);
+    const struct checked *own = checked_of(file);
+    for (int64_t at = STORE_WAL_HEADER_SIZE + FRAME_HEADER_BYTES;
+         result == SQLITE_OK && at < wal_size; at += FRAME_HEADER_BYTES + own->vfs->page_bytes) {
+        uint8_t found[8] = {0};
+        uint32_t number;
+        result = page_number(wal, at, &number);
+        const int64_t end = (int64_t)number * own->vfs->page_bytes;
+        if (result == SQLITE_OK && end > 0 && end <= size)
+            result = own->plain->xRead(file, found, 8, end - SQL_TRAILER_BYTES);
+        if (get_u64(found) > stamp)
+            result = report_damage(number, "", "is newer than the WAL: one of them is damaged");
+    }
+    return result;
+}
