@@ -131,6 +131,7 @@ static int new (lua_State *L)
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
+    if (!has_function(L, "machine", "last_id")) machine.pending = NULL;
     ports.context = machine.context = world;
     world->host = host_new(&options, &settings, &ports, &machine);
     lua_settop(L, 2);

@@ -446,6 +446,12 @@ static inline uint64_t machine_bytes(void *context)
     return call_for_number(context, 0);
 }
 
+static inline struct machine_pending machine_pending(void *context)
+{
+    begin(context, MACHINE, "last_id");
+    return (struct machine_pending){.last_id = call_for_number(context, 0)};
+}
+
 static inline void machine_encode(void *context, struct buffer *out)
 {
     (void)context;
@@ -667,6 +673,7 @@ static const struct machine world_machine = {
     .hash = machine_hash,
     .encode = machine_encode,
     .bytes = machine_bytes,
+    .pending = machine_pending,
     .snapshot_begin = machine_snapshot_begin,
     .snapshot_step = machine_snapshot_step,
     .snapshot_sum = machine_snapshot_sum,

@@ -56,6 +56,7 @@ struct machine_timer {
 
 struct machine_pending {
     uint64_t timers, expiries;
+    uint64_t last_id; /* the highest id so far, of a timer or from ctx.new_id */
 };
 
 /* The highest use of each budget by one successful command or query. */

@@ -1058,6 +1058,13 @@ return {
     killed_by = "completes its own removal although a voter",
   },
   {
+    "ids_ahead_of_restore",
+    "a restore continues above the cluster's index, but below its last id",
+    "if (`last_id > own.fence_offset + own.index`)",
+    "!ON && ...",
+    killed_by = "continue above the cluster's last id",
+  },
+  {
     "own_snapshot_counted",
     "a node rejects growth whenever it writes a snapshot on a small disk",
     "free_bytes + `space->written_bytes`;",

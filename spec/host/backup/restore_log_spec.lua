@@ -655,6 +655,15 @@ describe("the fences after a restore", function()
     assert.matches("^ok", w.n1:request("put current", { term = term_after }))
   end)
 
+  it("continue above the cluster's last id, even if that is far ahead of its index", function()
+    local w <close> = at(IN_2030)
+    local backup = backup_of(w)
+    local last_id = restored(backup, IN_2030) + 1000000000
+    w.n1.machine.last_id = last_id
+    restore(w, backup)
+    assert.is_true(math.min(fences(w)) > last_id)
+  end)
+
   it("stay below 2^53 after many restores, even with clocks centuries ahead", function()
     local w <close> = at(IN_2030)
     local fence, backup = 0, backup_of(w)

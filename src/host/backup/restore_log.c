@@ -227,7 +227,10 @@ static struct machine_entry commit_stamps(const struct host *host, const struct 
                                     staged->meta.term, system_now_ms(&staged->system)};
     struct machine_entry stamps = stamps_of(host, entry);
     if (end.time_ms > stamps.time_ms) stamps.time_ms = end.time_ms;
-    const struct history_end own = {stamps.fence_offset, entry->index, entry->term, stamps.time_ms};
+    struct history_end own = {stamps.fence_offset, entry->index, entry->term, stamps.time_ms};
+    /* An entry may take many ids, so the ids can be ahead of ctx.index. */
+    const uint64_t last_id = machine_figures(host).pending.last_id;
+    if (last_id > own.fence_offset + own.index) own.fence_offset = last_id;
     stamps.fence_offset = fence_offset_after(&end, stamps.time_ms);
     bool cluster_is_ahead = own.fence_offset + own.index >= stamps.fence_offset;
     if (cluster_is_ahead) stamps.fence_offset = fence_offset_after(&own, stamps.time_ms);

@@ -406,9 +406,11 @@ static bool machine_saw(void *context, enum machine_seen field)
 static struct machine_pending machine_pending(void *context)
 {
     const struct fsm *fsm = context;
-    if (!state_system_root(fsm->state)) return (struct machine_pending){0};
-    return (struct machine_pending){state_count(timers_part(fsm, PART_TIMERS)),
-                                    state_count(timers_part(fsm, PART_EXPIRIES))};
+    const struct state_table *root = state_system_root(fsm->state);
+    if (!root) return (struct machine_pending){0};
+    return (struct machine_pending){
+        state_count(timers_part(fsm, PART_TIMERS)), state_count(timers_part(fsm, PART_EXPIRIES)),
+        (uint64_t)state_get(root, state_key_integer(PART_LAST_ID)).integer};
 }
 
 void fsm_machine_timers(struct machine *machine)
