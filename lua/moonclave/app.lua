@@ -10,6 +10,7 @@ local FIELDS = {
   access = "table",
   api = "string",
   arguments = "table",
+  checks = "table",
   commands = "table",
   exports = "table",
   init = "function",
@@ -66,7 +67,7 @@ local function raise_failure(result, err, has_failed)
   return result
 end
 
--- Returns call, try, query and has. `host` is filled when the app is assembled.
+-- Returns call, try, query, has and check. `host` is filled when the app is assembled.
 local function calls_of(host)
   local function attempt(kind, name, arguments)
     if not host.ctx then
@@ -111,6 +112,16 @@ local function calls_of(host)
       return host.bodies.command[name] and "command"
         or host.bodies.query[name] and "query"
         or nil
+    end,
+    check = function(name, arguments)
+      if not host.bodies.command[name] then
+        return nil, ("the app has no command '%s'"):format(name)
+      end
+      local state, checked = host.prepare(false, name, arguments)
+      if not state then return nil, checked end
+      local objection = host.checks[name] and host.checks[name](checked)
+      if objection then return nil, objection end
+      return true
     end,
   }
 end
@@ -434,7 +445,8 @@ return function(app)
   if type(app) ~= "table" then
     error('write: local fsm = require "moonclave.app" { version = 1 }', 2)
   end
-  local mounts, host = {}, {} -- `mounts` is a list, and also has each mount under its name.
+  -- `mounts` is a list, and also has each mount under its name.
+  local mounts, host = {}, { checks = {} }
   local calls = calls_of(host)
   app.commands, app.queries, app.arguments =
     app.commands or {}, app.queries or {}, app.arguments or {}
@@ -469,6 +481,9 @@ return function(app)
     for _, mount in ipairs(mounts) do
       mount.ctx = context_of(mount, calls, ctx)
       add_module(app, mount, assembly)
+      for own, check in pairs(mount.module.checks or {}) do
+        host.checks[mount.name .. "." .. own] = check
+      end
     end
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.bodies = { command = app.commands, query = app.queries or {} }

@@ -121,6 +121,42 @@ describe("the scheduler", function()
     end
   )
 
+  it(
+    "rejects a deploy that breaks the arguments of a schedule, or removes its workflow",
+    function()
+      local APP = [[
+local fsm = require "moonclave.app" { arguments = { work = { n = "%s" } } }
+fsm.use("flows", require "moonclave.workflows").define.%s = function() end
+fsm.use("s", require "moonclave.scheduler", { commands = { "work", "flows.start" } })
+function fsm.commands.work() end
+return fsm]]
+      local machine = machines.machine(APP:format("number", "report"))
+      local function set(name, command, arguments)
+        local schedule =
+          { name = name, cron = "0 0 * * *", command = command, arguments = arguments }
+        assert.equal("ok", (machine:apply({ index = 2, time = 0 }, "s.set", schedule)))
+      end
+      local function deploy(...)
+        local code, text =
+          machine:upgrade(bundle { ["fsm.lua"] = APP:format(...) }, { index = 3 })
+        return code == "ok" or text
+      end
+      set("half", "work", { n = 0.5 })
+      set("daily", "flows.start", { id = "a", name = "report" })
+      set("mistyped", "work", { m = 1 })
+      assert.matches(
+        "schedule half would fail: work: the argument 'n'",
+        deploy("integer", "report")
+      )
+      assert.matches(
+        "schedule daily would fail: .* no workflow report",
+        deploy("number", "summary")
+      )
+      assert.is_true(deploy("any", "report"))
+      assert.matches("no argument 'm'", machine:state().s.schedules.mistyped.invalid)
+    end
+  )
+
   it("denies clients its internal commands, although the app has no api.lua", function()
     local c <close> = require "moonclave.sim".cluster { app = "examples/scheduler" }
     assert.equal(

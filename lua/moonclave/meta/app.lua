@@ -48,6 +48,14 @@ function fsm.query(name, arguments) end
 ---@return "command"|"query"|nil
 function fsm.has(name) end
 
+---Says whether a command exists and accepts these arguments, without running it. `on_deploy` can
+---use this for calls that are stored for later.
+---@param name string
+---@param arguments? any
+---@return true? accepted
+---@return string? why  if it is not accepted
+function fsm.check(name, arguments) end
+
 ---@type fun(fields: moonclave.fsm): moonclave.app
 local new = function(fields) end
 

@@ -27,6 +27,11 @@ local function is_allowed(options, command)
   return false
 end
 
+-- Returns why the schedule's command does not accept its arguments, or nil.
+local function objection_to(schedule, ctx)
+  return schedule.command and select(2, ctx.check(schedule.command, schedule.arguments))
+end
+
 local function plan(name, schedule, ctx)
   schedule.time, schedule.attempt = next_time(schedule.cron, ctx.time), 1
   schedule.timer = ctx.at(schedule.time, "wake", { name = name })
@@ -82,6 +87,7 @@ function commands.set(state, command, ctx)
   end
   schedule.url, schedule.command, schedule.arguments =
     command.url, command.command, command.arguments
+  schedule.invalid = objection_to(schedule, ctx)
   return schedule.time
 end
 
@@ -160,6 +166,12 @@ local function on_deploy(state, ctx)
           name
         )
     end
+    -- A schedule that has never been valid must not hold up a deploy.
+    local objection = objection_to(schedule, ctx)
+    if objection and not schedule.invalid then
+      return nil, ("the schedule %s would fail: %s: remove it first"):format(name, objection)
+    end
+    schedule.invalid = objection
   end
 end
 

@@ -79,6 +79,11 @@ return function(name, given)
     api = "moonclave.workflows.api",
     sim = "moonclave.workflows.sim",
   }
+  module.checks = {
+    start = function(command)
+      return not define[command.name] and "the app defines no workflow " .. command.name
+    end,
+  }
   function module.on_deploy(state, ctx) return deploy(world(state, ctx)) end
   for own, body in pairs(commands.timers) do
     module.commands[own] = function(state, command, ctx) return body(world(state, ctx), command) end
