@@ -103,6 +103,14 @@ local function actions_of(files, of_api)
   return actions
 end
 
+---Returns the set of the names that an app's source gives to api.actions.
+---@param files table<string, string>  the app's files by path
+---@return table<string, true>
+function M.actions(files)
+  files = M.own_files(files)
+  return actions_of(files, reached(files, "api.lua"))
+end
+
 -- An action that api.lua lacks may have a worker elsewhere. It is therefore reported only if
 -- api.lua has a similarly named action that no workflow calls.
 local function check_actions(files, of_fsm, of_api, findings)

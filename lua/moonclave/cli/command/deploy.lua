@@ -5,6 +5,7 @@
 -- The request names the app that it replaces, which is the app of the trial. If somebody else has
 -- deployed in the meantime, the cluster rejects the request. Deploying the same bundle twice does
 -- nothing, so requests can be retried, and repeating the command resolves an unknown outcome.
+local actions = require "moonclave.cli.deploy.actions"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -95,6 +96,8 @@ local function dry_run(options, cluster, found)
     check_selects(found, found.trial.machine)
     check_space(options, cluster, found, found.trial.machine)
     scripts.check(found, cluster, found.app.config, found.trial.after, found.report.problems)
+    local running = fsm.files(found.app.bundle)
+    actions.check(found.trial.machine, running, found.contents, found.report.warnings)
   end
   check_source(found)
 end
