@@ -868,7 +868,7 @@ return {
   {
     "deploy_ignores_timers",
     "a deploy removes the command of pending timers, which are then lost",
-    "if (code == ERROR_OK && `state_system_root(next->state)`)",
+    "if (code == ERROR_OK && `state_system_root(next->state)` &&",
     "!ON && ...",
     killed_by = "is rejected if the command of a timer is gone",
   },

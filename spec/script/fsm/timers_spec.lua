@@ -344,6 +344,13 @@ describe("a deploy with pending timers", function()
     assert.is_true(deploy(DECLARED:format(20)))
   end)
 
+  it("is not held up by an invalid timer if it changes no name and no declaration", function()
+    local DECLARED = "fsm.arguments = { note = { n = 'integer' } } "
+    machine = new(nil, DECLARED)
+    run "ctx.after(1, 'note', { m = 1 })"
+    assert.is_true(deploy(DECLARED .. "function fsm.commands.note() end"))
+  end)
+
   it("is accepted if migrate replaces the timers", function()
     run "state.id = ctx.every(10, 'note', 'a')"
     assert.is_true(

@@ -17,7 +17,8 @@
  * after it has been undone. lua/moonclave/app.lua applies the same rule to each module.
  *
  * The last step checks that the new app accepts the call of every timer that is still pending. It
- * runs at the deploy's own index, so it also sees the timers that were set after a dry run.
+ * runs at the deploy's own index, so it also sees the timers that were set after a dry run. It is
+ * left out if the names and the declared arguments have not changed.
  *
  * Loading and replacing an app are rare and may be long, so they make no attempt in the foreground
  * (background.c).
@@ -234,6 +235,11 @@ static enum error_code reject_left_modules(const struct state *state, struct err
                      "in its migrate or rollback");
 }
 
+static bool accepts_same_calls(const struct fsm *a, const struct fsm *b)
+{
+    return slice_equal(fsm_names(a), fsm_names(b)) && slice_equal(fsm_types(a), fsm_types(b));
+}
+
 /* Converts the state in one transaction. Rollbacks write to the old SQL tables, and migrate writes
  * to the new ones. */
 static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *error)
@@ -248,7 +254,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
         code = run_step(step, run_migrate, next->is_assembled ? NULL : "migrate", error);
     if (code == ERROR_OK && fsm->is_assembled && !next->is_assembled)
         code = reject_left_modules(next->state, error);
-    if (code == ERROR_OK && state_system_root(next->state))
+    if (code == ERROR_OK && state_system_root(next->state) && !accepts_same_calls(fsm, next))
         code = run_step(step, timers_check_pending, NULL, error);
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
