@@ -1,6 +1,7 @@
 -- A node shares its SQLite files with long SELECTs, and with programs that operators run on them.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
+local uv = require "luv"
 local moonclave = cluster.moonclave
 
 local FSM = [[
@@ -88,5 +89,88 @@ describe("a backup that begins during a long SELECT", function()
     cluster.signal(long.process, "sigkill")
     assert.equal(0, cluster.wait(backup.process), cluster.read_file(backup.process.log))
     assert.equal(0, (moonclave("backup", "--verify", path)))
+  end)
+end)
+
+-- Compare Litestream's issue 547 and rqlite's issue 1823.
+describe("the SQL file of a node", function()
+  local function harmless_uses(c)
+    local copy = c.folder .. "/copy.db"
+    return {
+      "PRAGMA wal_checkpoint(TRUNCATE)",
+      "PRAGMA wal_checkpoint(RESTART)",
+      "PRAGMA wal_checkpoint(FULL)",
+      "PRAGMA wal_checkpoint(PASSIVE)",
+      "PRAGMA integrity_check",
+      "BEGIN IMMEDIATE; ROLLBACK",
+      ("VACUUM INTO '%s'"):format(copy),
+      (".backup '%s'"):format(copy),
+    }
+  end
+  local function expect_intact(c, letter)
+    assert.equal(letter, first_letter(c))
+    assert.is_nil(uv.fs_stat(c.nodes.n1.data .. "/tables.damaged"), c:log "n1")
+    assert.not_matches("set aside", c:log "n1")
+  end
+
+  cluster.it("stays in use after sqlite3 has checkpointed, checked or copied it", function()
+    local c <close>, file = started()
+    for i, statement in ipairs(harmless_uses(c)) do
+      fill(c, "a")
+      local text, code = sqlite(file, statement)
+      assert.equal(0, code, text)
+      if i == 1 then assert.equal(0, uv.fs_stat(file .. "-wal").size) end
+      fill(c, "b")
+    end
+    assert.matches(
+      "database is locked",
+      (select(2, cluster.execute("sqlite3", { file, "PRAGMA journal_mode = DELETE" })))
+    )
+    fill(c, "c")
+    expect_intact(c, "c")
+  end)
+
+  cluster.it(
+    "is kept after sqlite3 has used it while the node was stopped or killed",
+    function()
+      local c <close>, file = started()
+      for i, statement in ipairs { "PRAGMA wal_checkpoint(TRUNCATE)", "PRAGMA integrity_check" } do
+        for _, ending in ipairs { c.kill, c.stop } do
+          local letter = (ending == c.kill and "ab" or "cd"):sub(i, i)
+          fill(c, letter, 100, 500)
+          post(c, "/v1/snapshot", {})
+          ending(c, "n1")
+          assert.equal(0, select(2, sqlite(file, statement)))
+          c:start()
+          expect_intact(c, letter)
+        end
+      end
+    end
+  )
+
+  cluster.it("is not changed under a backup by another program's checkpoint", function()
+    local c <close>, file = started()
+    local held = c.folder .. "/held"
+    fill(c, "a", 80, 100000)
+    local backup <close> = background(c, "backup", "sh", {
+      "-c",
+      '"$0" backup - --addr "$1" | { dd bs=1 count=1; touch "$2"; '
+        .. 'while test -e "$2"; do sleep 0.05; done; cat; } >"$2.out"',
+      cluster.program,
+      c:address "n1",
+      held,
+    })
+    cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
+    fill(c, "b", 80, 100000)
+    assert.equal(0, select(2, sqlite(file, "PRAGMA wal_checkpoint")))
+    os.remove(held)
+    assert.equal(0, cluster.wait(backup.process))
+    local code, text =
+      moonclave("backup", "--verify", held .. ".out", "--tables", held .. ".db")
+    assert.equal(0, code, text)
+    assert.equal(
+      "80",
+      (sqlite(held .. ".db", "SELECT count(*) FROM entries WHERE instr(text, 'b') = 0"))
+    )
   end)
 end)

@@ -2,9 +2,10 @@
  * The jobs of host/sql/jobs.h.
  *
  * A commit is not synced unless the job says so: a crash takes the file back to an earlier commit,
- * and the log has the rest. Only this connection makes checkpoints. After a complete one, the
- * database file alone has all rows, and it does not change until the next one. That is how the file
- * is frozen: its bytes are a copy, while writes go on in the WAL.
+ * and the log has the rest. After a complete checkpoint, the database file alone has all rows, and
+ * it does not change until the next one. That is how the file is frozen: its bytes are a copy,
+ * while writes go on in the WAL. Other programs may make checkpoints too, so a read transaction
+ * stays open on a frozen file. No checkpoint goes beyond the version that a reader sees.
  *
  * A checkpoint must wait for readers of older versions. No write happens meanwhile, so new SELECTs
  * wait too. It therefore waits only for short SELECTs. While a long SELECT or another program is
@@ -55,6 +56,7 @@ struct store_sql {
     int copied_pages; /* how far into the WAL the last checkpoint got */
     bool blocked;     /* another program's transaction keeps checkpoints from getting further */
     uint64_t copy, copy_size; /* the frozen file; copy 0: none */
+    sqlite3 *pin;             /* the connection whose read transaction keeps the file frozen */
     bool unfinished;          /* the file may have a part of a write, so readers are excluded */
     size_t done;              /* the bytes of that write's changes that are committed */
     atomic_bool failed;       /* the disk has failed, so closing must write nothing */
@@ -186,14 +188,33 @@ static int checkpoint(struct store_sql *tables, int mode, int wait_ms)
     return result;
 }
 
+static void thaw(struct store_sql *tables)
+{
+    sqlite3_close(tables->pin);
+    tables->pin = NULL;
+    tables->copy = 0;
+}
+
+/* Call it after a complete checkpoint. Returns false if the file cannot be kept frozen now. No
+ * other program can open a simulated file. */
+static bool pin(struct store_sql *tables)
+{
+    if (tables->options.vfs != NULL) return true;
+    int result = sqlite3_open_v2(tables->names[SQL_OWN], &tables->pin,
+                                 SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, tables->vfs->zName);
+    if (result == SQLITE_OK) result = execute(tables->pin, "BEGIN; SELECT 1 FROM _moonclave");
+    if (result != SQLITE_OK) thaw(tables);
+    return result == SQLITE_OK;
+}
+
 static void close_own(struct store_sql *tables, bool checkpoints)
 {
+    thaw(tables);
     sql_set_schema(&tables->writer, (struct slice){0});
     if (tables->writer.db != NULL && !checkpoints)
         sqlite3_db_config(tables->writer.db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     sqlite3_close(tables->writer.db);
     tables->writer.db = NULL;
-    tables->copy = 0;
     tables->wal_pages = tables->tried_pages = 0;
 }
 
@@ -328,17 +349,21 @@ static int change_in_steps(struct store_sql *tables, struct sql_position positio
 
 /* ---- writing ---- */
 
-/* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if
- * this connection has emptied it. */
+/* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if a
+ * checkpoint has emptied it. If that was another program's, then SQLite too counts no pages in the
+ * WAL, or that checkpoint still has its lock. */
 static bool is_in_place(struct store_sql *tables)
 {
-    int moved = 0;
+    int moved = 0, pages = -1;
     struct stat wal;
     if (tables->options.vfs != NULL) return true;
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_HAS_MOVED, &moved);
     if (stat(sqlite3_filename_wal(tables->names[SQL_OWN]), &wal) != 0)
         return !moved && errno != ENOENT;
-    return !moved && (wal.st_size > 0 || tables->wal_pages == 0);
+    if (moved || wal.st_size > 0 || tables->wal_pages == 0) return !moved;
+    int result =
+        sqlite3_wal_checkpoint_v2(tables->writer.db, NULL, SQLITE_CHECKPOINT_PASSIVE, &pages, NULL);
+    return result == SQLITE_BUSY || pages == 0;
 }
 
 static int commit(struct store_sql *tables, const struct sql_job *job, struct slice changes)
@@ -364,7 +389,7 @@ static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *
     uint64_t size = select_number(tables->writer.db, "PRAGMA page_count") * PAGE_BYTES;
     if (tables->copy != 0 && size <= tables->copy_size + free_space(tables) / 2) return ERROR_OK;
     report->thawed = tables->copy != 0;
-    tables->copy = 0;
+    thaw(tables);
     exclude_readers(tables, true);
     int result = checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, INSIST_WAIT_MS);
     exclude_readers(tables, tables->unfinished);
@@ -394,7 +419,7 @@ static enum error_code after_commit(struct store_sql *tables, const struct sql_j
     int result = checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
     if (result == SQLITE_BUSY || result == SQLITE_FULL || result == SQLITE_INTERRUPT)
         return ERROR_OK;
-    if (result != SQLITE_OK || job->copy == 0)
+    if (result != SQLITE_OK || job->copy == 0 || !pin(tables))
         return failure(tables->names[SQL_OWN], NULL, result, &report->error);
     struct store_file file = own_file(tables);
     enum error_code code = store_file_size(&file, &tables->copy_size, &report->error);
@@ -429,7 +454,7 @@ static enum error_code write_own(struct store_sql *tables, const struct sql_job 
 {
     struct sql_writer *writer = &tables->writer;
     /* The host has forgotten the last copy, even if this write fails. */
-    if (job->copy != 0) tables->copy = 0;
+    if (job->copy != 0) thaw(tables);
     if (!is_in_place(tables))
         return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved",
                          tables->names[SQL_OWN]);
@@ -709,7 +734,7 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     case SQL_WRITE: code = write_own(tables, job, report); break;
     case SQL_READ: code = read_frozen(tables, job, report); break;
     case SQL_THAW:
-        tables->copy = 0;
+        thaw(tables);
         code = after_commit(tables, job, report);
         break;
     case SQL_SCAN: code = scan(tables, &report->error); break;
