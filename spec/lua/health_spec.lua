@@ -85,6 +85,7 @@ describe("the health rules", function()
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
       archive = { expected = false, age_ms = 100000, gap = 0 },
+      tables_file = { wal_bytes = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
       configuration = { { id = "n1", votes = true }, { id = "n2", votes = true } },
       peers = { { id = "n2", silent_us = 0, caught_up = true, lag = 0 } },

@@ -292,12 +292,16 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "tables",
                 tables.lacking    ? "lacking"
                 : tables.full     ? "full"
+                : tables.locked   ? "locked"
                 : tables.delayed  ? "delayed"
                 : tables.declared ? "ok"
                                   : "none");
     if (tables.copy_bytes > 0)
         put_transfer(&map, "tables_copy", tables.copied_bytes, tables.copy_bytes);
     if (tables.damage[0] != 0) mp_put_text(&map, "tables_damage", tables.damage);
+    struct mp_map file = mp_put_map(&map, "tables_file");
+    mp_put_u64(&file, "wal_bytes", tables.wal_bytes);
+    mp_put_text(&file, "wal_reader", tables.wal_reader);
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_ms", system_now_ms(host->system));

@@ -26,6 +26,7 @@ local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades 
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
 local PENDING_ENTRIES = 10000
 local MIB = 1 << 20
+local LONG_WAL_BYTES = 64 * MIB -- the same as in src/host/sql/tables.c
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
@@ -62,6 +63,23 @@ end
 
 local function task_error(task)
   return ("had an error in task %s: %s"):format(task.name, task.error)
+end
+
+local WAL_READERS = {
+  copy = "a backup or another node is reading a copy of them",
+  select = "a long SELECT is running",
+  program = "another program, such as sqlite3, has a transaction open on tables.db: end it, "
+    .. "or the WAL will fill the disk",
+}
+
+local function long_wal(s)
+  local file = s.tables_file
+  return when(
+    file.wal_bytes > LONG_WAL_BYTES,
+    "has a WAL of %d MiB for the SQL tables, because %s",
+    file.wal_bytes // MIB,
+    WAL_READERS[file.wal_reader]
+  )
 end
 
 local function wrong_time(s)
@@ -196,6 +214,9 @@ return {
       return "lacks rows of the SQL tables, and waits for a member to send a copy. If none does, "
         .. "start the members that are down. If no member has the rows, start a new cluster and "
         .. "restore a backup"
+    elseif s.tables == "locked" then
+      return "cannot write the SQL tables, because another program, such as sqlite3, has locked "
+        .. "tables.db: end its transaction"
     end
     return s.tables == "full"
       and "has no disk space for the rows of the SQL tables: free some space"
@@ -206,6 +227,12 @@ return {
   end },
   { "tables_damage", "node", "note", function(s)
     return when(s.tables_damage, "has set a file of the SQL tables aside: %s", s.tables_damage)
+  end },
+  { "tables_wal", "node", "degrades", function(s)
+    return s.tables_file.wal_reader == "program" and long_wal(s)
+  end },
+  { "tables_wal", "node", "note", function(s)
+    return s.tables_file.wal_reader ~= "program" and long_wal(s)
   end },
   { "undone", "node", "degrades", function(s)
     return s.divergence.undone

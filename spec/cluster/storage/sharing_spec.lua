@@ -61,6 +61,34 @@ local function background(c, name, program, arguments)
   })
 end
 
+-- Begins a transaction in sqlite3. It ends with the caller's block.
+local function transaction(c, file, statement)
+  local held = c.folder .. "/held"
+  local arguments = {
+    file,
+    ".timeout 20000",
+    statement,
+    (".shell touch %s; while test -e %s; do sleep 0.05; done"):format(held, held),
+  }
+  local process = cluster.process("sqlite3", arguments, { log = held .. ".log" })
+  cluster.eventually(
+    "the transaction",
+    function() return uv.fs_stat(held), cluster.read_file(process.log) end
+  )
+  return setmetatable({}, {
+    __close = function()
+      os.remove(held)
+      cluster.wait(process)
+    end,
+  })
+end
+
+local function health(c) return c:http("n1", "GET", "/v1/health").body end
+
+local function expect_problem(c, pattern)
+  cluster.eventually(pattern, function() return health(c):find(pattern), health(c) end)
+end
+
 describe("a backup that begins during a long SELECT", function()
   cluster.it("waits for it without delaying small SELECTs or repeating snapshots", function()
     local c <close>, file = started()
@@ -173,4 +201,40 @@ describe("the SQL file of a node", function()
       (sqlite(held .. ".db", "SELECT count(*) FROM entries WHERE instr(text, 'b') = 0"))
     )
   end)
+end)
+
+describe("a transaction that another program keeps open on the SQL file", function()
+  cluster.it("is named by health if it has the write lock, and costs no row", function()
+    local c <close>, file = started()
+    fill(c, "a")
+    do
+      local _ <close> = transaction(c, file, "BEGIN IMMEDIATE")
+      post(c, "/v1/command/fill", { letter = "b", rows = 1, bytes = 1 })
+      expect_problem(c, "another program, such as sqlite3, has locked tables.db")
+    end
+    assert.equal("b", first_letter(c))
+    assert.not_matches("has locked", health(c))
+  end)
+
+  cluster.it(
+    "is named by health if the WAL grows, which shrinks when it ends #extra",
+    function()
+      local c <close>, file = started()
+      fill(c, "a")
+      do
+        local _ <close> = transaction(c, file, "BEGIN; SELECT count(*) FROM entries")
+        for round = 1, 18 do
+          fill(c, round % 2 == 0 and "b" or "c", 40, 100000)
+        end
+        expect_problem(c, "has a WAL of %d+ MiB for the SQL tables, because another program")
+      end
+      cluster.eventually(
+        "an empty WAL without any write",
+        function()
+          return uv.fs_stat(file .. "-wal").size == 0 and not health(c):find "has a WAL"
+        end
+      )
+      assert.equal("b", first_letter(c))
+    end
+  )
 end)

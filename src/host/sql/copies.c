@@ -278,6 +278,7 @@ void copies_reported(struct host *host, const struct sql_job *job, const struct 
 {
     enum error_code code = report->error.code;
     if (job->kind == SQL_SCAN) host->sql->scan_us = host->now_us + timeouts_us(host, 1);
+    if (job->kind == SQL_THAW) host->sql->wal = report->wal;
     if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE &&
         code != ERROR_CORRUPT)
         host_fatal(host, &report->error);

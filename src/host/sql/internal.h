@@ -22,6 +22,9 @@ struct sql {
     struct sql_position file;
     raft_index synced;
     uint64_t unused_bytes; /* free pages within the file */
+    struct sql_wal wal;
+    uint64_t truncate_us; /* a long WAL is not truncated before this time */
+    bool locked;          /* the last job has found the file locked by another program */
     /* writes that can wait do not begin before next_write_us, and no job begins before again_us */
     uint64_t next_write_us, again_us;
     uint64_t generation;

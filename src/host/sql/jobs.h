@@ -38,7 +38,7 @@ enum sql_kind {
 
     /* These serve the file as it was frozen by a WRITE. Later writes continue meanwhile. */
     SQL_READ, /* reads and verifies `size` bytes at `offset`, or fewer at the end */
-    SQL_THAW,
+    SQL_THAW, /* ends the copy, if there is one, and tries to truncate a long WAL */
 
     SQL_SCAN, /* verifies the next megabyte of the node's file, and begins again at its end */
 
@@ -63,8 +63,15 @@ struct sql_job {
     char peer[ID_MAX + 1]; /* for the caller */
 };
 
-/* DISK_FULL and UNAVAILABLE mean that the job had no effect, and may be repeated. After those
- * errors, only a WRITE leaves the file open. CORRUPT means that the job's file is damaged or
+/* The WAL of the node's file. */
+struct sql_wal {
+    uint64_t bytes; /* that are in use */
+    bool is_held;   /* a transaction of another program keeps it from being emptied */
+};
+
+/* DISK_FULL and UNAVAILABLE mean that the job had no effect, and may be repeated. The cause of
+ * UNAVAILABLE is another program's lock. After those errors, only a WRITE leaves the file open.
+ * CORRUPT means that the job's file is damaged or
  * missing. Any other error stops the node. */
 struct sql_report {
     struct error error;
@@ -74,6 +81,8 @@ struct sql_report {
     bool thawed; /* WRITE: the frozen copy was abandoned for lack of disk space */
     /* reported with the node's position: the size of the free pages that deleted rows have left */
     uint64_t unused_bytes;
+    /* reported by THAW and by the jobs that change the file, also if they fail */
+    struct sql_wal wal;
     struct buffer bytes; /* READ */
 };
 

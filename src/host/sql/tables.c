@@ -51,6 +51,8 @@
 /* election timeouts without a request before a newer copy may replace one */
 #define SHARED_TIMEOUTS 2
 #define BACKUP_IDLE_US  60000000 /* how long a copy is kept for a backup that is not read */
+/* A WAL that is longer than this has missed a checkpoint. The health rules have the same number. */
+#define LONG_WAL_BYTES (64u << 20)
 
 void sql_submit(struct host *host, const struct sql_job *job)
 {
@@ -336,6 +338,17 @@ static void note_lack(struct host *host)
             tables->file.index, tables->base);
 }
 
+/* A WAL that a reader has made long is truncated when that reader ends. This cannot wait for the
+ * next write, because a node that is short of disk space rejects new rows. */
+static bool thaw_is_due(const struct host *host)
+{
+    const struct sql *tables = host->sql;
+    if (tables->frozen.size > 0)
+        return host->now_us >= tables->frozen.until_us && !backups_read(host);
+    return tables->wal.bytes > LONG_WAL_BYTES && is_whole(tables) && !tables->busy &&
+           host->now_us >= tables->truncate_us;
+}
+
 bool sql_poll(struct host *host)
 {
     struct sql *tables = host->sql;
@@ -348,7 +361,8 @@ bool sql_poll(struct host *host)
         tables->file.index >= tables->restored.index)
         tables->restores = false; /* An earlier process has already replaced the file. */
     verify(host);
-    if (tables->frozen.size > 0 && host->now_us >= tables->frozen.until_us && !backups_read(host)) {
+    if (thaw_is_due(host)) {
+        tables->truncate_us = host->now_us + timeouts_us(host, 1);
         tables->frozen = (struct frozen){0};
         sql_submit(host, &(struct sql_job){.kind = SQL_THAW});
     }
@@ -434,7 +448,7 @@ static void refused(struct host *host, const struct sql_job *job, const struct e
         if (job->kind == SQL_RESTORE) tables->restores = false;
         sql_discard(host, error->text);
     } else if (error->code == ERROR_DISK_FULL || error->code == ERROR_UNAVAILABLE) {
-        if (!host->sql_full)
+        if (!host->sql_full && !tables->locked)
             host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s",
                      error->text);
         tables->again_us = host->now_us + host->settings.disk_retry_ms * 1000;
@@ -456,6 +470,8 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
         opened(host, job, report);
     if (report->error.code == ERROR_OK) tables->unused_bytes = report->unused_bytes;
     tables->long_us = 0;
+    tables->wal = report->wal;
+    tables->locked = report->error.code == ERROR_UNAVAILABLE;
     host->sql_full = report->error.code == ERROR_DISK_FULL;
     if (report->thawed)
         host_log(host, LOG_LEVEL_WARN,
@@ -554,6 +570,11 @@ struct host_sql host_sql(const struct host *host)
         .readable = readable,
         .lacking = host->lacks_rows,
         .full = host->sql_full,
+        .locked = tables->locked,
+        .wal_bytes = tables->wal.bytes,
+        .wal_reader = tables->frozen.size > 0 ? "copy"
+                      : tables->wal.is_held   ? "program"
+                                              : "select",
         .delayed = write_is_long(host) || tables->queue.size > 0,
         .reached = !readable            ? 0
                    : tables->first != 0 ? tables->first - 1

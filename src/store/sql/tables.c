@@ -406,8 +406,8 @@ static enum error_code after_commit(struct store_sql *tables, const struct sql_j
     if ((tables->copy != 0 || job->kind == SQL_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
         (uint64_t)tables->wal_pages * PAGE_BYTES > free_space(tables) / 2)
         return reclaim_wal(tables, report);
-    int due =
-        tables->tried_pages + (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
+    int due = (job->kind == SQL_THAW ? 0 : tables->tried_pages) +
+              (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
     if (job->copy == 0 && (tables->copy != 0 || tables->wal_pages < due)) return ERROR_OK;
     bool insists = (job->copy != 0 || tables->tried_pages > 0) && !tables->blocked &&
                    tables->options.make_way != NULL;
@@ -746,6 +746,8 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
         report->unused_bytes = select_number(
             tables->writer.db,
             "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size");
+    if (job->kind <= SQL_THAW)
+        report->wal = (struct sql_wal){(uint64_t)tables->wal_pages * PAGE_BYTES, tables->blocked};
     report->error.code = code;
     if (code == ERROR_IO) tables->failed = true;
 }

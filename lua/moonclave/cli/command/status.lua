@@ -103,6 +103,10 @@ local function add_warnings(lines, status)
     " has no disk space for the rows of the SQL tables: free some space"
   )
   warn(
+    status.tables == "locked",
+    " cannot write the SQL tables, because another program has locked tables.db"
+  )
+  warn(
     status.tables == "delayed",
     " is behind with the SQL tables, as while it builds an index: SELECTs wait"
   )
