@@ -50,6 +50,34 @@ describe("a workflow", function()
     )
   end)
 
+  it("can be deleted once it has ended, which frees its id", function()
+    local app = apps.new(
+      [[function flows.define.main(flow, input) flow:call("x", input) end]],
+      "{ keep_ms = 1000 }"
+    )
+    app:start("w", "a")
+    local call = app:take "x"[1]
+    assert.equal("conflict", app:refusal("flows.delete", { id = "w" }))
+    assert.equal("cancelled", app:must("flows.cancel", { id = "w", force = true }).status)
+    assert.is_true(app:must("flows.delete", { id = "w" }))
+    assert.equal("not_found", app:refusal("flows.delete", { id = "w" }))
+    app:start("w", "b")
+    app:answer(call, { result = 1 })
+    app:pass(2000)
+    assert.same({ "running", "b" }, { app:get "w".status, app:get "w".input })
+  end)
+
+  it("can be deleted by the command that is told of its end", function()
+    local app = apps.new(
+      [[
+      function flows.define.main() return 7 end
+      function fsm.commands.forget(_, run) assert(flows.delete { id = run.id }) end]],
+      '{ ended = "forget" }'
+    )
+    assert.equal(7, app:start("w").result)
+    assert.equal(0, app:query "flows.counts".done)
+  end)
+
   it("that a command starts exists only if the command commits", function()
     local app = apps.new [[
       function flows.define.main(flow) flow:command("note", { text = flow.id }) flow:call "x" end

@@ -104,11 +104,11 @@ function M.has_begun(world, call_key)
 end
 
 ---Abandons a call. If a worker holds it, the call counts towards its limits until that attempt
----ends.
+---ends, but keeps none of its workflow's data.
 function M.drop(world, call_key)
   local call = world.state.calls[call_key]
   if not call then return end
-  call.dropped = true
+  call.dropped, call.id, call.input, call.failure = true, nil, nil, nil
   if call.leased then return end
   world.state.calls[call_key] = nil
   world.ctx.cancel(call.timer)

@@ -130,6 +130,21 @@ function clients.retry(world, command)
   return reply(runs.wake(world, run))
 end
 
+-- The reply has nothing of the workflow, because it may be stored for retries.
+function clients.delete(world, command)
+  local run = runs.get(world.state, command.id)
+  if not run.ended then
+    refuse(
+      "conflict",
+      "the workflow %s has not ended (%s): cancel it first",
+      run.id,
+      run.status
+    )
+  end
+  world.state.runs[run.status][run.id] = nil
+  return true
+end
+
 -- ---- for workers ----
 
 -- Ends the attempt of a call. Returns the id of its workflow if that has a new event.

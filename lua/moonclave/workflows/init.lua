@@ -24,6 +24,7 @@ local ARGUMENTS = {
   signal = { id = NAME, name = NAME, value = "any" },
   cancel = { id = NAME, force = "boolean" },
   retry = { id = NAME, skip = "boolean" },
+  delete = { id = NAME },
   work = {
     answers = { type = "list", items = ANSWER, max = 1000 },
     actions = { type = "list", items = "string", max = 1000 },
@@ -112,6 +113,11 @@ return function(name, given)
   -- again. `skip` leaves out an undo that fails.
   function module.commands.retry(state, command, ctx)
     return commands.clients.retry(world(state, ctx), command)
+  end
+
+  -- Deletes an ended workflow with its input, steps and result. Its id can then be used again.
+  function module.commands.delete(state, command, ctx)
+    return commands.clients.delete(world(state, ctx), command)
   end
 
   -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.

@@ -43,7 +43,7 @@ function M.get(state, id)
     or error {
       code = "not_found",
       message = string.format(
-        "there is no workflow %s: it has not started, or has ended more than keep_ms ago",
+        "there is no workflow %s: it has not started, or has ended and expired or was deleted",
         id
       ),
     }

@@ -159,7 +159,7 @@ end
 local function none_forgotten(state)
   local has_call = {}
   for _, call in pairs(state.calls) do
-    has_call[call.id] = has_call[call.id] or not call.dropped
+    if not call.dropped then has_call[call.id] = true end
   end
   for _, status in ipairs { "running", "undoing" } do
     for id, run in pairs(state.runs[status]) do

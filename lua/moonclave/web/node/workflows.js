@@ -67,7 +67,8 @@ function stepRow(step, wait) {
 }
 
 function showRun(run) {
-  const commands = run.status === "done" ? [] : run.ended ? ["retry"] : ["signal", "cancel", "retry"];
+  const commands = run.status === "done" ? ["delete"] : run.ended ? ["retry", "delete"]
+    : ["signal", "cancel", "retry"];
   const part = (name, ...body) => h("div", {}, h("small", {}, name), body);
   $("run").onclick = () => { // the links lead to the commands' forms
     for (const name of commands) suggest(`${module}.${name}`, "id", run.id);
