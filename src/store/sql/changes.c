@@ -306,6 +306,21 @@ static int delete_rows(struct sql_writer *writer, struct slice name, bool expire
     return result;
 }
 
+/* Dropping a table overwrites all its pages in one transaction, which may not fit on the disk. This
+ * first deletes up to *left rows of the tables that the new schema lacks, and subtracts them. */
+static int empty_dropped(struct sql_writer *writer, struct slice schema, int64_t *left)
+{
+    int result = SQLITE_OK;
+    struct slice name, table;
+    struct mp_reader tables = inside(buffer_slice(&writer->schema));
+    while (result == SQLITE_OK && *left > 0 && next_table(&tables, &name, &table)) {
+        if (find_table(schema, name).size > 0) continue;
+        result = delete_rows(writer, name, false, &(struct mp_reader){0}, 0, *left);
+        *left -= sqlite3_changes64(writer->db);
+    }
+    return result;
+}
+
 int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, int64_t rows_max)
 {
     int result = SQLITE_OK;
@@ -319,6 +334,8 @@ int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, in
             mp_read_array(&reader, &count) && mp_read_u64(&reader, &kind) &&
             (kind == ROWS_SCHEMA ? mp_skip(&reader, &name) : mp_read_string(&reader, &name));
         assert(valid);
+        if (kind == ROWS_SCHEMA && left < INT64_MAX) result = empty_dropped(writer, name, &left);
+        if (result != SQLITE_OK || left == 0) break;
         if (kind == ROWS_SCHEMA)
             result = change_schema(writer, name);
         else if (kind == ROWS_PUT)

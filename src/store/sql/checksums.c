@@ -21,6 +21,11 @@
  * commits. That is harmless, since the log or another node has their rows, unless a checkpoint has
  * already copied some of their pages. The file would then mix sound pages of different times. The
  * stamps reveal this.
+ *
+ * Deleted rows. With secure_delete, SQLite zeroes deleted cells and free pages. But when it moves
+ * cells between the pages of a b-tree, it leaves copies in the unallocated middle of a page, and
+ * does not erase those later. That region is zeroed whenever a page is written to the database
+ * file. So the file, and every copy and backup of it, has only the rows that exist.
  */
 #include "store/sql/checksums.h"
 
@@ -34,6 +39,8 @@
 #define FILE_HEADER_BYTES  100
 #define FRAME_HEADER_BYTES 24         /* it begins with the number of the frame's page */
 #define LOCK_PAGE_OFFSET   0x40000000 /* SQLite never reads or writes the page at this offset */
+#define INTERIOR_PAGE      2          /* the first byte of an index b-tree page */
+#define LEAF_PAGE          10
 
 /* The addition to an open database or WAL. It follows the file of the VFS below, whose pMethods
  * points to it. */
@@ -73,6 +80,21 @@ static bool is_sound(const uint8_t *page, int size, uint32_t number)
     uint8_t seal[16];
     compute_seal(page, size, number, seal);
     return memcmp(seal, page + size - sizeof seal, sizeof seal) == 0;
+}
+
+/* Zeroes the unallocated region of an index b-tree page (section 1.6 of SQLite's file format). All
+ * of an app's tables are WITHOUT ROWID, so they have no other b-tree pages.
+ *
+ * An overflow or freelist page begins with a page number, whose first byte could pass for a page
+ * type in a very large file. Pages of that type are then left alone. The margin allows for the
+ * pages that are still only in the WAL. */
+static void scrub(uint8_t *page, int size, int64_t file_pages)
+{
+    const int type = page[0], end = page[5] << 8 | page[6];
+    const int start = (type == INTERIOR_PAGE ? 12 : 8) + 2 * (page[3] << 8 | page[4]);
+    if ((type == INTERIOR_PAGE || type == LEAF_PAGE) && file_pages >> 24 < type - 1 &&
+        start < end && end <= size - SQL_TRAILER_BYTES)
+        memset(page + start, 0, (size_t)(end - start));
 }
 
 static int report_damage(uint32_t number, const char *where, const char *what)
@@ -164,10 +186,15 @@ static int checked_write(sqlite3_file *file, const void *bytes, int size, sqlite
     if (own->is_wal && size <= STORE_WAL_HEADER_SIZE)
         return own->plain->xWrite(file, bytes, size, at);
     assert(size == own->vfs->page_bytes);
-    const int result = page_number(file, at, &number);
+    sqlite3_int64 file_bytes = 0;
+    int result = page_number(file, at, &number);
+    if (result == SQLITE_OK && !own->is_wal) result = own->plain->xFileSize(file, &file_bytes);
     if (result != SQLITE_OK) return result;
     memcpy(page, bytes, (size_t)size);
-    if (own->is_wal) put_u64(page + size - SQL_TRAILER_BYTES, own->vfs->stamp);
+    if (own->is_wal)
+        put_u64(page + size - SQL_TRAILER_BYTES, own->vfs->stamp);
+    else
+        scrub(page, size, file_bytes / size);
     compute_seal(page, size, number, page + size - 16);
     return own->plain->xWrite(file, page, size, at);
 }

@@ -34,12 +34,13 @@
 #define LOCK_WAIT_MS   1000 /* how long a write waits while another program has locked the file */
 /* A received file is synced after every so many bytes, so that no sync delays the writes of the
  * log. */
-#define SYNC_BYTES     (8u << 20)
-#define PROGRESS_STEPS 100000
-#define PAGE_BYTES     SQL_PAGE_BYTES
-#define SCAN_PAGES     256 /* that one SQL_SCAN job verifies */
-#define ROW_PAGES      8   /* that changing one row may write, with its indexes */
-#define STEP_PAGES_MIN 256
+#define SYNC_BYTES      (8u << 20)
+#define PROGRESS_STEPS  100000
+#define PAGE_BYTES      SQL_PAGE_BYTES
+#define SCAN_PAGES      256 /* that one SQL_SCAN job verifies */
+#define ROW_PAGES       8   /* that changing one row may write, with its indexes */
+#define LARGE_ROW_PAGES 256 /* the same for a row of 1 MiB */
+#define STEP_PAGES_MIN  LARGE_ROW_PAGES
 
 static const char *const file_names[SQL_FILES] = {SQL_FILE, "tables.damaged", "tables.incoming",
                                                   "tables.restore", "tables.queue"};
@@ -123,7 +124,7 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
     return execute(
         *db, "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL; PRAGMA cache_size = -32768;"
              "PRAGMA journal_size_limit = 67108864; PRAGMA cell_size_check = ON; PRAGMA "
-             "secure_delete = FAST");
+             "secure_delete = ON");
 }
 
 int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_writer *writer)
@@ -326,21 +327,25 @@ static int next_transaction(struct store_sql *tables, struct sql_position positi
     return result == SQLITE_OK || result == SQLITE_BUSY ? execute(db, "BEGIN IMMEDIATE") : result;
 }
 
-/* Begins and ends within a transaction, which is nearly always the same one. */
+/* Begins and ends within a transaction, which is nearly always the same one. Deleting a row
+ * overwrites all its pages, so each transaction first assumes large rows, and doubles its steps. */
 static int change_in_steps(struct store_sql *tables, struct sql_position position,
                            struct slice changes)
 {
     sqlite3 *db = tables->writer.db;
     int result = SQLITE_OK;
+    int64_t row_pages = LARGE_ROW_PAGES;
     pages_written(db, true);
     for (size_t done = tables->done; result == SQLITE_OK;) {
         const int64_t pages = step_pages(tables);
         result =
-            sql_change(&tables->writer, changes, &done, pages > 0 ? pages / ROW_PAGES : INT64_MAX);
+            sql_change(&tables->writer, changes, &done, pages > 0 ? pages / row_pages : INT64_MAX);
         if (result != SQLITE_OK || done >= changes.size) break;
         result = is_stopping(tables) ? SQLITE_INTERRUPT : sqlite3_db_cacheflush(db);
-        if (result == SQLITE_OK && pages_written(db, false) >= pages)
-            result = next_transaction(tables, position, changes, done);
+        if (row_pages > ROW_PAGES) row_pages /= 2;
+        if (result != SQLITE_OK || pages_written(db, false) < pages) continue;
+        result = next_transaction(tables, position, changes, done);
+        row_pages = LARGE_ROW_PAGES;
     }
     return result == SQLITE_OK && tables->unfinished
                ? execute(db, "DROP TABLE IF EXISTS _unfinished")
