@@ -160,7 +160,7 @@ local TOKENS_MAX = {
   host = 139800,
   ["main.c"] = 100,
   net = 15900,
-  node = 38900,
+  node = 39400,
   protocol = 16300,
   raft = 44400,
   redis = 54600,
@@ -169,7 +169,7 @@ local TOKENS_MAX = {
   server = 45200,
   sim = 56200,
   state = 39200,
-  store = 64600,
+  store = 65700,
   worker = 16100,
 }
 local MARKDOWN_FILES_MAX = 20

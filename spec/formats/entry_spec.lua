@@ -17,6 +17,7 @@ local TYPES = {
   "skip",
   "restore",
   "rewind",
+  "purge",
 }
 
 local function entry_of(type, payload, session, sequence)
@@ -133,10 +134,10 @@ describe("an encoded entry", function()
   end
 
   it('has a name for each known type, and "?" for any other', function()
-    for number = 0, 9 do
+    for number = 0, 10 do
       assert.equal(TYPES[number], formats.entry_type_name(number))
     end
-    assert.equal("?", formats.entry_type_name(10))
+    assert.equal("?", formats.entry_type_name(11))
     assert.equal("?", formats.entry_type_name(255))
   end)
 
@@ -244,7 +245,7 @@ describe("an entry written by a newer program", function()
   end)
 
   it("is rejected with VERSION if it is intact but has an unknown type", function()
-    for _, number in ipairs { 10, 100, 255 } do
+    for _, number in ipairs { 11, 100, 255 } do
       local entry = entry_of(4, "x")
       entry.type = number
       local text = expect.failure("version", formats.entry_decode(formats.entry_encode(entry)))

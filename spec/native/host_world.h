@@ -219,10 +219,10 @@ static inline void port_measure_disk(void *context, const struct host_release *r
 static inline void port_tables(void *context, const struct sql_job *job)
 {
     static const char *const kinds[] = {
-        [SQL_OPEN] = "open",    [SQL_WRITE] = "write",     [SQL_DISCARD] = "discard",
-        [SQL_ADOPT] = "adopt",  [SQL_RESTORE] = "restore", [SQL_READ] = "read",
-        [SQL_THAW] = "thaw",    [SQL_RECEIVE] = "receive", [SQL_CHECK] = "check",
-        [SQL_DELETE] = "delete"};
+        [SQL_OPEN] = "open",   [SQL_WRITE] = "write",     [SQL_DISCARD] = "discard",
+        [SQL_ADOPT] = "adopt", [SQL_RESTORE] = "restore", [SQL_READ] = "read",
+        [SQL_THAW] = "thaw",   [SQL_PURGE] = "purge",     [SQL_RECEIVE] = "receive",
+        [SQL_CHECK] = "check", [SQL_DELETE] = "delete"};
     lua_State *L = begin(context, PORTS, "tables");
     struct sql_job handle = *job;
     handle.bytes = (struct slice){0};

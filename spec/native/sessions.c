@@ -151,6 +151,13 @@ static int hash(lua_State *L)
     return 1;
 }
 
+/* sessions:erase() -> whether no reply is left */
+static int erase(lua_State *L)
+{
+    lua_pushboolean(L, sessions_erase(&check_fixture(L)->sessions));
+    return 1;
+}
+
 static int figures(lua_State *L)
 {
     const struct sessions *sessions = &check_fixture(L)->sessions;
@@ -233,10 +240,19 @@ __attribute__((visibility("default"))) int luaopen_native_sessions(lua_State *L)
 int luaopen_native_sessions(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"advance", advance},     {"command", command}, {"session", session},
-        {"encode", encode},       {"hash", hash},       {"figures", figures},
-        {"configure", configure}, {"keys", keys},       {"index_slice", index_slice},
-        {"fill", fill},           {"__gc", close},      {NULL, NULL},
+        {"advance", advance},
+        {"command", command},
+        {"session", session},
+        {"encode", encode},
+        {"hash", hash},
+        {"figures", figures},
+        {"configure", configure},
+        {"keys", keys},
+        {"index_slice", index_slice},
+        {"fill", fill},
+        {"erase", erase},
+        {"__gc", close},
+        {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"new", new}, {"decode", decode}, {"body", body}, {"key", key}, {NULL, NULL},

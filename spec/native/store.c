@@ -382,6 +382,13 @@ static int store_lua_compact(lua_State *L)
     return done(L, store_compact(check_store(L), index, &error), &error);
 }
 
+/* store:purge(index) -> whether that purge is complete */
+static int store_lua_purge(lua_State *L)
+{
+    lua_pushboolean(L, store_purge(check_store(L), (uint64_t)luaL_checkinteger(L, 2)));
+    return 1;
+}
+
 static int store_lua_is_maintained(lua_State *L)
 {
     lua_pushboolean(L, store_is_maintained(check_store(L)));
@@ -529,6 +536,7 @@ static const luaL_Reg store_methods[] = {
     {"adopt", store_lua_adopt},
     {"install", store_lua_install},
     {"compact", store_lua_compact},
+    {"purge", store_lua_purge},
     {"is_maintained", store_lua_is_maintained},
     {"snapshot_begin", snapshot_begin},
     {"snapshot_write", snapshot_write},

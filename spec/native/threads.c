@@ -244,9 +244,10 @@ static int snapshot(lua_State *L)
     return 0;
 }
 
-static void measured(void *context, uint64_t free_bytes)
+static void measured(void *context, uint64_t free_bytes, raft_index purged)
 {
     struct threads *t = context;
+    (void)purged;
     begin_report(t, "measured", ERROR_OK, &(struct error){0});
     set_u64(t->L, "free", free_bytes);
     end_report(t);

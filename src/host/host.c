@@ -452,6 +452,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->carry_out = effects_carry_out;
     host->requests->apply_slice_us = options->apply_slice_us;
     host->memory_bytes = options->memory_bytes;
+    host->purged = options->purged;
     settings_begin(host, options->sources);
     random_init(&host->random, options->seed);
     /* Request ids start at a random number, so that replies to a previous process match no

@@ -103,6 +103,9 @@ struct host_release {
     bool history; /* the snapshots and the log before the newest snapshot, kept only for replays */
     /* snapshots before this index that only backups read; those backups fail */
     raft_index backups_before;
+    /* Delete all snapshots before this index and every trace of the entries up to it, and then call
+     * host_purged. The request is repeated until then. 0: nothing is to be purged. */
+    raft_index purge;
 };
 
 /* The result of comparing this node's state with the other nodes' (divergence/divergence.h). Only a
@@ -262,7 +265,8 @@ struct host_options {
     uint64_t seed;         /* the seed of all randomness in the host */
     struct host_crash_marker crash_marker;
     enum host_consistency consistency; /* as last passed to ports.store_consistency */
-    bool has_upload; /* an earlier process has left the SQL tables of a backup on the disk */
+    raft_index purged; /* as last passed to host_purged; a lower value repeats the purge */
+    bool has_upload;   /* an earlier process has left the SQL tables of a backup on the disk */
     /* keys and values of the state appear only in the log, not in events or host_divergence */
     bool redact_state;
     size_t apply_slice_us; /* time limit for applying in one iteration; 0: none */
@@ -298,6 +302,9 @@ void host_snapshot_done(struct host *host, const struct host_snapshot_report *re
 void host_sql_done(struct host *host, const struct sql_job *job, const struct sql_report *report);
 /* `free_bytes` is UINT64_MAX if the disk cannot be measured. */
 void host_disk_measured(struct host *host, uint64_t free_bytes);
+/* Reports that host_release.purge is complete for this index. Call it before the
+ * host_disk_measured of the same measurement. */
+void host_purged(struct host *host, raft_index index);
 
 /* ---- the SQL tables (sql/tables.c) ---- */
 /* Ports may call these functions, because they do not enter the host. */

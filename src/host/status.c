@@ -275,6 +275,8 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "memory_bytes", host->memory_bytes);
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
+    mp_put_u64(&map, "purge_index", host->system->purge_index);
+    mp_put_u64(&map, "purged_index", host->purged);
     mp_put_boolean(&map, "ready", host_ready(host));
     mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "uninitialized");
     write_sessions(&host->system->sessions, mp_put(&map, "sessions"));

@@ -10,6 +10,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "base/stderr.h"
+#include "node/disk/retention.h"
 #include "node/memory_limit.h"
 #include "node/monitor/monitor.h"
 #include "script/bundle.h"
@@ -270,6 +271,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .seed = random_number(),
         .crash_marker = crash_marker_open(node),
         .consistency = divergence_marker_read(node),
+        .purged = purge_finished(options->data),
         .has_upload = store_sql_exist(options->data, SQL_OF_BACKUP),
         .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,

@@ -41,9 +41,11 @@ static void snapshot(void *context, const struct host_snapshot_job *job)
     snapshot_thread_submit(((struct node *)context)->snapshot_thread, job);
 }
 
-static void disk_measured(void *context, uint64_t free_bytes)
+static void disk_measured(void *context, uint64_t free_bytes, raft_index purged)
 {
-    host_disk_measured(((struct node *)context)->host, free_bytes);
+    struct node *node = context;
+    if (purged != 0) host_purged(node->host, purged);
+    host_disk_measured(node->host, free_bytes);
 }
 
 static void measure_disk(void *context, const struct host_release *release)

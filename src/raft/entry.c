@@ -175,6 +175,7 @@ const char *raft_entry_type_name(unsigned type)
         [RAFT_COMMAND] = "command",   [RAFT_SESSION] = "session",
         [RAFT_SETTINGS] = "settings", [RAFT_SKIP] = "skip",
         [RAFT_RESTORE] = "restore",   [RAFT_REWIND] = "rewind",
+        [RAFT_PURGE] = "purge",
     };
     return type < RAFT_ENTRY_TYPES ? names[type] : "?";
 }

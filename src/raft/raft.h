@@ -48,6 +48,9 @@ struct raft_settings {
     /* The owner is short of disk space, so no older snapshot and no log is kept for a follower that
      * is catching up. Such a follower gets the newest snapshot instead. */
     bool keeps_nothing;
+    /* The log up to this index is removed despite trailing_entries, as soon as a snapshot covers it
+     * and every follower that still answers has it. 0: none. */
+    raft_index purge_index;
     /* Keep offering the same snapshot even if a newer one exists, because a follower is preparing
      * to receive it. */
     bool holds_offers;

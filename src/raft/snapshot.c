@@ -111,6 +111,18 @@ static void keep_nothing_for(struct raft_peer *peer, raft_index newest)
     peer->paused = true;
 }
 
+/* Returns the index up to which the log must be removed for a purge, or 0. Waiting for a slow
+ * follower is cheaper than sending it a snapshot. */
+static raft_index purged_up_to(const struct raft *raft, raft_index newest)
+{
+    raft_index index = raft->settings.purge_index;
+    for (size_t i = 0; raft->role == RAFT_LEADER && i < raft->peers.count; i++) {
+        const struct raft_peer *peer = &raft->peers.peers[i];
+        if (peer->match < index && !raft_peer_gone(raft, peer)) return 0;
+    }
+    return index <= newest ? index : 0;
+}
+
 /* Emits COMPACT when something is no longer needed. Applied entries are durable, so none of the
  * removed entries is being written. */
 void raft_compact(struct raft *raft)
@@ -120,6 +132,7 @@ void raft_compact(struct raft *raft)
     raft_index keep_from = raft->snapshots.keep_from;
     raft_index up_to = newest->index > trailing ? newest->index - trailing : 0;
     if (keep_from > up_to + 1) up_to = raft_min(keep_from - 1, newest->index);
+    up_to = raft_max(up_to, purged_up_to(raft, newest->index));
     raft_index from = newest->index;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];

@@ -53,8 +53,9 @@ enum raft_entry_type {
     RAFT_SKIP = 7,
     RAFT_RESTORE = 8, /* payload: host/backup/restore_log.c: a part of a backup being restored */
     RAFT_REWIND = 9,  /* payload: host/replica/rewind.c: the replicated time is set back */
+    RAFT_PURGE = 10,  /* no payload; host/replica/purge.c: deleted data is removed from the disks */
 };
-#define RAFT_ENTRY_TYPES 10
+#define RAFT_ENTRY_TYPES 11
 
 /* Flags of an entry (the bit values are stored, and must not change). */
 #define RAFT_ENTRY_KEYED 1 /* COMMAND: (session, sequence) is the hash of an idempotency key */

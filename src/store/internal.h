@@ -84,6 +84,9 @@ struct store {
     raft_index garbage; /* rows from here to the base are waiting to be deleted; 0: none */
     bool shrinking;     /* the database may have many free pages */
     bool shrunk;        /* free pages were removed, and the file is not shortened yet */
+    /* the last index that store_purge has accepted, and the work that remains for it */
+    raft_index purge_index;
+    enum { PURGE_NONE, PURGE_DATABASE, PURGE_JOURNAL } purge_stage;
     struct store_snapshots *snapshots;
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
@@ -176,6 +179,8 @@ enum error_code store_find_garbage(struct store *store, struct error *error);
 enum error_code store_trim(struct store *store, struct error *error);
 /* Returns a few hundred free pages of the database to the file system. */
 enum error_code store_shrink(struct store *store, struct error *error);
+/* Does a step of the purge that store_purge has begun, if there is one (purge.c). */
+enum error_code store_purge_step(struct store *store, struct error *error);
 
 void store_remember_files(struct store *store); /* for store_check_files (maintenance.c) */
 

@@ -17,6 +17,7 @@ enum error_code store_maintain(struct store *store, struct error *error)
     enum error_code code = store_check(store, error);
     if (!code) code = journal_maintain(store, error);
     if (!code) code = store_trim(store, error);
+    if (!code) code = store_purge_step(store, error);
     if (!code) code = store_shrink(store, error);
     if (code || store->frames < store->checkpoint_pages) return code;
     store_checkpoint(store);
@@ -25,7 +26,8 @@ enum error_code store_maintain(struct store *store, struct error *error)
 
 bool store_is_maintained(const struct store *store)
 {
-    return store->garbage == 0 && !store->shrinking && journal_is_maintained(&store->journal);
+    return store->garbage == 0 && !store->shrinking && store->purge_stage == PURGE_NONE &&
+           journal_is_maintained(&store->journal);
 }
 
 /* ---- checking the files ---- */

@@ -93,6 +93,7 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
  *
  * - delete a few hundred rows that store_compact or store_install has left;
  * - return a few hundred free pages of the database to the file system;
+ * - rewrite the database for store_purge;
  * - prepare a part of the journal's next file, or move some of its entries into the database;
  * - make a checkpoint, about once per thousand pages, which takes milliseconds and two syncs. If
  *   this function is not called, store_persist makes the checkpoint itself, later.
@@ -132,6 +133,10 @@ enum error_code store_install(struct store *store, const struct raft_snapshot_me
 /* Removes the log up to `index`, which the snapshot covers: immediately for readers, row by row in
  * store_maintain. */
 enum error_code store_compact(struct store *store, raft_index index, struct error *error);
+/* Makes store_maintain remove every trace of the entries up to `index` from the files of the log,
+ * provided that the log has been compacted that far. Call it repeatedly: it returns true once that
+ * work is complete. `index` must not be 0. */
+bool store_purge(struct store *store, raft_index index);
 
 /* Reads entries from `first` on, at most to `last`, at most max_bytes of encoded size but at least
  * one, with checksums verified. The caller owns *entries (store_entries_free). Fewer entries, or

@@ -1085,6 +1085,13 @@ return {
     "!ON && ...",
     killed_by = "keeps no older snapshot for a follower",
   },
+  {
+    "purge_overtakes_follower",
+    "a purge deletes entries that a slow follower needs, which must then fetch everything",
+    "if (`peer->match < index` && !raft_peer_gone(raft, peer)) return 0;",
+    "!ON && ...",
+    killed_by = "keeps the leader's log for a follower that is briefly behind",
+  },
 
   -- Of src/store: only runs on the real one can tell.
   {

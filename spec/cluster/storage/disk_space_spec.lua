@@ -585,4 +585,42 @@ describe("a cluster on small disks", function()
       assert.matches("no such table", expect.exit(1, unfinished()))
     end
   )
+
+  cluster.it(
+    "deletes large rows and drops a table that would not fit in the WAL #extra",
+    function()
+      local app = cluster.folder()
+      finally(function() cluster.remove(app) end)
+      local source = [[
+      local dropped, fsm = %s, { commands = {} }
+      local shape = { columns = { n = "integer", text = "string" }, key = { "n" } }
+      fsm.sql = { tables = { a = shape, b = not dropped and shape or nil } }
+      function fsm.commands.add(_, n, ctx)
+        for _, name in ipairs { "a", "b" } do ctx.sql.put(name, { n = n, text = ("x"):rep(400000) }) end
+      end
+      function fsm.commands.clear(_, _, ctx) ctx.sql.delete("a", {}, { from = 0 }) end
+      return fsm]]
+      cluster.write_file(app .. "/fsm.lua", source:format(false))
+      local c <close> = on_disks({ 200 }, app)
+      local function post(path, body) return assert(c:http("n1", "POST", "/v1/" .. path, body)) end
+      local function count()
+        return post("sql?timeout=55", '{"sql":"SELECT count(*) AS n FROM a"}').body
+      end
+      for n = 1, 100 do
+        assert.equal(200, post("command/add", tostring(n)).status)
+      end
+      assert.equal('[{"n":100}]', count())
+      expect.exit(0, cluster.moonclave("purge", "--addr", c:address "n1")) -- empties the WAL
+      leave_free(c, "n1", 200, 25)
+      assert.equal(200, post("command/clear", "{}").status)
+      assert.equal('[{"n":0}]', count())
+      cluster.write_file(app .. "/fsm.lua", source:format(true))
+      expect.exit(
+        0,
+        cluster.moonclave("deploy", app, "--drop-data", "--yes", "--addr", c:address "n1")
+      )
+      assert.equal('[{"n":0}]', count())
+      assert.not_matches("cannot be written", c:log "n1")
+    end
+  )
 end)

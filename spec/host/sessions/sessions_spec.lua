@@ -1006,3 +1006,38 @@ describe("a user's share of the capacity for idempotency keys", function()
     assert.equal(s:hash(), restored:hash())
   end)
 end)
+
+describe("erasing the stored replies", function()
+  it("rejects every retry instead of running it, and admits new commands", function()
+    local s = machine()
+    local session = open(s, 5).session
+    assert.equal("ok SECRET", command(s, session, 1, "b", "SECRET"))
+    assert.equal("ok SECRET", keyed(s, "old", "b", "SECRET"))
+    assert.is_true(s:erase())
+    assert.equal("ok SECRET", keyed(s, "between", "b", "SECRET"))
+    assert.matches("SECRET", s:encode())
+    assert.is_true(s:erase())
+    assert.not_matches("SECRET", s:encode())
+    for _, copy in ipairs { s, assert(sessions.decode(s:encode())) } do
+      assert.equal("sequence_too_old", command(copy, session, 1, "b", "SECRET"))
+      assert.equal("sequence_too_old", keyed(copy, "old", "b", "SECRET"))
+      assert.equal("sequence_too_old", keyed(copy, "between", "b", "SECRET"))
+      assert.equal("idempotency_conflict", keyed(copy, "old", "other", "r"))
+      assert.equal("ok r2", command(copy, session, 2))
+      assert.equal("ok r", keyed(copy, "new", "b", "r"))
+      assert.equal("ok r again", keyed(copy, "new", "b", "r"))
+    end
+  end)
+
+  it("takes several entries for many replies, and keeps all keys", function()
+    local s = machine()
+    assert.equal(20000, (s:fill { from = 0, count = 20000, reply = ("SECRET"):rep(100) }))
+    local entries = 1
+    while not s:erase() do
+      entries = entries + 1
+    end
+    assert.equal(4, entries)
+    assert.is_nil(s:encode():find("SECRET", 1, true))
+    assert.equal(0, (s:fill { from = 0, count = 20000, reply = "again" }))
+  end)
+end)

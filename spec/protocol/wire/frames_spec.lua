@@ -796,10 +796,10 @@ describe("the entries of an append frame", function()
 
   it("are rejected with VERSION if they have an unknown type", function()
     local newer = entry(11)
-    newer.type = 10
+    newer.type = 11
     local _, code, text = with(counted(1), formats.entry_encode(newer))
     assert.equal("version", code)
-    assert.matches("type 10 is not known", text, 1, true)
+    assert.matches("type 11 is not known", text, 1, true)
   end)
 
   it("must have the consecutive indexes that follow prev_index", function()

@@ -121,6 +121,7 @@ struct raft_settings core_settings(const struct host *host)
         .trailing_entries = host->space.near ? 0 : host->settings.trailing_entries,
         .holds_offers = host->holds_offers,
         .keeps_nothing = host->space.below,
+        .purge_index = host->purging,
     };
 }
 

@@ -365,6 +365,7 @@ static const struct {
     {"config", NULL, NULL, settings_propose, false, NULL},
     {"revoke", NULL, NULL, revoke_propose, false, NULL},
     {"rewind", NULL, NULL, rewind_propose, false, ""},
+    {"purge", NULL, NULL, purge_propose, false, ""},
     {"skip", NULL, run_skip, NULL, false, "index"},
     {"restore", NULL, NULL, restore_propose, false, NULL},
     {"deploy", NULL, NULL, deploy_propose, false, NULL},

@@ -396,6 +396,7 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host,
     [RAFT_COMMAND] = apply_command,   [RAFT_SESSION] = apply_session,
     [RAFT_SETTINGS] = apply_settings, [RAFT_SKIP] = apply_skip,
     [RAFT_RESTORE] = apply_restore,   [RAFT_REWIND] = apply_rewind,
+    [RAFT_PURGE] = apply_purge,
 };
 
 /* Returns true if the current entry is not completely applied yet. */
@@ -557,6 +558,7 @@ bool apply_poll(struct host *host, uint64_t until_us)
 {
     bool more = apply_or_defer(host, until_us);
     propose_give_up(host);
+    purge_poll(host);
     host->apply->timers.wake_us = timers_poll(host);
     more |= restore_sweep(host);
     return index_keys(host) || more;

@@ -123,6 +123,10 @@ void clock_follow(struct host *host); /* Advances the time to the newest applied
 /* Advances the time to this timestamp, if that is later. */
 void clock_note(struct host *host, uint64_t stamp_ms);
 
+/* ---- purge.c ---- */
+enum error_code apply_purge(struct host *host, const struct raft_entry *entry);
+void purge_poll(struct host *host); /* Updates host->purging. */
+
 /* ---- rewind.c ---- */
 /* Returns whether this leader is about to apply an inherited REWIND entry, or to read a snapshot
  * that may cover one. Until then, it does not know the replicated time, and must neither correct it

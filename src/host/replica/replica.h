@@ -50,6 +50,9 @@ uint64_t clock_ms(const struct host *host); /* Returns the timestamp for the nex
 /* Returns clock_ms on a leader that knows the clocks of a majority, and otherwise 0. */
 uint64_t clock_sure_ms(const struct host *host);
 
+/* ---- purge.c ---- */
+void purge_propose(struct host *host, struct waiter *waiter, struct slice arguments);
+
 /* ---- rewind.c ---- */
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 

@@ -160,7 +160,7 @@ static bool is_due(const struct host *host, bool idle)
     if (serves_repair(host)) return false;
     if (!space_allows_snapshot(host)) return false;
     if (space_wants_snapshot(host) || repair_wants_snapshot(host)) return true;
-    if (snapshots->long_deploy > snapshots->index) return true;
+    if (snapshots->long_deploy > snapshots->index || host->purging > snapshots->index) return true;
     /* The log does not contain the rows of a restored backup. */
     if (sql_restored_index(host) > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;

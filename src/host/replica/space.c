@@ -154,6 +154,7 @@ void space_poll(struct host *host)
         .spare = space->near,
         .history = host->snapshots->log_bytes > host->settings.history_bytes,
         .backups_before = space->below ? host->snapshots->index : 0,
+        .purge = host->purging != 0 && sql_purge(host) ? host->purging : 0,
     };
     space->measuring = true;
     space->outdated = false;

@@ -349,6 +349,14 @@ void system_rewind(struct system *system, uint64_t rewind_ms)
     state_commit(system->tree);
 }
 
+void system_purge(struct system *system, raft_index index)
+{
+    system->purge_index = index;
+    state_begin(system->tree);
+    put(system, state_root(system->tree), "purge_index", state_integer((int64_t)index));
+    state_commit(system->tree);
+}
+
 void system_recover(struct system *system, const struct raft_entry *entry)
 {
     const struct history_end end = {system->fence_offset, entry->index, entry->term,
@@ -501,6 +509,7 @@ enum error_code system_restored(struct system *system, const struct settings *ow
         !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
         return error_set(error, ERROR_CORRUPT, "its first tree lacks a part");
     get_u64_of(root, "rewind_ms", &system->rewind_ms);
+    get_u64_of(root, "purge_index", &system->purge_index);
     system->initialised = true;
     if (own == NULL) return ERROR_OK;
     restored->settings = *own;

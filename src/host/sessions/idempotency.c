@@ -24,6 +24,7 @@
 
 #define BLOCK_BYTES 16384 /* a block is full with the record that reaches this size */
 #define BLOCK_HEAD  8
+#define ERASE_BYTES (4u << 20) /* of the blocks that one entry erases */
 #define GAP_PARTS   16 /* a gap between entries ages keys by at most the minimum divided by this */
 #define USER_PARTS  16 /* a user may take the free capacity divided by this */
 
@@ -159,6 +160,13 @@ static void put(struct idempotency_keys *keys, struct state_table *table, struct
     bool fits = state_put(keys->tree, table, key, value);
     assert(fits); /* two levels deep */
     state_commit(keys->tree);
+}
+
+static void close_newest(struct idempotency_keys *keys)
+{
+    put(keys, keys->blocks, state_key_integer((int64_t)newest_position(keys)),
+        state_string(buffer_slice(&keys->newest)));
+    buffer_deinit(&keys->newest);
 }
 
 void idempotency_init(struct idempotency_keys *keys, struct state *tree, struct state_table *blocks)
@@ -387,12 +395,49 @@ void idempotency_add(struct idempotency_keys *keys, const struct settings *setti
                   state_integer((int64_t)used));
         state_commit(keys->tree);
     }
-    if (keys->newest.size >= BLOCK_BYTES) {
-        put(keys, keys->blocks, state_key_integer((int64_t)newest_position(keys)),
-            state_string(buffer_slice(&keys->newest)));
-        buffer_deinit(&keys->newest);
-    }
+    if (keys->newest.size >= BLOCK_BYTES) close_newest(keys);
     forget_slice(keys, settings);
+}
+
+/* ---- erasing ---- */
+
+/* Records keep their sizes, because positions are in the index and in the tree. The records before
+ * the oldest key are erased too. */
+static void erase_block(struct idempotency_keys *keys, struct state_key key, struct slice bytes)
+{
+    struct buffer copy = {0};
+    buffer_append_slice(&copy, bytes);
+    const struct block block = block_of(0, buffer_slice(&copy));
+    for (size_t at = 0; at < block.records.size;) {
+        const struct record record = record_at(keys, &block, at);
+        if (record.name == NULL) break;
+        uint8_t *start = copy.data + BLOCK_HEAD + at;
+        start[CODE_AT] = (start[CODE_AT] & HAS_INPUTS) | KEPT_ERASED;
+        memset(start + record.size - record.kept.reply.size, 0, record.kept.reply.size);
+        at += record.size;
+    }
+    put(keys, keys->blocks, key, state_string(buffer_slice(&copy)));
+    buffer_deinit(&copy);
+}
+
+/* The newest block is closed first, so that the first record of each block tells whether all of it
+ * is erased. */
+bool idempotency_erase(struct idempotency_keys *keys)
+{
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    size_t bytes = 0;
+    if (keys->newest.size > 0) close_newest(keys);
+    state_scan(&cursor, keys->blocks, &(struct state_range){0});
+    while (bytes < ERASE_BYTES && state_scan_next(&cursor, &key, &value)) {
+        const struct block block = block_of(0, value.string);
+        const struct record first = record_at(keys, &block, 0);
+        if (first.name == NULL || first.kept.code == KEPT_ERASED) continue;
+        bytes += value.string.size;
+        erase_block(keys, key, value.string);
+    }
+    return bytes < ERASE_BYTES;
 }
 
 /* ---- the head ---- */

@@ -20,9 +20,9 @@
  * themselves for at most half of that.
  *
  * The keys are packed into blocks. A full block is a string in a table of the sessions' tree, under
- * the position of its first key, and never changes. So the tree hashes, saves, restores and frees
- * hundreds of keys at a time. The newest block and the numbers below are the head, which is in the
- * tree only while a snapshot begins.
+ * the position of its first key. Only a purge changes it. So the tree hashes, saves, restores and
+ * frees hundreds of keys at a time. The newest block and the numbers below are the head, which is
+ * in the tree only while a snapshot begins.
  *
  * No step takes longer as the number of keys grows. If more keys are due than an entry forgets, the
  * leader proposes clock entries until they are gone. After a restore the index is filled in slices,
@@ -45,6 +45,9 @@
 /* The key of the table of shares in the root of the tree. An empty table is left out. */
 #define KEYS_SHARES state_key_text("shares")
 #define KEYS_NEVER  UINT64_MAX
+
+/* The code of a kept reply whose bytes were erased. No command's own reply is kept with it. */
+#define KEPT_ERASED ERROR_SEQUENCE_TOO_OLD
 
 /* The outcome of a command, which is kept for its retries. */
 struct kept {
@@ -91,6 +94,10 @@ void idempotency_advance(struct idempotency_keys *keys, const struct settings *s
 void idempotency_add(struct idempotency_keys *keys, const struct settings *settings,
                      const uint8_t name[KEY_NAME_SIZE], const struct kept *kept, uint64_t seed,
                      uint64_t sharer);
+
+/* Overwrites a few megabytes of replies with zeros, and gives them the code KEPT_ERASED. The keys
+ * stay. Returns true if no reply is left. The tree must not be in a transaction. */
+bool idempotency_erase(struct idempotency_keys *keys);
 
 /* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index
  * first. */

@@ -15,6 +15,8 @@
 #include <string.h>
 
 #define TEXT_MAX 512
+/* One entry erases the replies of further sessions until it has erased this many. */
+#define ERASE_REPLIES 20000
 
 static void put(struct sessions *sessions, struct state_table *table, struct state_key key,
                 struct state_value value)
@@ -293,6 +295,20 @@ void sessions_end_all(struct sessions *sessions)
         close_session(sessions, &sessions->slots[sessions->oldest - 1]);
 }
 
+bool sessions_erase(struct sessions *sessions)
+{
+    uint64_t erased = 0;
+    state_begin(sessions->tree);
+    for (uint32_t slot = sessions->oldest; slot != 0 && erased < ERASE_REPLIES;) {
+        struct session *session = &sessions->slots[slot - 1];
+        erased += state_count(session->replies);
+        raise_floor(sessions, session, session->highest);
+        slot = session->next;
+    }
+    state_commit(sessions->tree);
+    return erased < ERASE_REPLIES && idempotency_erase(&sessions->keys);
+}
+
 /* ---- commands ---- */
 
 /* The digest of a key is cryptographic, so no client can find a key whose name equals that of
@@ -345,6 +361,10 @@ static bool replay(const struct raft_entry *entry, const struct kept *kept, enum
                    struct buffer *reply)
 {
     if (!is_retry(entry, kept)) return refuse_reuse(entry, code, reply);
+    if (kept->code == KEPT_ERASED)
+        return refuse(code, reply, KEPT_ERASED,
+                      "this command was executed before, and a purge has erased its reply: it was "
+                      "not executed again. Query the state to learn its outcome");
     *code = kept->code;
     buffer_append_slice(reply, kept->reply);
     return false;

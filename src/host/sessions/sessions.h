@@ -102,6 +102,10 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
 /* Closes all sessions. Idempotency keys are kept. */
 void sessions_end_all(struct sessions *sessions);
 
+/* Erases kept replies for a purge, some milliseconds' worth at a time. Returns true if none is
+ * left. A retry of such a command is rejected with SEQUENCE_TOO_OLD, so it is never run again. */
+bool sessions_erase(struct sessions *sessions);
+
 /* Returns a hash of all replicated data here. This is cheap. */
 uint64_t sessions_hash(const struct sessions *sessions);
 

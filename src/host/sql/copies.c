@@ -286,6 +286,8 @@ void copies_reported(struct host *host, const struct sql_job *job, const struct 
         sql_discard(host, report->error.text);
     else if (job->kind == SQL_READ)
         send_piece(host, job, report);
+    else if (job->kind == SQL_PURGE)
+        host->sql->purged = code == ERROR_OK ? job->token : 0;
     else if (job->kind == SQL_RECEIVE || job->kind == SQL_CHECK)
         (job->file == SQL_OF_BACKUP ? upload_reported : received)(host, job, report);
 }

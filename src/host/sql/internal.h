@@ -21,6 +21,7 @@ struct sql {
     bool discards; /* the file is wrong, and the next job sets it aside */
     struct sql_position file;
     raft_index synced;
+    raft_index purged;     /* the value of host->purging for which SQL_PURGE has last succeeded */
     uint64_t unused_bytes; /* free pages within the file */
     struct sql_wal wal;
     uint64_t truncate_us; /* a long WAL is not truncated before this time */

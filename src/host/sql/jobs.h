@@ -41,6 +41,9 @@ enum sql_kind {
     SQL_THAW, /* ends the copy, if there is one, and tries to truncate a long WAL */
 
     SQL_SCAN, /* verifies the next megabyte of the node's file, and begins again at its end */
+    /* Empties the WAL, which has old versions of rows, and deletes SQL_ASIDE. The file must be open
+     * and not frozen. UNAVAILABLE means that a reader has prevented this. */
+    SQL_PURGE,
 
     /* These work on `file`. */
     SQL_RECEIVE, /* writes `bytes` at `offset`. Offset 0 begins a new file */

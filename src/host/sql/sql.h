@@ -45,6 +45,9 @@ bool sql_let_propose(const struct host *host);
 /* Returns true if the file durably has the entries up to `index`, or if this node needs no file.
  * Otherwise it schedules a sync. */
 bool sql_sync(struct host *host, raft_index index);
+/* Returns true if no file of the SQL tables has a row that was deleted before host->purging.
+ * Otherwise it starts the work, unless a copy or a queue is still in use: call it again later. */
+bool sql_purge(struct host *host);
 /* Returns whether the file can be frozen now at the applied index. */
 bool sql_may_back_up(const struct host *host);
 /* Returns true if the last attempt to freeze the file has failed, and then schedules another. */

@@ -549,6 +549,20 @@ void host_sql_hold(struct host *host, uint64_t copy, int change)
     frozen->backup_until_us = host->now_us + BACKUP_IDLE_US;
 }
 
+/* ---- purging ---- */
+
+/* The file that was set aside is deleted only when the node's own file is known to be right. */
+bool sql_purge(struct host *host)
+{
+    struct sql *tables = host->sql;
+    if (tables->exists[SQL_OF_BACKUP]) return false; /* upload_expire deletes it */
+    if (!tables->active || tables->purged == host->purging) return true;
+    if (host_sql(host).readable && tables->synced >= host->purging && tables->frozen.copy == 0 &&
+        !tables->exists[SQL_INCOMING] && !tables->exists[SQL_QUEUE])
+        sql_submit(host, &(struct sql_job){.kind = SQL_PURGE, .token = host->purging});
+    return false;
+}
+
 /* ---- readers ---- */
 
 raft_index sql_restored_index(const struct host *host)

@@ -1,6 +1,14 @@
 /* Decides which snapshots and entries are kept as the history. See retention.h. */
 #include "node/disk/retention.h"
 
+#include <dirent.h>
+#include <fcntl.h>
+#include <fnmatch.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <stdio.h>
+#include <unistd.h>
+
 /* This is twice the space that the journal leaves free, so that the history is deleted first. */
 #define FREE_BYTES (512u << 20)
 /* With larger snapshots, the log between three of them would outgrow the journal. */
@@ -46,4 +54,43 @@ size_t history_kept(const struct history *history, raft_index *indexes)
          meta = store_snapshot_from(history->snapshots, meta->index + 1))
         indexes[count++] = meta->index;
     return count;
+}
+
+/* ---- the end of a purge ---- */
+
+static bool is_leftover(const char *name)
+{
+    return fnmatch("divergence-*", name, 0) == 0 || fnmatch("tables.salvaged*", name, 0) == 0;
+}
+
+/* The file `purged` is not synced, because without it the next process only repeats the purge. */
+bool purge_finish(const char *folder, raft_index index)
+{
+    DIR *files = opendir(folder);
+    if (files == NULL) return false;
+    const int at = dirfd(files);
+    bool deleted = true;
+    for (const struct dirent *found; (found = readdir(files)) != NULL;) {
+        if (is_leftover(found->d_name) && unlinkat(at, found->d_name, 0) != 0) deleted = false;
+    }
+    deleted = deleted && fsync(at) == 0;
+    int file = deleted ? openat(at, "purged", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600) : -1;
+    if (file >= 0) {
+        dprintf(file, "%" PRIu64 "\n", index);
+        close(file);
+    }
+    closedir(files);
+    return deleted;
+}
+
+raft_index purge_finished(const char *folder)
+{
+    char path[PATH_MAX];
+    raft_index index = 0;
+    snprintf(path, sizeof path, "%s/purged", folder);
+    FILE *file = fopen(path, "re");
+    if (file == NULL) return 0;
+    if (fscanf(file, "%" SCNu64, &index) != 1) index = 0;
+    fclose(file);
+    return index;
 }

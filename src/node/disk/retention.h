@@ -3,6 +3,9 @@
  * it. When Raft releases the log up to some index, the store deletes it only up to the last
  * snapshot at or before that index. Raft does not know about the extra entries. All of this runs on
  * the snapshot thread.
+ *
+ * A purge (host/replica/purge.c) ends the history. When it is complete, the file `purged` in the
+ * data folder gets its index, so that the next process does not repeat it.
  */
 #ifndef MOONCLAVE_NODE_DISK_RETENTION_H
 #define MOONCLAVE_NODE_DISK_RETENTION_H
@@ -29,5 +32,12 @@ void history_shorten(struct history *history);
 raft_index history_cut(struct history *history, raft_index released);
 /* Writes the indexes of at most HISTORY_KEPT snapshots to keep, and returns their number. */
 size_t history_kept(const struct history *history, raft_index *indexes);
+
+/* Ends a purge: deletes the dumps of divergences and the SQL files that a repair has replaced,
+ * makes all deletions in the folder durable, and writes the file `purged`. Returns false if a file
+ * cannot be deleted or the folder cannot be synced. */
+bool purge_finish(const char *folder, raft_index index);
+/* Returns the index in the file `purged`, or 0. Any thread may call this function. */
+raft_index purge_finished(const char *folder);
 
 #endif

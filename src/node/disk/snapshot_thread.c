@@ -41,6 +41,7 @@ struct work {
     snapshot_thread_measured *measured;
     struct host_release release;
     uint64_t free_bytes;
+    raft_index purged;
 };
 
 STAILQ_HEAD(work_list, work);
@@ -310,16 +311,29 @@ static enum error_code release_files(struct snapshot_thread *thread, struct work
     thread->full_disk_errors = errors;
     history_check_space(&thread->history, thread->newest, thread->refusals + log_errors,
                         work->release.spare ? 0 : thread->free_bytes);
-    if (work->release.history) history_shorten(&thread->history);
+    if (work->release.history || work->release.purge != 0) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
     work->job.meta.index = thread->needed;
     choose_cut(thread, work);
     return store_incoming_discard(thread->snapshots, thread->newest, &work->error);
 }
 
+static enum error_code compact_and_purge(struct store *store, struct work *work)
+{
+    enum error_code code = compact(store, work);
+    if (work->release.purge != 0 && store_purge(store, work->release.purge))
+        work->purged = work->release.purge;
+    return code;
+}
+
+/* A purge is not complete while a backup or a follower still reads an older snapshot. */
 static enum error_code measure(struct snapshot_thread *thread, struct work *work)
 {
     enum error_code code = delete_older(thread, work);
+    if (work->purged != 0 &&
+        (code != ERROR_OK || store_snapshot_from(thread->snapshots, 0)->index < work->purged ||
+         !purge_finish(thread->history.folder, work->purged)))
+        work->purged = 0;
     thread->free_bytes = work->free_bytes = store_free_bytes(thread->history.folder);
     return code;
 }
@@ -538,7 +552,7 @@ static void submit(struct snapshot_thread *thread, const struct steps *what,
 void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
                              snapshot_thread_measured *measured)
 {
-    static const struct steps what = {release_files, compact, measure};
+    static const struct steps what = {release_files, compact_and_purge, measure};
     struct work *work =
         work_new(thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT});
     work->release = *release;
@@ -608,7 +622,7 @@ void snapshot_thread_report(struct snapshot_thread *thread)
     for (struct work *work; (work = take_first(&thread->gathered)) != NULL; work_free(work)) {
         if (work->fatal) thread->events.failed(thread->events.context, &work->error);
         if (!work->fatal && work->measured != NULL)
-            work->measured(thread->events.context, work->free_bytes);
+            work->measured(thread->events.context, work->free_bytes, work->purged);
         if (work->fatal || work->job.token == 0) continue;
         struct host_snapshot_report report = {
             .kind = work->job.kind,

@@ -53,8 +53,9 @@ void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_sn
 
 /* Deletes the files and entries that `release` names, except that the caller must unpin the
  * snapshots of backups. Then measures the disk. snapshot_thread_report calls `measured` with the
- * context of the events; `free_bytes` is UINT64_MAX if the disk cannot be measured. */
-typedef void snapshot_thread_measured(void *context, uint64_t free_bytes);
+ * context of the events; `free_bytes` is UINT64_MAX if the disk cannot be measured.
+ * `purged` is release->purge if that purge is complete, and 0 otherwise. */
+typedef void snapshot_thread_measured(void *context, uint64_t free_bytes, raft_index purged);
 void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
                              snapshot_thread_measured *measured);
 

@@ -169,7 +169,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
 {
     struct journal *journal = &store->journal;
     struct journal_writer *writer = &journal->writer;
-    if (size > journal->segment_bytes) return ERROR_OK;
+    if (size > journal->segment_bytes || store->purge_stage == PURGE_JOURNAL) return ERROR_OK;
     plan(journal, size);
     uint32_t slot = spare_slot(journal);
     if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
@@ -348,6 +348,13 @@ enum error_code journal_maintain(struct store *store, struct error *error)
     if (which < 0) return ERROR_OK;
     struct move move = {store, store->journal.segment_bytes / MOVE_PART, store_begin(store), 0};
     return move_and_commit(&move, (size_t)which, (size_t)which + 1, error);
+}
+
+enum error_code journal_drain(struct store *store, struct error *error)
+{
+    struct move move = {store, store->journal.segment_bytes / SMALLEST_PART, store_begin(store), 0};
+    journal_end_at(&store->journal, store->tail.index);
+    return move_and_commit(&move, 0, store->journal.map.count, error);
 }
 
 /* A long journal stays, so that the stop is quick. */

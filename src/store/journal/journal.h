@@ -209,6 +209,8 @@ int journal_write_map(struct store *store);
 enum error_code journal_advance(struct store *store, uint64_t size, struct error *error);
 bool journal_is_maintained(const struct journal *journal);
 enum error_code journal_maintain(struct store *store, struct error *error);
+/* Closes the open segment, and moves the oldest entries of the journal into the database. */
+enum error_code journal_drain(struct store *store, struct error *error);
 enum error_code journal_delete_unused(struct store *store, struct error *error);
 /* Deletes unused files, because on a full disk the database needs the space more. The journal
  * restarts small. */

@@ -722,6 +722,19 @@ static enum error_code reopen(struct store_sql *tables, const struct sql_job *jo
     return code;
 }
 
+/* Pages in SQLite's cache have not been scrubbed, and would carry deleted rows into the new WAL. */
+static enum error_code purge(struct store_sql *tables, struct error *error)
+{
+    assert(tables->copy == 0);
+    bool may =
+        tables->options.make_way == NULL || tables->options.make_way(tables->options.context);
+    int result = may ? checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, INSIST_WAIT_MS) : SQLITE_BUSY;
+    if (result == SQLITE_BUSY) return ERROR_UNAVAILABLE;
+    if (result != SQLITE_OK) return failure(tables->names[SQL_OWN], NULL, result, error);
+    sqlite3_db_release_memory(tables->writer.db);
+    return delete_database(tables, SQL_ASIDE, true, error);
+}
+
 void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report)
 {
     enum error_code code = ERROR_OK;
@@ -743,6 +756,7 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
         code = after_commit(tables, job, report);
         break;
     case SQL_SCAN: code = scan(tables, &report->error); break;
+    case SQL_PURGE: code = purge(tables, &report->error); break;
     case SQL_RECEIVE: code = receive(tables, job, &report->error); break;
     case SQL_CHECK: code = check_received(tables, job->file, report); break;
     case SQL_DELETE: code = delete_database(tables, job->file, true, &report->error); break;

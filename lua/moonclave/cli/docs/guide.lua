@@ -23,6 +23,7 @@ local NAMES = {
   "balancers",
   "page",
   "backup",
+  "erasure",
   "monitoring",
   "security",
   "users",

@@ -48,7 +48,8 @@ local SECTIONS = {
 }
 
 -- `moonclave help` mentions these in a sentence below its sections.
-M.UNLISTED = { heading = "Other commands", "help", "version", "env", "snapshot", "sql" }
+M.UNLISTED =
+  { heading = "Other commands", "help", "version", "env", "snapshot", "purge", "sql" }
 
 -- Users also try the names of the REPL's functions in a shell. These two differ from the names of
 -- their subcommands.

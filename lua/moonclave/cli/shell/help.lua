@@ -98,7 +98,8 @@ function M.overview()
 
 `%s help COMMAND` explains a command, `help settings` lists the settings of a node, and
 `help guide` describes the guide. `version` prints the version, `env` sets up Lua's paths,
-`snapshot` takes a snapshot before the node would, and `sql` runs a SELECT on the app's tables.
+`snapshot` takes a snapshot before the node would, `purge` removes deleted data from all disks,
+and `sql` runs a SELECT on the app's tables.
 
 Topics of the guide, for `help TOPIC`:]]):format(arg[0])
   lines[#lines + 1] = text.entry("  ", table.concat(M.topic_names(), " "), 100)

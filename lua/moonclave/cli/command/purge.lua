@@ -1,0 +1,123 @@
+-- The nodes do the work by themselves (src/host/replica/purge.c). This command starts it, and
+-- follows their status.
+local channel = require "moonclave.channel"
+
+local ANSWER_S, POLL_S = 2.0, 0.1
+
+local NOT_REACHED = [[
+Older backups, archives and exports, the nodes' log output, and the folders of removed nodes may
+still have the deleted data: see `moonclave help guide/erasure`.]]
+
+-- Each entry erases a slice of the stored replies. The index of the last one identifies the purge.
+local function begin(cluster)
+  local index
+  repeat
+    index = cluster:admin("purge").index
+  until index > 0
+  return index
+end
+
+-- Returns what a node that has not finished is waiting for, as far as its status shows that.
+local function obstacle(status, index)
+  if status.purge_index < index then
+    return ("it has applied the log only up to index %d"):format(status.applied_index)
+  elseif status.snapshot.index < index then
+    return status.snapshot.lacks_space and "its disk has no space for a snapshot"
+      or "it has not finished a snapshot"
+  elseif status.first_index <= index then
+    return "it keeps its log for a follower that is behind"
+  elseif status.archive.expected and status.archive.index < index then
+    return "it keeps its log for the archiver: start that, or run `moonclave backup --unfollow`"
+  end
+  return "it is rewriting its files, or a backup, a copy for another node or a long SQL read still "
+    .. "uses them"
+end
+
+-- Returns a report { id, state, reason } for each member. The state is "purged", "pending" or
+-- "down".
+local function ask(cluster, members, index)
+  local addresses, nodes = {}, {}
+  for i, member in ipairs(members) do
+    addresses[i] = member.address
+  end
+  for i, answer in ipairs(cluster.client:ask_each(addresses, "status", ANSWER_S)) do
+    local id, status = members[i].id, answer.result
+    if not status then
+      local state = answer.err.code == "timeout" and "pending" or "down"
+      nodes[i] = { id = id, state = state, reason = "no answer: " .. answer.err.message }
+    elseif status.id ~= id then
+      nodes[i] = { id = id, state = "down", reason = status.id .. " answers at its address" }
+    elseif status.purge_index >= index and status.purged_index == status.purge_index then
+      nodes[i] = { id = id, state = "purged" }
+    else
+      nodes[i] = { id = id, state = "pending", reason = obstacle(status, index) }
+    end
+  end
+  return nodes
+end
+
+local function ids_in(nodes, state)
+  local ids = {}
+  for _, node in ipairs(nodes) do
+    if node.state == state then ids[#ids + 1] = node.id end
+  end
+  return ids
+end
+
+-- The members are read again each time, because a node that joins may be sent an older snapshot.
+local function await(cluster, members, index)
+  local deadline = channel.clock() + cluster:left()
+  while true do
+    local now = cluster.client:call("members", nil, cluster:where(ANSWER_S))
+    members = now and now[1] and now or members
+    local nodes = ask(cluster, members, index)
+    local pending = ids_in(nodes, "pending")
+    if not pending[1] or channel.clock() >= deadline then
+      cluster:wait_text(nil)
+      return nodes
+    end
+    cluster:wait_text("waiting for " .. table.concat(pending, ", "))
+    cluster.sleep(POLL_S)
+  end
+end
+
+return {
+  summary = "remove deleted data from the disks of all nodes",
+  usage = "[flags]",
+  help = [[
+Data that a command has deleted stays in the nodes' data folders for some time: in the log, in older snapshots, in
+stored replies, and in unused parts of files. This command removes all of that from every member, while the cluster
+keeps serving. Delete the data with your app's commands first. It needs the role `operate`.
+
+It waits for the nodes, and prints a line for each. The exit code is 1 unless all have finished. A node that is down or
+slow finishes by itself later; run the command again to confirm that.
+
+A purge also erases the stored replies of all sessions and idempotency keys. A retry of an earlier command is then
+rejected with sequence_too_old, and is never executed twice. `inspect replay` cannot go back before a purge.
+
+Backups and archives that were made earlier are not changed. See `moonclave help guide/erasure`.
+
+  moonclave purge --addr 127.0.0.1:5001 --timeout 600
+]],
+  connects = true,
+  run = function(_, cluster)
+    local members = cluster:members()
+    local index = begin(cluster)
+    local nodes, lines = await(cluster, members, index), {}
+    for i, node in ipairs(nodes) do
+      lines[i] = ("%s: %s%s"):format(
+        node.id,
+        node.state,
+        node.reason and ": " .. node.reason or ""
+      )
+    end
+    local complete = #ids_in(nodes, "purged") == #nodes
+    lines[#lines + 1] = complete
+        and ("No node has data that was deleted before index %d."):format(index)
+      or "The purge is NOT complete. Each node finishes it by itself when it can: run this command "
+        .. "again to confirm that."
+    lines[#lines + 1] = NOT_REACHED
+    local answer = { index = index, complete = complete, nodes = nodes }
+    return answer, table.concat(lines, "\n"), complete and 0 or 1
+  end,
+}

@@ -1,0 +1,289 @@
+-- Erasure on real nodes: marker strings are stored, deleted and purged, and then searched for in
+-- the bytes of every file. No file of a node is compressed, and each spec first finds its markers.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local uv = require "luv"
+
+local FSM = [[
+local fsm = require "moonclave.app" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+fsm.sql = { tables = { notes = {
+  columns = { name = "string", tag = "string", text = "string" },
+  key = { "name" },
+  indexes = { { "tag" } },
+} } }
+function fsm.init() return { people = {}, runs = 0 } end
+function flows.define.signup(_, input) return input end
+function fsm.commands.store(state, a, ctx)
+  state.people[a.key] = a.value
+  ctx.sql.put("notes", { name = a.row, tag = a.tag, text = a.large:rep(2000) })
+  state.timer = ctx.after(86400000, "ignore", a.timer)
+  assert(flows.start { id = a.workflow, name = "signup", input = a.input })
+end
+function fsm.commands.forget(state, a, ctx)
+  state.people[a.key] = nil
+  ctx.sql.delete("notes", { name = a.row })
+  ctx.cancel(state.timer)
+  assert(flows.delete { id = a.workflow })
+end
+function fsm.commands.keep(state, a, ctx)
+  state.people.other = a.text
+  ctx.sql.put("notes", { name = "other", tag = "", text = a.text })
+end
+function fsm.commands.ignore() end
+function fsm.commands.echo(state, a)
+  state.runs = state.runs + 1
+  return a.text:upper()
+end
+function fsm.queries.runs(state) return state.runs end
+return fsm
+]]
+-- Rows of many sizes, in random order, so that SQLite often moves cells between pages.
+local ROWS_FSM = [[
+local dropped, fsm = %s, { commands = {}, version = %d }
+local function shape(extra, keep_ms)
+  local columns = { name = "string", tag = "string", text = "string", extra = extra }
+  return { columns = columns, key = { "name" }, indexes = { { "tag" } }, keep_ms = keep_ms }
+end
+fsm.sql = { tables = {
+  notes = shape(not dropped and "string?" or nil),
+  brief = shape(nil, dropped and 1 or nil),
+  old = not dropped and shape() or nil,
+} }
+function fsm.migrate(state) return state end
+local function mark(name) return "MARKER_" .. name .. "_" end
+local function row(n, word)
+  local name = ("%%04d%%s"):format(n * 7919 %% 3001, word)
+  return { name = name, tag = n %% 97 .. word, text = word:rep(n %% 50 == 0 and 900 or n %% 13) }
+end
+function fsm.commands.fill(_, _, ctx)
+  for n = 1, 3000 do
+    local note = row(n, n %% 2 == 0 and mark "ROW" or "in use")
+    note.extra = not dropped and n %% 3 == 0 and mark "COLUMN" or nil
+    ctx.sql.put("notes", note)
+    if n %% 10 == 0 and not dropped then ctx.sql.put("old", row(n, mark "TABLE")) end
+    if n %% 10 == 0 then ctx.sql.put("brief", row(n, mark "EXPIRED")) end
+  end
+end
+function fsm.commands.forget(_, _, ctx)
+  for n = 2, 3000, 2 do ctx.sql.delete("notes", { name = row(n, mark "ROW").name }) end
+end
+function fsm.commands.touch(_, _, ctx)
+  for n = 1, 3000, 2 do ctx.sql.put("notes", row(n, "in use")) end
+end
+return fsm
+]]
+local PLACES = { "input", "key", "large", "row", "tag", "timer", "value", "workflow" }
+local ALL = "ARGUMENT INPUT KEY KEYED LARGE ROW SESSION TAG TIMER VALUE WORKFLOW"
+
+local function markers_json()
+  local fields = {}
+  for i, place in ipairs(PLACES) do
+    fields[i] = ('"%s":"MARKER_%s_"'):format(place, place:upper())
+  end
+  return "{" .. table.concat(fields, ",") .. "}"
+end
+
+-- Returns the names of the markers in a file or folder, sorted, and grep's output.
+local function markers_in(path)
+  local _, text = cluster.execute("grep", { "-rasoHE", "MARKER_[A-Z]+_", path })
+  local seen, names, places = {}, {}, {}
+  for line, name in text:gmatch "([^\n]*MARKER_(%u+)_)" do
+    if not seen[name] then names[#names + 1] = name end
+    if not seen[line] then places[#places + 1] = line end
+    seen[name], seen[line] = true, true
+  end
+  table.sort(names)
+  return table.concat(names, " "), table.concat(places, "\n")
+end
+
+describe("a purge", function()
+  local c
+
+  local function send(path, body, headers)
+    return cluster.eventually(path, function()
+      local answer = c:http("n1", "POST", path, body or "{}", { headers = headers })
+      local settled = answer and answer.status < 500 and answer.status ~= 429
+      return settled and answer, answer and answer.body
+    end)
+  end
+  local keys = 0
+  local function command(name, body, headers)
+    keys = keys + 1
+    local answer =
+      send("/v1/command/" .. name, body, headers or { ["idempotency-key"] = "key" .. keys })
+    assert.equal(200, answer.status, answer.body)
+  end
+  local function run(...)
+    return cluster.moonclave(..., "--addr", c:address "n1", select(2, ...))
+  end
+  local function purge()
+    return cluster.eventually("a purge has begun", function()
+      local code, text = run "purge"
+      return text:find "n1: " and { code = code, text = text }, text
+    end)
+  end
+  local function backup(name)
+    local path = c.folder .. "/" .. name
+    cluster.eventually("a backup", function()
+      local code, text = run("backup", path)
+      return code == 0, text
+    end)
+    return path
+  end
+  local function expect_markers(name, wanted)
+    cluster.eventually(name .. " has the markers", function()
+      local found = markers_in(c.nodes[name].data)
+      return found == wanted, found
+    end)
+  end
+  local function expect_none(path)
+    local found, places = markers_in(path)
+    assert.equal("", found, places)
+  end
+  local function start(nodes, source)
+    c = cluster.new {
+      nodes = nodes,
+      flags = { "--election-timeout-ms=300", "--heartbeat-ms=30" },
+    }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, source or FSM)
+    c:start()
+  end
+  after_each(function()
+    cluster.run(function() c:close() end)
+  end)
+
+  cluster.it("leaves deleted data in no node's folder and in no new backup", function()
+    start(3)
+    for _ = 1, 50 do -- enough appends for the log to move to the journal
+      command "ignore"
+    end
+    local session = send("/v1/sessions").body:match '"session":(%d+)'
+    local retries = {
+      ['{"text":"marker_keyed_"}'] = { ["idempotency-key"] = "echo" },
+      ['{"text":"marker_session_"}'] = {
+        ["moonclave-session"] = session,
+        ["moonclave-sequence"] = "1",
+      },
+    }
+    for body, headers in pairs(retries) do
+      command("echo", body, headers)
+    end
+    command("store", markers_json())
+    command("ignore", '{"text":"MARKER_ARGUMENT_"}')
+    command("keep", '{"text":"still in use"}')
+    assert.equal(ALL:gsub("ARGUMENT ", ""), (markers_in(backup "before")))
+    for _, name in ipairs(c.names) do
+      cluster.eventually("a snapshot", function()
+        send "/v1/query/runs"
+        c:http(name, "POST", "/v1/snapshot", "{}")
+        return markers_in(c.nodes[name].data) == ALL
+      end)
+      for _, file in ipairs { "tables.damaged", "tables.salvaged-1.db", "divergence-last.json" } do
+        cluster.write_file(c.nodes[name].data .. "/" .. file, "MARKER_ROW_")
+      end
+    end
+
+    command("forget", markers_json())
+    assert.equal("KEYED SESSION", (markers_in(backup "deleted")))
+    local purged = purge()
+    assert.equal(0, purged.code, purged.text)
+    assert.matches("n1: purged\nn2: purged\nn3: purged\n", purged.text)
+    for _, name in ipairs(c.names) do
+      expect_none(c.nodes[name].data)
+    end
+
+    local function purges() return select(2, c:log "n1":gsub("has purged", "")) end
+    local purges_before = purges()
+    c:kill("n1", "n2", "n3")
+    c:start()
+    for body, headers in pairs(retries) do
+      assert.matches("sequence_too_old", send("/v1/command/echo", body, headers).body)
+    end
+    assert.equal("2", send("/v1/query/runs").body:match "%d+")
+    local after = backup "after"
+    expect_none(after)
+    assert.equal(2, select(2, cluster.read_file(after):gsub("still in use", "")))
+    assert.equal(purges_before, purges())
+  end)
+
+  cluster.it(
+    "is not needed to keep deleted rows, columns and tables out of a backup",
+    function()
+      start(1, ROWS_FSM:format(false, 1))
+      local function count(name)
+        return send("/v1/sql", ('{"sql":"SELECT count(*) AS n FROM %s"}'):format(name)).body
+      end
+      command "fill"
+      assert.equal("COLUMN EXPIRED ROW TABLE", (markers_in(backup "before")))
+      command "forget"
+      assert.equal("COLUMN EXPIRED TABLE", (markers_in(backup "deleted")))
+      cluster.write_file(c.app, ROWS_FSM:format(true, 2))
+      expect.exit(0, run("deploy", c.app, "--drop-data", "--yes"))
+      cluster.eventually(
+        "the rows have expired",
+        function() return count "brief" == '[{"n":0}]' end
+      )
+      expect_none(backup "dropped")
+
+      -- Pages that SQLite has cached must not bring deleted rows back into the WAL.
+      assert.equal(0, purge().code)
+      command "touch"
+      assert.equal('[{"n":1500}]', count "notes")
+      expect_none(c.nodes.n1.data)
+    end
+  )
+
+  cluster.it("names a learner that is down, which finishes when it returns #extra", function()
+    start(1)
+    c:join("n2", "n1")
+    c:wait_for_members("n1", "n1 voter, n2 voter")
+    cluster.eventually(
+      "n2 is a learner",
+      function()
+        return cluster.moonclave("member", "demote", "n2", "--yes", "--addr", c:address "n1")
+          == 0
+      end
+    )
+    command("store", markers_json())
+    expect_markers("n2", "INPUT KEY LARGE ROW TAG TIMER VALUE WORKFLOW")
+    c:kill "n2"
+    command("forget", markers_json())
+    local purged = purge()
+    assert.equal(1, purged.code, purged.text)
+    assert.matches("n1: purged\nn2: down: .*NOT complete", purged.text)
+    expect_none(c.nodes.n1.data)
+    c:start "n2"
+    cluster.eventually("n2 has purged", function() return c:log "n2":find "has purged" end)
+    expect_none(c.nodes.n2.data)
+  end)
+
+  cluster.it("waits for a stopped archiver, whose archive gets no gap #extra", function()
+    start(1)
+    local archive = c.folder .. "/archive"
+    local function follow()
+      local arguments = { "backup", "--follow", archive, "--addr", c:address "n1" }
+      return cluster.process(cluster.program, arguments, { log = c.folder .. "/archiver.log" })
+    end
+    local archiver = follow()
+    finally(function() uv.kill(archiver.pid, "sigkill") end)
+    cluster.eventually("the archiver has reported", function()
+      command "ignore"
+      return c:status "n1":find '"archive":{[^}]*"index":[1-9]'
+    end)
+    cluster.signal(archiver, "sigkill")
+    cluster.wait(archiver)
+    command("ignore", '{"text":"MARKER_ARGUMENT_"}')
+    cluster.eventually("the purge names the archiver", function()
+      local code, text = run("purge", "--timeout", "2")
+      assert.are_not.equal(0, code, text)
+      return text:find "n1: pending: it keeps its log for the archiver", text
+    end)
+    archiver = follow()
+    assert.equal(0, purge().code)
+    expect_none(c.nodes.n1.data)
+    assert.equal("ARGUMENT", (markers_in(archive)))
+    assert.not_matches("gap", expect.exit(0, cluster.moonclave("restore", "--verify", archive)))
+  end)
+end)
