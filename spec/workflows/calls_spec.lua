@@ -80,6 +80,25 @@ describe("a workflow's call", function()
     assert.not_equal(key_of "monday", key_of "tuesday")
   end)
 
+  it(
+    "has a new key if its workflow is deleted, and started again with the same input",
+    function()
+      local app =
+        apps.new('function flows.define.main(flow) flow:call "x" end', "{ keep_ms = 100 }")
+      local keys = {}
+      for _ = 1, 3 do
+        app:start("invoice 7", 500)
+        local call = app:take "x"[1]
+        assert.is_nil(keys[call.key])
+        keys[call.key] = true
+        app:answer(call, {})
+        app:must("flows.delete", { id = "invoice 7" })
+      end
+      app:pass(100)
+      assert.same({}, app.machine:state().flows.rounds)
+    end
+  )
+
   it("replaces the abandoned call of an expired workflow that had the same key", function()
     local app = apps.new(
       'function flows.define.main(flow) return flow:call "x" end',

@@ -51,13 +51,14 @@ function clients.start(world, command)
     }
   end
   local input = encode(command.input, "the input")
+  local origin = calls.origin(world, id, name, input)
   local run = {
     id = id,
     name = name,
     status = "running",
     version = world.versions[name] or 1,
-    origin = calls.origin(world, id, name, input),
-    round = 1,
+    origin = origin,
+    round = (world.state.rounds[origin] or 0) + 1,
     started = world.ctx.time,
     input = input,
   }
@@ -142,6 +143,8 @@ function clients.delete(world, command)
     )
   end
   world.state.runs[run.status][run.id] = nil
+  world.state.rounds[run.origin] = run.round
+  expire(world.state.rounds, run.origin, run.ended + world.options.keep_ms)
   return true
 end
 

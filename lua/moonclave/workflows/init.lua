@@ -45,8 +45,16 @@ local ARGUMENTS = {
 }
 
 local function init()
-  local state =
-    { runs = {}, events = {}, calls = {}, lanes = {}, queue = {}, ready = {}, tickets = 0 }
+  local state = {
+    runs = {},
+    rounds = {},
+    events = {},
+    calls = {},
+    lanes = {},
+    queue = {},
+    ready = {},
+    tickets = 0,
+  }
   for _, status in ipairs(runs.STATUSES) do
     state.runs[status] = {}
   end

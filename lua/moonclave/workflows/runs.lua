@@ -1,6 +1,8 @@
 -- The life cycle of a workflow: starting, waking on events, compensating, parking, and ending.
 --
 --   state.runs[status][id]         a workflow: one flat record, with its history in `steps`
+--   state.rounds[origin]           the last round of a deleted workflow, until keep_ms has passed;
+--                                  if it is started again, its calls get new keys
 --   state.busy                     set during a wake-up, whose steps may call the module's commands
 --   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
 --
