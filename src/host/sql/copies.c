@@ -191,8 +191,7 @@ void copies_arriving(struct host *host, const char *from)
         fetch->again_us = retry_at(host);
 }
 
-/* A copy must leave free space for the log and the next snapshot. Another member evidently has the
- * rows, so a damaged file that was set aside is deleted. */
+/* A copy must leave free space for the log and the next snapshot. */
 static bool accept_copy(struct host *host, struct slice note)
 {
     struct fetch *fetch = &host->sql->fetch;
@@ -204,7 +203,6 @@ static bool accept_copy(struct host *host, struct slice note)
              "%s the SQL tables at index %" PRIu64 " from %s, %" PRIu64 " bytes",
              fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text,
              fetch->size);
-    sql_submit(host, &(struct sql_job){.kind = SQL_DELETE, .file = SQL_ASIDE});
     if (!fits) give_up(host, timeouts_us(host, COPY_TIMEOUTS));
     return fits;
 }

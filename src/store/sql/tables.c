@@ -591,13 +591,22 @@ static enum error_code move(struct store_sql *tables, const char *from, const ch
                  : error_set(error, ERROR_IO, "%s: it cannot be renamed to %s", from, to);
 }
 
-/* A damaged file may be the last one that has some rows, so it stays until another node sends a
- * copy. */
+/* Deletes the file that was set aside, once the node has all rows again. */
+static enum error_code delete_aside(struct store_sql *tables, struct error *error)
+{
+    return exists(tables, tables->names[SQL_ASIDE])
+               ? delete_database(tables, SQL_ASIDE, true, error)
+               : ERROR_OK;
+}
+
+/* A damaged file may be the last one that has some rows. While an earlier one is still set aside,
+ * the node's own file is only the empty replacement, or has only rows that the log has too. */
 static enum error_code set_aside(struct store_sql *tables, struct error *error)
 {
     const char *own = tables->names[SQL_OWN], *aside = tables->names[SQL_ASIDE];
     close_own(tables, false);
-    if (!exists(tables, own)) return delete_database(tables, SQL_OWN, true, error);
+    if (!exists(tables, own) || exists(tables, aside))
+        return delete_database(tables, SQL_OWN, true, error);
     enum error_code code = delete_database(tables, SQL_ASIDE, true, error);
     if (code == ERROR_OK) code = move(tables, own, aside, error);
     if (code == ERROR_OK && exists(tables, sqlite3_filename_wal(own)))
@@ -614,6 +623,7 @@ static enum error_code replace_own(struct store_sql *tables, enum sql_file by, s
     if (exists(tables, sqlite3_filename_wal(tables->names[by])))
         return error_set(error, ERROR_DISK_FULL, "%s: its checkpoint is not complete",
                          tables->names[by]);
+    if (delete_aside(tables, error) != ERROR_OK) return error->code;
     enum error_code code = delete_database(
         tables, SQL_OWN, exists(tables, sqlite3_filename_wal(tables->names[SQL_OWN])), error);
     return code != ERROR_OK ? code : move(tables, tables->names[by], tables->names[SQL_OWN], error);
@@ -761,6 +771,9 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     case SQL_CHECK: code = check_received(tables, job->file, report); break;
     case SQL_DELETE: code = delete_database(tables, job->file, true, &report->error); break;
     }
+    /* The host syncs only a file that has all rows, before a snapshot shortens the log. */
+    if (code == ERROR_OK && job->kind == SQL_WRITE && job->sync)
+        code = delete_aside(tables, &report->error);
     if (code == ERROR_OK && job->kind <= SQL_RESTORE)
         report->unused_bytes = select_number(
             tables->writer.db,

@@ -14,8 +14,9 @@
  *   hour.
  * - tables.queue has changes that wait for a long write to end. The next process deletes it,
  *   because the log has these changes too.
- * - tables.damaged, with -wal, is a file that was set aside. It stays until another node sends a
- *   copy.
+ * - tables.damaged, with -wal, is a file that was set aside. It is never overwritten, and stays
+ *   until the node has all rows again.
+ * - tables.salvaged-* are the files that `moonclave repair salvage` has replaced.
  */
 #ifndef MOONCLAVE_STORE_SQL_TABLES_H
 #define MOONCLAVE_STORE_SQL_TABLES_H
