@@ -691,7 +691,8 @@ describe("Ctrl-C", function()
 
   it("during a backup leaves no partial file", function()
     with_file(nil, function(path)
-      local answers = { ["backup/open"] = { bytes = 100000 }, ["backup/read"] = "silence" }
+      local answers =
+        { status = {}, ["backup/open"] = { bytes = 100000 }, ["backup/read"] = "silence" }
       local code = interrupted("backup/read", answers, "backup", path)
       assert.equal(130, code)
       assert.is_nil(uv.fs_stat(path .. ".partial"))

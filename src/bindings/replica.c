@@ -28,9 +28,12 @@
  *       must also be before that replicated time. Writes their rows to the tables.db in the folder.
  *       `stopped`: an entry is beyond these limits. `restored`: the entry at `index` has restored a
  *       backup with SQL tables, whose rows are not in the log.
- *   replica:write_backup(file, cluster, tables) -> true
- *       Writes the state as a backup of that cluster, an integer. `tables` is the path of the
- *       tables.db. Fails as the functions of `io` do.
+ *   replica:schema() -> bytes         Returns the schema of the SQL tables (host/sql/rows.h), or
+ * "". replica:write_rows(folder, changes) Makes these changes (host/sql/rows.h) in the tables.db in
+ * the folder, and gives that file the replica's position. replica:write_backup(file, cluster,
+ * tables) -> true Writes the state as a backup of that cluster, an integer. `tables` is the path of
+ * the tables.db; if that file is empty, the backup ends before its rows. Fails as the functions of
+ *       `io` do.
  *
  * Errors are raised as { code, message }.
  */
@@ -364,6 +367,20 @@ static int advance(lua_State *L)
     return 1;
 }
 
+static int write_changes(lua_State *L)
+{
+    write_rows(check_replica(L), luaL_checkstring(L, 2), check_slice(L, 3));
+    check_replica(L);
+    return 0;
+}
+
+static int get_schema(lua_State *L)
+{
+    struct slice schema = slice_text("");
+    (void)mp_map_get(fsm_sql(check_replica(L)->fsm), "tables", &schema);
+    return push_slice(L, schema);
+}
+
 /* Writes the contents of `data` with a header and checksums, and closes `data`, which may be null.
  * Returns false and sets errno if that fails. */
 static bool write_part(FILE *file, struct backup_head *head, FILE *data)
@@ -457,10 +474,19 @@ int luaopen_moonclave_replica(lua_State *L)
     static const luaL_Reg functions[] = {
         {"new", new_replica}, {"path_hash", path_hash}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"restore", restore},   {"skip", skip},       {"apply", apply},
-        {"query", query},       {"upgrade", upgrade}, {"get", get},
-        {"hash", hash},         {"advance", advance}, {"write_backup", write_backup},
-        {"__gc", free_replica}, {NULL, NULL},
+        {"restore", restore},
+        {"skip", skip},
+        {"apply", apply},
+        {"query", query},
+        {"upgrade", upgrade},
+        {"get", get},
+        {"hash", hash},
+        {"advance", advance},
+        {"write_backup", write_backup},
+        {"schema", get_schema},
+        {"write_rows", write_changes},
+        {"__gc", free_replica},
+        {NULL, NULL},
     };
     define_type(L, REPLICA, methods);
     luaL_newlib(L, functions);

@@ -7,6 +7,8 @@ local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.archive.reader"
+local replay_state = require "moonclave.cli.salvage.state"
+local storages = require "moonclave.cli.archive.storage"
 local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
@@ -117,6 +119,24 @@ function M.one_node(cluster)
   return setmetatable({ address = address or cluster.addresses[1] }, { __index = cluster })
 end
 
+-- Begins a backup of a node. Returns { index, bytes }, and a function that returns the next piece,
+-- or "" at the end. `scratch` is a temporary folder if the node lacks rows of its SQL tables.
+local function open_backup(node, options, scratch)
+  local consistency, timeout = options.consistency or "linearizable", options.timeout or 60
+  if scratch then
+    local path, index = replay_state(node, consistency, timeout, scratch.path)
+    local file = assert(io.open(path, "rb"))
+    local opened = { index = index, bytes = file:seek "end" }
+    file:seek "set"
+    return opened, function() return file:read(PIECE_BYTES) or "" end
+  end
+  local opened = node:call("backup/open", {
+    { tables = options.tables or false },
+    { consistency = consistency, timeout = timeout },
+  }, timeout + 2)
+  return opened, function() return node:call("backup/read", nil, PIECE_S) end
+end
+
 -- Fetches a node's current state. Returns the reader that holds the state, a description of it, and
 -- its size in bytes. `options` has these fields:
 --   what           the label of the progress bar
@@ -129,16 +149,23 @@ end
 --   tables         true to include the rows of the SQL tables
 --   rows(bytes)    receives the pieces of the file of SQL tables
 function M.fetch(cluster, options)
-  local node, timeout = M.one_node(cluster), options.timeout or 60
-  local opened = node:call("backup/open", {
-    { tables = options.tables or false },
-    { consistency = options.consistency or "linearizable", timeout = timeout },
-  }, timeout + 2)
+  local node = M.one_node(cluster)
+  local lacks_rows = node:call("status", nil, options.timeout or 60).tables == "lacking"
+  if lacks_rows and options.tables then
+    fail(
+      "unavailable",
+      "this node lacks rows of the SQL tables: use another node. If none has them, --without-rows "
+        .. "saves the state, and `%s repair salvage` saves the rows",
+      arg[0]
+    )
+  end
+  local scratch <close> = lacks_rows and storages.temporary()
+  local opened, read = open_backup(node, options, scratch)
   local reader, done = readers.new(options.stream), 0
   if options.begin then options.begin(opened.index) end
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
-    local bytes = node:call("backup/read", nil, PIECE_S)
+    local bytes = read()
     local valid, code, text = reader:feed(bytes)
     if valid and options.rows and code ~= "" then options.rows(code) end
     if valid and bytes == "" then

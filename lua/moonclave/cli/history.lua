@@ -15,6 +15,19 @@ local PIECE_S = 60.0
 local M = {}
 M.__index = M
 
+function M.is_skip(entry) return entry:byte(2) == SKIP end
+
+-- Iterates over the bytes of each entry in a string of whole entries.
+function M.split(bytes)
+  local at = 1
+  return function()
+    if at > #bytes then return end
+    local from = at
+    at = at + ENTRY_HEAD + string.unpack("<I4", bytes, at + 4)
+    return bytes:sub(from, at - 1)
+  end
+end
+
 function M.decode(bytes)
   local valid, index, last, state_hash, meta, size, at = pcall(string.unpack, HEAD, bytes)
   if not valid or size < 0 or size > #bytes then
@@ -80,7 +93,7 @@ function M:state(wanted)
   local replica, _, meta, pieces = replicas.new(), self:snapshot()
   if meta then replica:restore(meta, pieces) end
   for _, bytes in self:each() do
-    if bytes:byte(2) == SKIP then replica:skip(bytes) end
+    if M.is_skip(bytes) then replica:skip(bytes) end
   end
   local state = wanted == self.index and replica:get {}
   for index, bytes in self:each() do

@@ -77,7 +77,8 @@ void snapshot_route(struct host *host, struct waiter *waiter)
     bool stale = waiter->consistency == CONSISTENCY_STALE;
     if (backup_needs_rows(host, waiter) && sql_retry_freeze(host)) {
         wait_for_copy(host, waiter);
-    } else if (!is_admin_action(waiter, "backup", NULL) || (stale && host->raft == NULL)) {
+    } else if (!is_admin_action(waiter, "backup", NULL) || (stale && host->raft == NULL) ||
+               host->lacks_rows) {
         snapshot_ask(host, waiter);
     } else if (stale) {
         route_stale(host, waiter);

@@ -55,7 +55,8 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "`moonclave restore --abort`");
     } else if (host->lacks_rows) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
-                     "this node is waiting for a copy of the SQL tables: use another node");
+                     "this node is waiting for a copy of the SQL tables: use another node, or see "
+                     "`moonclave health`");
     } else {
         waiter->number = 0;
         waiter->min_index = host->applied;
@@ -290,6 +291,9 @@ bool snapshot_poll(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool idle = check_idle(host);
+    /* Requests that were waiting when the rows were lost get their error now. */
+    while (host->lacks_rows && host->waiters.lists[WAITER_SNAPSHOT].first != NULL)
+        snapshot_ask(host, host->waiters.lists[WAITER_SNAPSHOT].first);
     /* While the state is wrong, divergence/repair.c writes the next snapshot. */
     if (state_diverged(host) && host->stop.stage == STOP_NONE) return false;
     if (!may_write(host)) {

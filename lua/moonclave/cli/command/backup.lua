@@ -24,6 +24,7 @@ local function check_follow(options)
   for _, flag in ipairs { "history", "tables", "unfollow", "verify" } do
     if options[flag] then flags.usage("--%s cannot be used with --follow", flag) end
   end
+  if options.without_rows then flags.usage "--without-rows cannot be used with --follow" end
   if options.consistency == "stale" then
     flags.usage "--consistency stale cannot be used with --follow"
   end
@@ -103,6 +104,7 @@ Exit code 70: the file is damaged.
     },
     { "unfollow", "tell the nodes that the stopped archiver will not return" },
     { "verify", "check an existing FILE; asks no node" },
+    { "without-rows", "leave out the rows of the SQL tables; works even if they are damaged" },
   },
   check = function(options)
     local path = options[1]
@@ -129,6 +131,9 @@ Exit code 70: the file is damaged.
     if options.tables then
       flags.usage "--tables goes with --verify: a backup always has the SQL tables"
     end
+    if options.history and options.without_rows then
+      flags.usage "--history cannot be used with --without-rows"
+    end
     if program.folder(path) then
       flags.usage("%s is a folder: name a file, as in %s/kv.backup", path, path)
     end
@@ -149,7 +154,7 @@ Exit code 70: the file is damaged.
       what = "backup",
       consistency = options.consistency,
       timeout = options.timeout,
-      tables = true,
+      tables = not options.without_rows,
       keep = function(bytes) file:write(bytes) end,
     })
     if options.history then

@@ -14,8 +14,9 @@ local function plural(count, one, many)
 end
 
 -- Returns the sorted names of the SQL tables that are to be exported.
-local function sql_tables(node, keys)
-  local names = {}
+local function sql_tables(node, options)
+  local names, keys = {}, options.keys
+  if options.without_rows then return names end
   for name in pairs((node:call "app".sql or {}).tables or {}) do
     if #keys == 0 or #keys == 1 and keys[1] == name then names[#names + 1] = name end
   end
@@ -62,6 +63,7 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
       max = 86400,
       default = 60,
     },
+    { "without-rows", "leave out the rows of the SQL tables; works even if they are damaged" },
     redis.MODE,
     redis.DB,
     { "yes", "for a Redis: do not ask before --mode replace deletes keys" },
@@ -96,7 +98,7 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     if path == "-" and tty.isatty(1) then
       node = setmetatable({ wait_text = function() end }, { __index = node })
     end
-    local names = sql_tables(node, options.keys)
+    local names = sql_tables(node, options)
     local tables <close> = rows.new(path)
     local _ <close>, about = backups.fetch(node, {
       what = "export",
@@ -108,7 +110,7 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
       begin = function(index) first = { index = index } end,
     })
     feed(nil)
-    if table.concat(sql_tables(node, options.keys), " ") ~= table.concat(names, " ") then
+    if table.concat(sql_tables(node, options), " ") ~= table.concat(names, " ") then
       fail(
         "conflict",
         "a deploy has added or dropped SQL tables during the export: repeat the command"
