@@ -25,9 +25,10 @@ local function empty(path, pattern)
   end
 end
 
--- Returns { path } of a new folder in TMPDIR. Closing it removes the folder with its files.
-function M.temporary()
-  local prefix = ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-archive"
+-- Returns { path } of a new folder, whose path begins with `prefix`, or else is in TMPDIR. Closing
+-- it removes the folder with its files.
+function M.temporary(prefix)
+  prefix = prefix or ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-archive"
   local path = M.written(prefix, program.temporary_folder(prefix .. "-XXXXXX"))
   return setmetatable({ path = path }, {
     __close = function()

@@ -22,6 +22,12 @@ function M.voters(about)
   return voters
 end
 
+-- Returns true if the log of one folder ends with a more recent entry than that of the other.
+function M.is_ahead(one, other)
+  if one.last_term ~= other.last_term then return one.last_term > other.last_term end
+  return one.last_index > other.last_index
+end
+
 local function owner(about)
   if not about.id then return "a node whose identity cannot be read" end
   if about.cluster == M.NO_CLUSTER then

@@ -6,5 +6,5 @@ Begin with `doctor`: it changes nothing. The others cannot be undone, so they as
 
   moonclave repair doctor data/n2
 ]],
-  subcommands = { "doctor", "skip", "choose", "time", "recover" },
+  subcommands = { "doctor", "skip", "choose", "time", "salvage", "recover" },
 }

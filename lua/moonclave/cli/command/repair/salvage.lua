@@ -1,0 +1,305 @@
+-- `moonclave repair salvage` chooses what to build from which sources (../../salvage), says what is
+-- lost, and then writes a backup or replaces the SQL tables in the data folder. It deletes nothing.
+local backups = require "moonclave.cli.backups"
+local databases = require "moonclave.cli.salvage.database"
+local fail = require "moonclave.cli.cluster".fail
+local files = require "moonclave.cli.archive.files"
+local flags = require "moonclave.cli.shell.flags"
+local folders = require "moonclave.folders"
+local printer = require "moonclave.cli.printer"
+local program = require "moonclave.program"
+local rows = require "moonclave.cli.salvage.rows"
+local sources_of = require "moonclave.cli.salvage.sources"
+local storages = require "moonclave.cli.archive.storage"
+local terminals = require "moonclave.cli.shell.terminal"
+local view = require "moonclave.cli.shell.folder"
+
+local KEYS_SHOWN = 20 -- of the lost rows of one table
+
+-- ---- the plan (see salvage/rows.lua) ----
+
+-- A node syncs its file before it takes a snapshot, so a file without a readable position is
+-- somewhere between the snapshot and the end of the log. Adding its rows too early does no harm,
+-- because the replay repeats all changes since then.
+local function place_file(plan, file, source)
+  file.name, file.at = source.name, file.index or source.snapshot_index
+  if file.index == 0 or not file.at then return end
+  if not file.index then
+    plan.note(file.name .. " has lost its position: it is taken to be the node's newest file")
+  end
+  plan.replays_all = plan.replays_all or not file.index or file.unfinished
+  if file.at > plan.reach then
+    plan.ahead = file
+    file.at, file.hash = plan.reach, nil
+  end
+  table.insert(file.at >= plan.base.index and plan.files or plan.old_files, file)
+end
+
+local function make_plan(sources, notes)
+  local plan = { sources = sources, files = {}, old_files = {}, outdated = {} }
+  function plan.note(text) notes[text] = true end
+  plan.reach, plan.base = sources:reach()
+  for _, source in ipairs(sources.files) do
+    local file, why = databases.open(source.path)
+    if file then
+      place_file(plan, file, source)
+    else
+      plan.note(("%s is not used: %s"):format(source.name, why))
+    end
+  end
+  table.sort(plan.files, function(a, b) return a.at < b.at end)
+  table.sort(plan.old_files, function(a, b) return a.at > b.at end)
+  return plan
+end
+
+-- Returns the position of the new file in a data folder. That is a committed entry if possible,
+-- because a leader may replace the others. The node applies the rest of its log itself.
+local function index_in_folder(plan, about)
+  local index = math.max(about.committed, about.snapshot_index, plan.base.index)
+  if plan.files[1] then index = math.max(index, plan.files[#plan.files].at) end
+  if plan.replays_all then index = plan.reach end
+  if index <= about.last_index and not plan.ahead then return index end
+  fail(
+    "conflict",
+    "%s: its log ends at entry %d, and other data is newer: salvage the folder whose last entry "
+      .. "has the highest (term, index), or write a backup with --output",
+    about.folder,
+    about.last_index
+  )
+end
+
+-- ---- the report ----
+
+local function has_loss(tables)
+  for _, result in ipairs(tables) do
+    if result.lost[1] or result.incomplete then return true end
+  end
+  return false
+end
+
+local function describe_table(plan, result, add)
+  local whole = not result.lost[1] and not result.incomplete
+  add("%s: %d rows saved, %s lost", result.name, result.rows, whole and "none" or #result.lost)
+  for i = 1, math.min(#result.lost, KEYS_SHOWN) do
+    add("  lost: %s", printer.json(result.lost[i]))
+  end
+  if #result.lost > KEYS_SHOWN then add("  and %d more", #result.lost - KEYS_SHOWN) end
+  if not result.incomplete then return end
+  add "  further rows may be lost: no source has an intact list of this table's keys"
+  if result.outdated then
+    add("  rows from %s may have been changed or deleted since", result.outdated)
+  elseif plan.old_files[1] then
+    add("  --outdated adds the rows of %s, which is older than the log", plan.old_files[1].name)
+  end
+end
+
+local function describe(plan, tables, notes)
+  local lines, last = {}, 0
+  local function add(text, ...) lines[#lines + 1] = text:format(...) end
+  add("state: intact up to entry %d", plan.reach)
+  for _, about in ipairs(plan.sources.folders) do
+    last = math.max(last, about.last_index, about.committed)
+    if about.damaged then
+      add("  %s is damaged, so it may have had later entries", about.folder)
+    end
+  end
+  if last > plan.reach then add("  lost: entries %d to %d", plan.reach + 1, last) end
+  if plan.ahead then
+    add(
+      "  the rows of %s are of entry %d, so they are newer than the state",
+      plan.ahead.name,
+      plan.ahead.index
+    )
+  end
+  for _, result in ipairs(tables) do
+    describe_table(plan, result, add)
+  end
+  for _, text in ipairs(printer.sorted_keys(notes)) do
+    add("note: %s", text)
+  end
+  return table.concat(lines, "\n")
+end
+
+-- Writes the keys of all lost rows as JSON lines. Returns a line of the report, or nil if no row is
+-- known to be lost.
+local function write_lost(tables, path)
+  local file <close>, count = backups.create(path), 0
+  for _, result in ipairs(tables) do
+    for _, key in ipairs(result.lost) do
+      file:write(printer.json { table = result.name, key = key } .. "\n")
+    end
+    count = count + #result.lost
+  end
+  if count == 0 then return nil end
+  file:keep()
+  return "the keys of the lost rows are in " .. path
+end
+
+-- ---- the two results ----
+
+local function write_backup(plan, replica, tables, path, scratch)
+  local file <close>, draft = backups.create(path), scratch .. "/backup"
+  do
+    local out <close> = storages.create(draft)
+    local cluster = tonumber(plan.sources.cluster or "0", 16)
+    storages.written(draft, replica:write_backup(out, cluster, scratch .. "/tables.db"))
+    storages.written(draft, out:flush())
+  end
+  for bytes in io.lines(draft, 1 << 20) do
+    file:write(bytes)
+  end
+  file:keep()
+  return {
+    ("%s: a backup of index %d"):format(path, plan.index),
+    write_lost(tables, path .. ".lost"),
+  }
+end
+
+local function check_folder(path)
+  local folder <close> = folders.open(path)
+  local tables = view.tables(folder)
+  for _, finding in ipairs(folder:check()) do
+    if not view.TOLERATED[finding.part] then
+      fail(
+        "corrupt",
+        "%s: no node can start on this folder: write a backup with --output",
+        path
+      )
+    end
+  end
+  if tables and tables.damage then return end
+  fail("conflict", "%s: its SQL tables are not damaged: start the node", path)
+end
+
+-- Returns the ids of the members whose folders were not given.
+local function absent_members(sources)
+  local given, absent = {}, {}
+  for _, about in ipairs(sources.folders) do
+    given[about.id or ""] = true
+  end
+  for _, server in ipairs(sources.folders[1].servers) do
+    absent[#absent + 1] = not given[server.id] and server.id or nil
+  end
+  return absent
+end
+
+-- Renames the old files to tables.salvaged-N.*, and puts the new file in their place. Returns that
+-- prefix.
+local function install(path, scratch)
+  local _ <close>, present, number = folders.open(path), {}, 1 -- No node starts meanwhile.
+  for _, name in ipairs(program.folder(path)) do
+    present[name] = true
+    number = math.max(number, (tonumber(name:match "^tables%.salvaged%-(%d+)%.") or 0) + 1)
+  end
+  local prefix = ("%s/tables.salvaged-%d"):format(path, number)
+  for _, ending in ipairs { ".damaged", ".damaged-wal", ".db", ".db-wal", ".db-shm" } do
+    if present["tables" .. ending] then
+      storages.written(
+        prefix .. ending,
+        os.rename(path .. "/tables" .. ending, prefix .. ending)
+      )
+    end
+  end
+  local own = path .. "/tables.db"
+  storages.written(path, program.sync_parent(own))
+  storages.written(own, os.rename(scratch .. "/tables.db", own))
+  storages.written(path, program.sync_parent(own))
+  return prefix
+end
+
+local function replace_tables(plan, tables, options, terminal, scratch)
+  local path, absent = plan.sources.folders[1].folder, absent_members(plan.sources)
+  if has_loss(tables) and absent[1] and not options.force then
+    fail(
+      "conflict",
+      "nothing was changed: %s may have the lost rows. Stop each, and give its folder, or a copy, "
+        .. "with --from. To go on without them, move tables.* out of their folders and add --force",
+      table.concat(absent, ", ")
+    )
+  end
+  if has_loss(tables) then terminal:confirm "the cluster continues without the lost rows" end
+  local prefix = install(path, scratch)
+  return {
+    ("%s has new SQL tables. Start this node and the others, which fetch a copy from it"):format(
+      path
+    ),
+    ("the old files are kept as %s.*: delete them when you are satisfied"):format(prefix),
+    write_lost(tables, prefix .. ".lost"),
+  }
+end
+
+local function build(plan, options, scratch)
+  local replica, tables = rows.build(plan, scratch)
+  for _, result in ipairs(options.outdated and tables or {}) do
+    plan.outdated[result.name] = result.incomplete or nil
+  end
+  if next(plan.outdated) then return rows.build(plan, scratch) end
+  return replica, tables
+end
+
+return {
+  summary = "save what is left when no node has intact data",
+  usage = "DATA [--from DATA|BACKUP,...] [--output FILE] [flags]",
+  help = [[
+Use this if the SQL tables are damaged on every node. DATA is the data folder of a stopped node. It gets new tables with
+every row that is still on an intact page, in the log, or in one of the folders and backups of --from. The state stays as
+it is. Before anything changes, the command names the rows that are lost, and asks. The old files are kept. Run it on
+one node only: the others then fetch a copy.
+
+With --output, no folder is changed. The command writes a backup of the newest state that the intact snapshots and
+entries lead to. That also works if the log is damaged, so that no node starts on DATA.
+
+For an archive, make a backup first: `moonclave restore DIR --to latest --output FILE`.
+
+  moonclave repair salvage data/n1 --from /mnt/n2,/mnt/n3,last-night.backup
+  moonclave repair salvage data/n1 --output salvaged.backup
+]],
+  arguments = { "DATA" },
+  needs = 1,
+  flags = {
+    { "from", "data folders of other stopped nodes, and backups", value = "PATH,..." },
+    { "output", "write a backup, and leave DATA as it is", value = "FILE" },
+    {
+      "outdated",
+      "where rows are missing, also take those that may have changed since a backup",
+    },
+    { "force", "even if rows are lost and the folders of some members were not given" },
+    { "json", "print the answer as JSON; needs --yes if rows are lost" },
+    { "yes", "do not ask for confirmation" },
+  },
+  run = function(options)
+    local terminal, paths, notes = terminals.alone(options), { options[1] }, {}
+    terminal.yes = options.yes
+    if options.output == "-" then flags.usage "--output needs the name of a file" end
+    for path in (options.from or ""):gmatch "[^,]+" do
+      if files.is_archive(path) then
+        flags.usage(
+          "%s is an archive: give the FILE of `%s restore %s --to latest --output FILE`",
+          path,
+          arg[0],
+          path
+        )
+      end
+      paths[#paths + 1] = path
+    end
+    if not options.output then check_folder(options[1]) end
+    local scratch <close> =
+      storages.temporary(options.output or options[1] .. "/tables.salvaged")
+    local plan = make_plan(sources_of.read(terminal, paths, scratch.path), notes)
+    if plan.reach == 0 then
+      fail(
+        "corrupt",
+        "%s has no intact state: give other folders, or a backup, with --from",
+        options[1]
+      )
+    end
+    plan.index = options.output and plan.reach or index_in_folder(plan, plan.sources.folders[1])
+    local replica, tables = build(plan, options, scratch.path)
+    terminal:print(describe(plan, tables, notes))
+    local lines = options.output
+        and write_backup(plan, replica, tables, options.output, scratch.path)
+      or replace_tables(plan, tables, options, terminal, scratch.path)
+    return { index = plan.index, notes = printer.sorted_keys(notes), tables = tables },
+      table.concat(lines, "\n")
+  end,
+}

@@ -1,0 +1,313 @@
+-- Reads the rows on the intact pages of a file of SQL tables (src/store/sql/tables.h), and changes
+-- nothing. SQLite cannot do that: it stops at the first damaged page, and cannot reach the pages
+-- below it. The format is described at https://www.sqlite.org/fileformat2.html.
+--
+-- Only pages whose checksum matches are used. An open file has these fields:
+--   index, hash  its position, or nil if that is unreadable
+--   unfinished   true if it has a part of the write after that position
+--   tables       by name: { root, index_root, columns, types, key_count }
+local archive = require "moonclave.archive"
+
+local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 24, 100
+local WAL_HEAD_BYTES, FRAME_HEAD_BYTES = 32, 24
+local CORRECTIONS_MAX = 100 -- each attempt to correct a page takes about a tenth of a second
+local PAGE_KINDS = {
+  [2] = { is_interior = true },
+  [5] = { is_interior = true, has_rowid = true },
+  [10] = {},
+  [13] = { has_rowid = true },
+}
+local NUMBER_FORMATS = { ">i1", ">i2", ">i3", ">i4", ">i6", ">i8", ">d" }
+
+local M = {}
+M.__index = M
+
+function M:__close()
+  self.file:close()
+  if self.wal then self.wal:close() end
+end
+
+local function read_at(file, offset, size)
+  local bytes = file:seek("set", offset) and file:read(size)
+  return bytes and #bytes == size and bytes or nil
+end
+
+-- ---- pages ----
+
+-- src/store/sql/checksums.c describes the stamp and the hash that follow the usable bytes.
+local function is_intact(page, number)
+  return archive.checksum(page:sub(1, USABLE_BYTES + 8), number)
+    == ("<i8"):unpack(page, USABLE_BYTES + 9)
+end
+
+-- Returns the original page if exactly one of its bits has flipped, and otherwise nil.
+local function correct(page, number)
+  for at = 1, PAGE_BYTES do
+    local before, byte, after = page:sub(1, at - 1), page:byte(at), page:sub(at + 1)
+    for bit = 0, 7 do
+      local candidate = before .. string.char(byte ~ 1 << bit) .. after
+      if is_intact(candidate, number) then return candidate end
+    end
+  end
+end
+
+local function read_intact(self, number)
+  if self.damaged[number] ~= nil then return self.damaged[number] or nil end
+  local frame = self.frames[number]
+  local page =
+    read_at(frame and self.wal or self.file, frame or (number - 1) * PAGE_BYTES, PAGE_BYTES)
+  if not page or is_intact(page, number) then return page end
+  self.attempts = self.attempts + 1
+  self.damaged[number] = self.attempts <= CORRECTIONS_MAX and correct(page, number) or false
+  return self.damaged[number] or nil
+end
+
+-- Returns a page, or nil if it is damaged, missing, or of a commit that the WAL has lost.
+local function read_page(self, number)
+  local page = read_intact(self, number)
+  local stamp = page and ("<i8"):unpack(page, USABLE_BYTES + 1)
+  return page and stamp <= self.stamp_max and page or nil
+end
+
+-- ---- the WAL ----
+
+local function add_to_sums(order, bytes, first, second)
+  local format = order .. "I4I4"
+  for at = 1, #bytes, 8 do
+    local one, other = format:unpack(bytes, at)
+    first = first + one + second & 0xffffffff
+    second = second + other + first & 0xffffffff
+  end
+  return first, second
+end
+
+-- Returns the offset of each page in the committed frames of the WAL. Like SQLite, this stops at
+-- the first frame that is not valid.
+local function read_frames(wal)
+  local head, frames, open = wal and read_at(wal, 0, WAL_HEAD_BYTES), {}, {}
+  if not head then return frames end
+  local order, salts = head:byte(4) & 1 == 1 and ">" or "<", head:sub(17, 24)
+  local first, second = add_to_sums(order, head:sub(1, 24), 0, 0)
+  for offset = WAL_HEAD_BYTES, math.maxinteger, FRAME_HEAD_BYTES + PAGE_BYTES do
+    local frame = read_at(wal, offset, FRAME_HEAD_BYTES + PAGE_BYTES)
+    if not frame or frame:sub(9, 16) ~= salts then break end
+    first, second =
+      add_to_sums(order, frame:sub(1, 8) .. frame:sub(FRAME_HEAD_BYTES + 1), first, second)
+    if frame:sub(17, 24) ~= (">I4I4"):pack(first, second) then break end
+    local number, pages_after_commit = (">I4I4"):unpack(frame)
+    open[number] = offset + FRAME_HEAD_BYTES
+    if pages_after_commit > 0 then
+      for page, at in pairs(open) do
+        frames[page] = at
+      end
+      open = {}
+    end
+  end
+  return frames
+end
+
+-- ---- records ----
+
+local function read_varint(bytes, at)
+  local value = 0
+  for next_at = at + 1, at + 8 do
+    local byte = bytes:byte(next_at - 1)
+    value = value << 7 | byte & 0x7f
+    if byte < 0x80 then return value, next_at end
+  end
+  return value << 8 | bytes:byte(at + 8), at + 9
+end
+
+-- Returns the values of a record as a list, with nil for NULL.
+local function decode_record(bytes)
+  local head_bytes, type_at = read_varint(bytes, 1)
+  local values, count, at = {}, 0, head_bytes + 1
+  while type_at <= head_bytes do
+    local serial_type
+    serial_type, type_at = read_varint(bytes, type_at)
+    count = count + 1
+    if serial_type >= 12 then
+      local size = (serial_type - 12) // 2
+      values[count], at = bytes:sub(at, at + size - 1), at + size
+    elseif serial_type >= 8 then
+      values[count] = serial_type - 8
+    elseif serial_type > 0 then
+      values[count], at = NUMBER_FORMATS[serial_type]:unpack(bytes, at)
+    end
+  end
+  return values
+end
+
+-- Returns the record of the cell at a position, or nil if one of its overflow pages is damaged.
+local function read_record(self, page, at, has_rowid)
+  local size
+  size, at = read_varint(page, at)
+  if has_rowid then at = select(2, read_varint(page, at)) end
+  local local_max = has_rowid and USABLE_BYTES - 35 or (USABLE_BYTES - 12) * 64 // 255 - 23
+  if size <= local_max then return decode_record(page:sub(at, at + size - 1)) end
+  local local_min = (USABLE_BYTES - 12) * 32 // 255 - 23
+  local in_page = local_min + (size - local_min) % (USABLE_BYTES - 4)
+  if in_page > local_max then in_page = local_min end
+  local pieces, number = { page:sub(at, at + in_page - 1) }, (">I4"):unpack(page, at + in_page)
+  for _ = in_page + 1, size, USABLE_BYTES - 4 do
+    local overflow = read_page(self, number)
+    if not overflow then return nil end
+    pieces[#pieces + 1], number = overflow:sub(5, USABLE_BYTES), (">I4"):unpack(overflow)
+  end
+  return decode_record(table.concat(pieces))
+end
+
+-- ---- b-trees ----
+
+-- Calls child(number) for each child of a b-tree page, and cell(page, at, has_rowid) for each of
+-- its records, in the order of their keys. Returns false if this is no intact b-tree page.
+local function visit(self, number, child, cell)
+  local page, head = read_page(self, number), number == 1 and FILE_HEAD_BYTES + 1 or 1
+  local kind = page and PAGE_KINDS[page:byte(head)]
+  if not kind then return false end
+  local pointers = head + (kind.is_interior and 12 or 8)
+  for i = 0, (">I2"):unpack(page, head + 3) - 1 do
+    local at = (">I2"):unpack(page, pointers + 2 * i) + 1
+    if kind.is_interior then child(((">I4"):unpack(page, at))) end
+    if not (kind.is_interior and kind.has_rowid) then
+      cell(page, kind.is_interior and at + 4 or at, kind.has_rowid)
+    end
+  end
+  if kind.is_interior then child(((">I4"):unpack(page, head + 8))) end
+  return true
+end
+
+-- Calls take(record) for each record of a b-tree in order, and take(nil) where some are unreadable.
+local function walk(self, root, take)
+  local function cell(...) take(read_record(self, ...)) end
+  local function descend(number)
+    if not visit(self, number, descend, cell) then take(nil) end
+  end
+  descend(root)
+end
+
+local function ignore() end
+
+-- Returns the set of the pages that are free, or that the root of a b-tree leads to. Returns nil if
+-- the list of free pages is damaged.
+local function accounted_pages(self)
+  local accounted, trunk = {}, (">I4"):unpack(read_page(self, 1), 33)
+  while trunk ~= 0 do
+    local page = not accounted[trunk] and read_page(self, trunk)
+    if not page then return nil end
+    accounted[trunk] = true
+    for i = 1, (">I4"):unpack(page, 5) do
+      accounted[(">I4"):unpack(page, 5 + 4 * i)] = true
+    end
+    trunk = (">I4"):unpack(page)
+  end
+  local function descend(number)
+    accounted[number] = true
+    visit(self, number, descend, ignore)
+  end
+  for _, root in ipairs(self.roots) do
+    descend(root)
+  end
+  return accounted
+end
+
+-- ---- rows: tables of values by column, with `_index` and `_number` ----
+
+local function row_of(columns, record)
+  local row = {}
+  for i, column in ipairs(columns) do
+    row[column] = record[i]
+  end
+  return row
+end
+
+-- Calls take(row) for each row of a table in the order of its key, and take(nil) where rows are
+-- unreadable.
+function M:rows(name, take)
+  local layout = self.tables[name]
+  if not layout then return take(nil) end
+  walk(self, layout.root, function(record) take(record and row_of(layout.columns, record)) end)
+end
+
+-- Like `rows`, but reads the table's index on `_index` and `_number`, which is on other pages than
+-- the table. Each row has only these two columns and its key.
+function M:keys(name, take)
+  local layout = self.tables[name]
+  if not layout or not layout.index_root then return take(nil) end
+  local columns = { "_index", "_number", table.unpack(layout.columns, 1, layout.key_count) }
+  walk(self, layout.index_root, function(record) take(record and row_of(columns, record)) end)
+end
+
+-- Calls take(row) for each record on the pages below a damaged page, as if it were a row of this
+-- table. These pages may belong to any table or index, so the caller must recognise its rows.
+function M:orphans(name, take)
+  local layout = self.tables[name]
+  local accounted = layout and accounted_pages(self)
+  local function cell(...)
+    local record = read_record(self, ...)
+    if record then take(row_of(layout.columns, record)) end
+  end
+  for number = 1, accounted and (">I4"):unpack(read_page(self, 1), 29) or 0 do
+    if not accounted[number] then visit(self, number, ignore, cell) end
+  end
+end
+
+-- ---- opening ----
+
+-- The columns of the key come first, in the statement and in each record (src/store/sql/changes.c).
+local function layout_of(root, statement)
+  local columns, key = statement:match "^.-%((.*)PRIMARY KEY %((.-)%)"
+  local layout = { root = root, columns = {}, types = {} }
+  for column, type in (columns or ""):gmatch '([%l_][%l%d_]*)"? (%u+)' do
+    layout.columns[#layout.columns + 1], layout.types[column] = column, type
+  end
+  layout.key_count = key and select(2, key:gsub(",", "")) + 1
+  return layout
+end
+
+-- Reads the list of tables and the position. Returns the number of commits, if that is readable.
+local function read_schema(self)
+  local indexes, commits = {}, nil
+  self.tables, self.roots, self.damaged, self.index, self.hash = {}, { 1 }, {}, nil, nil
+  walk(self, 1, function(record)
+    if not record then return end
+    local kind, name, _, root, statement = table.unpack(record, 1, 5)
+    self.roots[#self.roots + 1] = root
+    if kind == "table" then self.tables[name] = layout_of(root, statement) end
+    if kind == "index" then indexes[name] = root end
+  end)
+  for name, layout in pairs(self.tables) do
+    layout.index_root = indexes[name .. ":_index"]
+  end
+  self.unfinished = self.tables._unfinished ~= nil
+  if not self.tables._moonclave then return nil end
+  walk(self, self.tables._moonclave.root, function(record)
+    if not record then return end
+    self.index, self.hash, commits = record[1], ("%016x"):format(record[2]), record[3]
+  end)
+  return commits
+end
+
+-- Opens a file with its WAL. The caller must close it. Returns nil and the reason if the file is
+-- missing, or if its list of tables is unreadable.
+function M.open(path)
+  local file, why = io.open(path, "rb")
+  if not file then return nil, why end
+  local self =
+    setmetatable({ file = file, wal = io.open(path .. "-wal", "rb"), frames = {} }, M)
+  self.attempts, self.stamp_max = 0, math.maxinteger
+  local checkpointed = read_schema(self)
+  self.frames = read_frames(self.wal)
+  local committed = read_schema(self)
+  if checkpointed and committed and checkpointed > committed then
+    -- The WAL is damaged, but a checkpoint had already copied it to the database file.
+    self.frames = {}
+    committed = read_schema(self)
+  end
+  if committed then self.stamp_max = committed + (self.unfinished and 1 or 0) end
+  if self.roots[2] then return self end
+  self:__close()
+  return nil, "its first page, which lists the tables, is damaged"
+end
+
+return M

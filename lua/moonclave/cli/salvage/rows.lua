@@ -1,0 +1,244 @@
+-- Builds a new file of SQL tables from damaged files, backups and logs (sources.lua).
+--
+-- The log is replayed from the oldest state that it continues, into an empty file. When the replay
+-- reaches the position of an old file, and the hashes of the state are equal, the readable rows of
+-- that file are added. Commands never read rows, so their changes are right whatever is missing. At
+-- each index, the new file therefore has a subset of the true rows, and never a wrong one.
+--
+-- A table's index on `_index` and `_number` names the rows on its damaged pages. These two numbers
+-- identify the write that made a row, so a row with the same key and numbers is the same row. It is
+-- taken from wherever it is found, even from a file that the log does not continue. A row that is
+-- found nowhere gets a placeholder with a negative `_number`, which later entries replace or delete
+-- like any row. The placeholders that remain at the end are exactly the lost rows.
+local channel = require "moonclave.channel"
+local databases = require "moonclave.cli.salvage.database"
+local printer = require "moonclave.cli.printer"
+
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/host/sql/rows.h
+local BATCH_BYTES = 8 << 20
+
+local M = {}
+
+-- ---- writing the new file ----
+
+local function encode(value)
+  if value == nil then return "\xc0" end
+  if type(value) == "string" then return (">Bs4"):pack(0xc6, value) end
+  if math.type(value) == "float" then return (">Bd"):pack(0xcb, value) end
+  return (">Bi8"):pack(0xd3, value)
+end
+
+local function flush(job)
+  if job.batch[1] then job.replica:write_rows(job.scratch, table.concat(job.batch)) end
+  job.batch, job.batch_bytes = {}, 0
+end
+
+-- Adds a change, whose elements after the kind are encoded already.
+local function change(job, kind, elements)
+  local bytes = (">BI2B"):pack(0xdc, #elements + 1, kind) .. table.concat(elements)
+  job.batch[#job.batch + 1], job.batch_bytes = bytes, job.batch_bytes + #bytes
+  if job.batch_bytes >= BATCH_BYTES then flush(job) end
+end
+
+local function put(job, name, declared, row)
+  local elements = { channel.pack(name), encode(row._index), encode(row._number) }
+  for i, column in ipairs(declared.columns) do
+    elements[3 + i] = encode(row[column.name])
+  end
+  change(job, ROWS_PUT, elements)
+end
+
+-- Appends the encoded values of a row's key to a list, and returns the list.
+local function append_key(list, declared, row)
+  for _, column in ipairs(declared.key) do
+    list[#list + 1] = encode(row[column])
+  end
+  return list
+end
+
+local function schema_of(job) return channel.unpack(job.replica:schema())[1] or {} end
+
+-- Begins an empty file, in which any row of the present tables may be missing.
+local function begin(job)
+  os.remove(job.path)
+  job.incomplete, job.outdated = {}, {}
+  for name in pairs(schema_of(job)) do
+    job.incomplete[name] = true
+  end
+  if next(job.incomplete) then change(job, ROWS_SCHEMA, { job.replica:schema() }) end
+  flush(job)
+end
+
+-- ---- adding the rows of an old file ----
+
+local function identity(declared, row)
+  return table.concat(append_key({ encode(row._index), encode(row._number) }, declared, row))
+end
+
+local function is_before(declared, one, other)
+  for _, column in ipairs(declared.key) do
+    if one[column] ~= other[column] then return one[column] < other[column] end
+  end
+  return false
+end
+
+-- `gaps` is a sorted list of { after, before }: the readable rows around unreadable ones.
+local function is_in_gap(declared, gaps, row)
+  local low, high = 1, #gaps
+  while low <= high do
+    local middle = (low + high) // 2
+    local gap = gaps[middle]
+    if gap.after and not is_before(declared, gap.after, row) then
+      high = middle - 1
+    elseif gap.before and not is_before(declared, row, gap.before) then
+      low = middle + 1
+    else
+      return true
+    end
+  end
+  return false
+end
+
+-- Puts the readable rows of a table, and returns the gaps between them.
+local function copy_rows(job, file, name, declared)
+  local gaps, last, gap = {}, nil, nil
+  file:rows(name, function(row)
+    if row then
+      put(job, name, declared, row)
+      if gap then gap.before = row end
+      last, gap = row, nil
+    elseif not gap then
+      gap = { after = last }
+      gaps[#gaps + 1] = gap
+    end
+  end)
+  return gaps
+end
+
+-- Looks for the missing rows, which are given by identity, and removes those that it finds.
+local function search(job, file, name, declared, missing)
+  local function take(row)
+    local found = row and identity(declared, row)
+    if not missing[found] then return end
+    missing[found] = nil
+    put(job, name, declared, row)
+  end
+  flush(job)
+  do
+    local new <close> = assert(databases.open(job.path))
+    new:rows(name, function(row) missing[identity(declared, row)] = nil end)
+  end
+  if next(missing) then file:orphans(name, take) end
+  for _, old in ipairs(job.old_files) do
+    if next(missing) then old:rows(name, take) end
+  end
+end
+
+local function add_table(job, file, name, declared)
+  local gaps, missing, knows_all = copy_rows(job, file, name, declared), {}, true
+  if gaps[1] then
+    file:keys(name, function(row)
+      knows_all = knows_all and row ~= nil
+      if row and is_in_gap(declared, gaps, row) then missing[identity(declared, row)] = row end
+    end)
+  end
+  if next(missing) then search(job, file, name, declared, missing) end
+  for _, row in pairs(missing) do
+    row._number = -row._number
+    put(job, name, declared, row)
+  end
+  if knows_all then job.incomplete[name] = nil end
+end
+
+local function add_file(job, file)
+  for name, declared in pairs(schema_of(job)) do
+    add_table(job, file, name, declared)
+  end
+  flush(job)
+end
+
+-- Adds the rows of the newest file that the log does not continue, for the tables in `names`.
+local function add_outdated(job, names)
+  for name, declared in pairs(schema_of(job)) do
+    for _, file in ipairs(names[name] and job.old_files or {}) do
+      local layout = file.tables[name]
+      local key = layout and table.concat(layout.columns, " ", 1, layout.key_count)
+      if key == table.concat(declared.key, " ") then
+        copy_rows(job, file, name, declared)
+        job.outdated[name] = file
+        break
+      end
+    end
+  end
+  flush(job)
+end
+
+-- ---- the result ----
+
+-- Deletes the placeholders of a table. Returns its part of the result of M.build.
+local function finish_table(job, name, declared)
+  local result =
+    { name = name, rows = 0, lost = {}, incomplete = job.incomplete[name] or false }
+  result.outdated = job.outdated[name] and job.outdated[name].name
+  do
+    local new <close> = assert(databases.open(job.path))
+    new:rows(name, function(row)
+      if row._number < 0 then
+        row._index, row._number = nil, nil
+        result.lost[#result.lost + 1] = row
+      else
+        result.rows = result.rows + 1
+      end
+    end)
+  end
+  for _, key in ipairs(result.lost) do
+    local elements = { channel.pack(name), encode(nil), encode(nil) }
+    change(job, ROWS_DELETE, append_key(elements, declared, key))
+  end
+  flush(job)
+  return result
+end
+
+-- Writes the file `scratch`/tables.db. `plan` has these fields:
+--   sources, base, index   what is replayed, from which state, and up to which index
+--   files                  open databases with `name` and `at`, sorted by that: the index at which
+--                          their rows are added. If they have a `hash`, it must be the state's
+--   old_files              open databases with `name` that the log does not continue, newest first
+--   outdated               the set of the tables that begin with the rows of an old file
+--   note(text)             is called for a file that cannot be used
+-- Returns the replica at that index, and for each table { name, rows, lost, incomplete, outdated },
+-- sorted by name. `lost` is a list of keys, and `incomplete` means that further rows may be
+-- missing. `outdated` is nil, or the name of the old file.
+function M.build(plan, scratch)
+  local job = {
+    replica = plan.sources:load(plan.base),
+    old_files = plan.old_files,
+    scratch = scratch,
+    path = scratch .. "/tables.db",
+    batch = {},
+    batch_bytes = 0,
+  }
+  local index = plan.base.index
+  local function replay(to)
+    plan.sources:replay(job.replica, index, to, scratch, function() begin(job) end)
+    index = to
+  end
+  begin(job)
+  add_outdated(job, plan.outdated)
+  for _, file in ipairs(plan.files) do
+    replay(file.at)
+    if file.hash and file.hash ~= job.replica:hash() then
+      plan.note(file.name .. " is not used: its rows are not those that the log leads to")
+    else
+      add_file(job, file)
+    end
+  end
+  replay(plan.index)
+  local schema, tables = schema_of(job), {}
+  for i, name in ipairs(printer.sorted_keys(schema)) do
+    tables[i] = finish_table(job, name, schema[name])
+  end
+  return job.replica, tables
+end
+
+return M
