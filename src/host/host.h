@@ -326,9 +326,8 @@ struct host_sql {
     const char *damage; /* why a file was last set aside since the start; empty: none was */
 };
 #define SQL_LOST_ADVICE \
-    "If none does, start the members that are down. If no member has the rows, start a new " \
-    "cluster and restore a " \
-    "backup"
+    "If none does, start the members that are down. If no member has the rows, keep all files, " \
+    "and see `moonclave help repair salvage`"
 struct host_sql host_sql(const struct host *host);
 /* Reports that a backup begins (`change` is +1), continues (0) or finishes (-1) reading a copy of
  * the tables' file. `copy` is the number from the answer to the backup's request. */

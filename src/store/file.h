@@ -12,8 +12,11 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* The advice for a node whose data is damaged. */
-#define STORE_REBUILD "remove this node, move its data folder away and let it join again"
+/* The advice for a node whose data is damaged. Unless the other members have a leader, the folder
+ * may have the only copy of committed entries. */
+#define STORE_REBUILD \
+    "keep the data folder. If the other members have a leader, remove this node, move its data " \
+    "folder away and let it join again"
 
 /* A VFS cannot list folders, so snapshots have fixed names. One is current, one is being taken, one
  * is being received, and the others may still be on their way to other nodes. */

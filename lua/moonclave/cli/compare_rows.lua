@@ -128,8 +128,8 @@ return function(cluster)
   end
   cluster:wait_text(nil)
   if not answer.sound then
-    lines[#lines + 1] =
-      "stop the node that is wrong, move its tables.db* away, and start it: it fetches a copy"
+    lines[#lines + 1] = "stop the node that is wrong, move its tables.db* away, "
+      .. "and start it: it fetches a copy. Keep the old files until there is no difference"
   end
   return answer, table.concat(lines, "\n"), answer.sound and 0 or 70
 end

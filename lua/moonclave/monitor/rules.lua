@@ -212,8 +212,8 @@ return {
         s.tables_copy.received_bytes // MIB, s.tables_copy.bytes // MIB)
     elseif s.tables == "lacking" then
       return "lacks rows of the SQL tables, and waits for a member to send a copy. If none does, "
-        .. "start the members that are down. If no member has the rows, start a new cluster and "
-        .. "restore a backup"
+        .. "start the members that are down. If no member has the rows, keep all files, and see "
+        .. "`moonclave help repair salvage`"
     elseif s.tables == "locked" then
       return "cannot write the SQL tables, because another program, such as sqlite3, has locked "
         .. "tables.db: end its transaction"

@@ -372,10 +372,8 @@ describe("the SQL tables of a cluster", function()
     assert(os.remove(data .. "/tables.db"))
     local code, text = moonclave("repair", "recover", data, "--yes")
     assert.equal(70, code, text)
-    assert.matches("tables.db: it is missing. Replace", text)
-    for _, name in ipairs { "/tables.db", "/tables.db-wal" } do
-      assert(os.rename(pair.nodes.n2.data .. name, data .. name))
-    end
+    assert.matches("tables.db: it is missing. First run .* repair salvage", text)
+    run("repair", "salvage", data, "--from", pair.nodes.n2.data)
     local copy = run("repair", "recover", data, "--yes"):match "&& mv (%S+)"
     assert.equal("7", sqlite(copy .. "/tables.db", count))
     pair:start "n1"
@@ -394,14 +392,14 @@ describe("the SQL tables of a cluster", function()
       alone:launch "n1"
       for command, wanted in pairs {
         status = "lacks rows of the SQL tables",
-        health = "and restore a backup",
+        health = "repair salvage",
       } do
         cluster.eventually(command, function()
           local _, text = moonclave(command, "--addr", alone:address "n1")
           return text:find(wanted), text
         end)
       end
-      assert.matches("and restore a backup", alone:log "n1")
+      assert.matches("repair salvage", alone:log "n1")
     end
   )
 

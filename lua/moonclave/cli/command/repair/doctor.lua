@@ -1,6 +1,7 @@
 -- `moonclave repair doctor`. All its advice follows one rule: a node that has lost some of its
 -- votes or acknowledged entries must not vote again. It is removed and rejoins with an empty
--- folder, and the other nodes send it all data.
+-- folder, and the other nodes send it all data. If they may not have all data, the advice is to
+-- salvage it first. No step deletes a file.
 local cluster = require "moonclave.cli.cluster"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
@@ -9,7 +10,8 @@ local settings = require("moonclave.program").settings
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.folder"
 
-local ONLY_VOTER = "this node is the only voter: only a backup can bring back the rows"
+local ONLY_VOTER =
+  "this node is the only voter: the rows on intact pages and in the log can be saved"
 
 local CONNECT_S, ANSWER_S = 1.5, 3.0
 local MIB = 1 << 20
@@ -114,6 +116,7 @@ local function ask_all(case, list)
     case.refused = case.refused or peer.refusal
     if peer.status and not peer.foreign then
       case.answered = true
+      case.has_rows = case.has_rows or peer.status.tables ~= "lacking"
       local led = case.leader and case.leader.leads
       if not led and (peer.leads or peer.follows) then case.leader = peer end
     end
@@ -125,14 +128,15 @@ end
 -- and `status` says where the newest terms begin.
 local function lost_from(folder, case)
   local committed, leader, from = case.about.committed, case.leader, nil
-  if case.damaged or committed == 0 or not leader or not leader.leads then return nil end
+  if committed == 0 or not leader or not leader.leads then return nil end
   if leader.status.last_index < committed then from = leader.status.last_index + 1 end
   local terms = leader.status.terms
   for i = #terms, 1, -1 do
     local its = terms[i]
     if its.first <= committed then
       local own
-      folder:entries(its.first, its.first, function(entry) own = entry end)
+      -- The log of a damaged folder may be unreadable.
+      pcall(folder.entries, folder, its.first, its.first, function(entry) own = entry end)
       local same = own and own.term == its.term and (not its.chain or its.chain == own.chain)
       if not own or own.damaged or same then return from end
       from = its.first
@@ -146,11 +150,16 @@ end
 -- Says what the damage means for the cluster. A leader that was elected without this node has all
 -- committed entries.
 local function meaning_for_cluster(case)
-  if case.leader then
+  if case.lost_from then
+    return "this folder may have the only copy of those entries"
+  elseif case.leader and not case.has_rows then
+    return "the others have a leader, but lack rows of the SQL tables: this folder may have them"
+  elseif case.leader then
     return "the others have a leader: it has everything that was acknowledged to clients, "
       .. "so none of that is lost"
   elseif view.voters(case.about) == 1 and not case.peers[1] then
-    return "this node is the only voter: only a backup can bring back the lost data"
+    return "this node is the only voter: the state before the damage can be saved, and only an "
+      .. "archive or a backup can have a later one"
   elseif case.answered then
     return "there is no leader now: nothing that was acknowledged is lost once a majority of "
       .. "the members is up "
@@ -224,6 +233,14 @@ local function advise(case)
   local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader
   local folder = about.folder
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
+  local function salvage_to_backup()
+    step(
+      "%s repair salvage %s --output salvaged.backup   (add --from with the folders of other "
+        .. "stopped nodes and the newest backup, if there are any)",
+      program,
+      folder
+    )
+  end
   if case.lost_from then -- there are two histories, and people must decide which one to keep
     step(
       "%s inspect log %s --from %d   (what the others have lost)",
@@ -232,12 +249,19 @@ local function advise(case)
       case.lost_from
     )
     step(
-      "to bring it back: stop the other nodes, then `%s repair recover %s --id %s`, "
-        .. "and follow its steps. "
-        .. "What %s has acknowledged since then is lost instead",
+      "%s backup %s.backup --addr %s   (what %s has acknowledged since then)",
       program,
-      folder,
-      id,
+      leader.id,
+      leader.address,
+      leader.id
+    )
+    if case.damaged then salvage_to_backup() end
+    local recover =
+      "stop the other nodes, then `%s repair recover %s --id %s`, and follow its steps"
+    step(
+      "to bring it back: %s. What %s has acknowledged since then is then only in its backup",
+      case.damaged and "restore salvaged.backup, and run the commands below"
+        or recover:format(program, folder, id),
       leader.id
     )
     step("or, to give it up and continue with what %s has, run these commands:", leader.id)
@@ -246,12 +270,23 @@ local function advise(case)
     step "start the node again"
     return steps
   elseif not case.damaged then
-    if case.lacks_rows and case.tables.needed > 0 and view.voters(about) == 1 then
-      step("mv %s %s.damaged", folder, folder)
-      step "start the node as a new cluster, and restore the newest backup"
-    elseif case.lacks_rows then
-      step("mkdir %s.tables && mv %s/tables.db* %s.tables", folder, folder, folder)
+    if case.lacks_rows and case.tables.needed > 0 and not about.servers[2] then
+      step(
+        "%s repair salvage %s   (add --from with the newest backup, if there is one)",
+        program,
+        folder
+      )
       step "start the node again"
+    elseif case.lacks_rows then
+      step "start the node again: it keeps the damaged file until it has all rows again"
+      if case.tables.needed > 0 and not case.has_rows then
+        step(
+          "start the other members. If none of them has the rows either, stop all, and run `%s "
+            .. "repair salvage %s --from OTHER_DATA,...`",
+          program,
+          folder
+        )
+      end
     end
     return steps
   end
@@ -260,6 +295,14 @@ local function advise(case)
   end
   if leader then
     local own = view.own(about)
+    if not case.has_rows then
+      step(
+        "stop the other nodes, run `%s repair salvage OTHER_DATA --from %s` on one of them, and "
+          .. "start them again",
+        program,
+        folder
+      )
+    end
     step("%s member remove %s --yes --addr %s", program, id, leader.address)
     step("mv %s %s.damaged", folder, folder)
     step(
@@ -278,8 +321,10 @@ local function advise(case)
       folder
     )
   elseif view.voters(about) == 1 and not case.peers[1] then
+    salvage_to_backup()
     step("mv %s %s.damaged", folder, folder)
-    step "start the node as a new cluster, and restore the newest backup"
+    step "start the node as a new cluster"
+    step("%s restore salvaged.backup   (or an archive, if that has a higher index)", program)
   else
     step(
       "start the other members, until `%s status --addr %s` names a leader",
@@ -299,6 +344,12 @@ local function advise(case)
         .. "highest (term, index)",
       program,
       program
+    )
+    step(
+      "if no folder is sound, or a damaged one has later entries: `%s repair salvage %s --from "
+        .. "OTHER_DATA,... --output salvaged.backup`, and restore that into a new cluster",
+      program,
+      folder
     )
   end
   return steps

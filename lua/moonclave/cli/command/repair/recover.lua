@@ -3,7 +3,10 @@
 -- folders.
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
+local moonclave = require "moonclave"
 local view = require "moonclave.cli.shell.folder"
+
+local ANSWER_S = 1.5
 
 -- Raises an error if the folder cannot be recovered.
 local function check(folder, about, id)
@@ -12,11 +15,12 @@ local function check(folder, about, id)
     if not view.TOLERATED[finding.part] then
       fail(
         "corrupt",
-        "%s: the data is damaged: see `%s repair doctor %s`. Recover another survivor, "
-          .. "or use a backup",
+        "%s: the data is damaged: see `%s repair doctor %s`. Recover another survivor that has "
+          .. "as much, or save this one's data with `%s repair salvage`",
         path,
         arg[0],
-        path
+        path,
+        arg[0]
       )
     end
   end
@@ -61,8 +65,7 @@ local function check(folder, about, id)
 end
 
 -- The other survivors join with empty folders, so none could send the SQL tables afterwards.
-local function check_tables(folder, path)
-  local tables = view.tables(folder)
+local function check_tables(tables, path)
   if not tables or not tables.damage then return end
   fail(
     "corrupt",
@@ -70,13 +73,49 @@ local function check_tables(folder, path)
     path,
     tables.damage,
     tables.needed == 0 and "The log has all rows: move tables.db* away, and try again"
-      or "Replace tables.db* by those of another stopped survivor, recover that one, "
-        .. "or go on with --trust-tables"
+      or ("First run `%s repair salvage %s`, and give it the other survivors with --from"):format(
+        arg[0],
+        path
+      )
   )
 end
 
 -- Raises an error if another survivor has a more recent last entry. By the rule for elections
 -- (§5.4.1), that survivor has all committed entries.
+local function check_not_ahead(name, its, about)
+  if not view.is_ahead(its, about) then return end
+  fail(
+    "conflict",
+    "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",
+    name,
+    its.last_index,
+    its.last_term,
+    about.last_index,
+    about.last_term
+  )
+end
+
+-- Compares the log with that of each other member that is still running.
+local function compare_running(about, others)
+  for _, server in ipairs(others) do
+    local client <close> = server.address
+      and moonclave.connect {
+        addresses = { server.address },
+        timeout = ANSWER_S,
+        session = false,
+      }
+    local status = client
+      and client:call("status", nil, { address = server.address, timeout = ANSWER_S })
+    if status and status.cluster == about.cluster then
+      check_not_ahead(
+        ("%s, which runs at %s,"):format(status.id, server.address),
+        status,
+        about
+      )
+    end
+  end
+end
+
 local function compare(about, path)
   local other <close> = folders.open(path)
   local its = other:about()
@@ -87,20 +126,7 @@ local function compare(about, path)
       its.folder
     )
   end
-  if
-    its.last_term > about.last_term
-    or its.last_term == about.last_term and its.last_index > about.last_index
-  then
-    fail(
-      "conflict",
-      "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",
-      its.folder,
-      its.last_index,
-      its.last_term,
-      about.last_index,
-      about.last_term
-    )
-  end
+  check_not_ahead(its.folder, its, about)
   print(
     ("%s: %s ends with entry %d of term %d: not later than %s"):format(
       its.folder,
@@ -117,7 +143,8 @@ local CONSEQUENCES = [[
 $id becomes the only member of a cluster that continues from this folder.
   kept  everything in its log, up to entry $index of term $term. All of it counts as committed from then on, including
         entries that never reached a majority and were never acknowledged
-  lost  what only $lost had acknowledged; this folder does not show whether there was anything
+  lost  what only $lost had acknowledged; this folder does not show whether there was anything.
+        If `$program restore --verify ARCHIVE`, or a backup, shows a higher index than $index, restore that afterwards
 $compare  gone  $gone: never start them on their folders again. They are refused from now on, but a majority
         of the old cluster, if it came back, would continue without this node
   undo  a copy of the folder is kept; until $id is started, you can put the copy back
@@ -175,7 +202,7 @@ local function print_next_steps(about, others, done)
   for _, server in ipairs(others) do
     if server.address then
       step(
-        "start --join %s --id %s --addr %s --data DIR   (an empty one; or a new server)",
+        "start --join %s --id %s --addr %s --data DIR   (an empty one: keep its old folder)",
         address,
         server.id,
         server.address
@@ -201,7 +228,7 @@ survivor, which must be stopped. It becomes the only member of a new cluster tha
 of that log counts as committed from then on; what only the lost nodes had acknowledged is gone.
 
 If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave repair
-doctor` shows it. The others join again with an empty folder. A copy of the original folder is kept beside it.
+doctor` shows it. The others join again with an empty folder; keep their old ones. A copy of the original folder is kept beside it.
 
 The lost nodes must not come back. They are refused from then on, but a majority of the old cluster, if it
 came back, would continue without this node.
@@ -224,13 +251,15 @@ came back, would continue without this node.
     local folder <close> = folders.open(options[1])
     local about, others = folder:about(), {}
     check(folder, about, options.id)
-    if not options.trust_tables then check_tables(folder, about.folder) end
+    local tables = not options.trust_tables and view.tables(folder)
     for path in (options.compare or ""):gmatch "[^,]+" do
       compare(about, path)
     end
     for _, server in ipairs(about.servers) do
       if server.id ~= about.id then others[#others + 1] = server end
     end
+    compare_running(about, others)
+    check_tables(tables, about.folder)
     explain(about, others, options.compare)
     if not options.yes then confirm(about.id) end
     print_next_steps(about, others, folder:recover())

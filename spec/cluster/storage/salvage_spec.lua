@@ -1,0 +1,398 @@
+-- What is left when no node has intact data: `repair salvage`, backups without rows, and the advice
+-- of `repair doctor`, which these specs follow literally.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local uv = require "luv"
+local moonclave = cluster.moonclave
+
+local PAGE_BYTES, ROWS = 4096, 600
+local FSM = [[
+local fsm = { commands = {}, queries = {} }
+local columns = { n = "integer", text = "string", share = "number", odd = "boolean" }
+fsm.sql = { tables = { entries = { columns = columns, key = { "n" } } } }
+function fsm.init() return { writes = 0 } end
+function fsm.commands.write(state, a, ctx)
+  state.writes = state.writes + 1
+  for n = a.from, a.to do
+    local text = ("<%s %d>"):format(a.word, n) .. ("x"):rep(n == 500 and 9000 or 100)
+    ctx.sql.put("entries", { n = n, text = text, share = n / 4, odd = n % 2 == 1 })
+  end
+end
+function fsm.commands.remove(state, a, ctx) ctx.sql.delete("entries", { n = a.n }) end
+function fsm.queries.writes(state) return state.writes end
+return fsm
+]]
+-- Without trailing entries a node has no history, so its log has no row from before its snapshot.
+local FLAGS = { "--election-timeout-ms=500", "--heartbeat-ms=60", "--trailing-entries=0" }
+
+local function run(...) return expect.exit(0, moonclave(...)) end
+
+-- Retries a command that a node may reject for a moment, and returns its output.
+local function retry(...)
+  local words = { ... }
+  return cluster.eventually(table.concat(words, " "), function()
+    local code, text = moonclave(table.unpack(words))
+    return code == 0 and text, text
+  end)
+end
+
+local function call(c, code) return run("repl", c:address "n1", "-e", code) end
+
+local function write(c, word, from, to)
+  call(c, ('command.write { word = "%s", from = %d, to = %d }'):format(word, from, to))
+end
+
+-- Returns the rows that a node serves, by key, each as its JSON text.
+local function rows_of(c, name)
+  local rows = {}
+  local text = retry("sql", "SELECT * FROM entries", "--json", "--addr", c:address(name))
+  for row in text:gmatch "%b{}" do
+    rows[tonumber(row:match '"n":(%d+)')] = row
+  end
+  return rows
+end
+
+-- Takes a snapshot on each node, and waits until the log has been shortened.
+local function drop_logs(c)
+  rows_of(c, "n1")
+  for _, name in ipairs(c.names) do
+    retry("backup", c.folder .. "/latest.backup", "--addr", c:address(name))
+    cluster.eventually(name .. " has shortened its log", function()
+      local status = c:status(name) or ""
+      return tonumber(status:match '"first_index":(%d+)' or 0) > 3, status
+    end)
+  end
+end
+
+local function new_cluster(nodes)
+  local c = cluster.new { nodes = nodes, flags = FLAGS }
+  c.app = c.folder .. "/fsm.lua"
+  cluster.write_file(c.app, FSM)
+  return c
+end
+
+local function fill(c)
+  c:start()
+  write(c, "old", 1, ROWS)
+  drop_logs(c)
+end
+
+-- Replaces each page of a stopped node's tables.db for which choose(page, number) is true by the
+-- result of change(page), or else by zeros. Returns the keys of the rows that were on those pages.
+local function damage(c, name, choose, change)
+  local path, pages, keys = c.nodes[name].data .. "/tables.db", {}, {}
+  assert.is_nil(uv.fs_stat(path .. "-wal"))
+  local bytes, count = cluster.read_file(path), 0
+  for number = 1, #bytes // PAGE_BYTES do
+    local page = bytes:sub((number - 1) * PAGE_BYTES + 1, number * PAGE_BYTES)
+    if choose(page, number) then
+      for n in page:gmatch "<%a+ (%d+)>" do
+        keys[tonumber(n)] = true
+      end
+      page, count = change and change(page) or ("\0"):rep(PAGE_BYTES), count + 1
+    end
+    pages[number] = page
+  end
+  assert.is_true(count > 0)
+  cluster.write_file(path, table.concat(pages))
+  return keys
+end
+
+local LEAF, INTERIOR = 10, 2 -- the first byte of a page
+
+local function leaf_with(n)
+  return function(page) return page:byte() == LEAF and page:find((" %d>"):format(n)) end
+end
+
+-- Damages the log's database of a stopped node, so that the node does not start any more.
+local function lose_vote(data)
+  local statement = "DELETE FROM meta WHERE key = 2"
+  expect.exit(0, cluster.execute("sqlite3", { data .. "/moonclave.db", statement }))
+end
+
+local function wait_until_lacking(c, name)
+  cluster.eventually(name .. " lacks rows", function()
+    local status = c:status(name) or ""
+    return status:find '"tables":"lacking"', c:log(name)
+  end)
+end
+
+-- Runs the first step of the advice of `repair doctor` in the cluster's folder, with more words.
+local function follow_doctor(c, name, ...)
+  local advice = expect.exit(70, moonclave("repair", "doctor", c.nodes[name].data))
+  local words = {}
+  for word in advice:match "\n  1%. %S+ (.-)   %(":gmatch "%S+" do
+    words[#words + 1] = word == "salvaged.backup" and c.folder .. "/" .. word or word
+  end
+  return moonclave(table.unpack(table.move({ ... }, 1, select("#", ...), #words + 1, words)))
+end
+
+-- Removes the rows that `repair salvage` has listed as lost, and returns their number.
+local function remove_lost(rows, path)
+  local count = 0
+  for n in cluster.read_file(path):gmatch '"n":(%d+)' do
+    assert.is_not_nil(rows[tonumber(n)])
+    rows[tonumber(n)], count = nil, count + 1
+  end
+  return count
+end
+
+describe("a single node with a damaged page in its SQL tables", function()
+  cluster.it("saves its state, and continues with all rows but those that are named", function()
+    local c <close> = new_cluster(1)
+    local data, address = c.nodes.n1.data, c:address "n1"
+    fill(c)
+    write(c, "new", 100, 100)
+    call(c, "command.remove { n = 300 }")
+    local rows = rows_of(c, "n1")
+    c:stop "n1"
+    local hit = damage(c, "n1", leaf_with(100))
+    c:launch "n1"
+    wait_until_lacking(c, "n1")
+    assert.matches("repair salvage", select(2, moonclave("health", "--addr", address)))
+    assert.matches("repair salvage", c:log "n1")
+
+    local backup = c.folder .. "/state.backup"
+    assert.matches(
+      "%-%-without%-rows",
+      expect.exit(1, moonclave("backup", backup, "--addr", address))
+    )
+    run("backup", backup, "--without-rows", "--addr", address)
+    assert.matches(
+      '{"path":%["writes"%],"value":2}',
+      run("export", "--without-rows", "--addr", address)
+    )
+    c:stop "n1"
+
+    -- If the empty replacement is damaged too, it does not take the place of the first file.
+    local damaged = cluster.read_file(data .. "/tables.damaged")
+    damage(c, "n1", function(_, number) return number == 2 end)
+    c:launch "n1"
+    wait_until_lacking(c, "n1")
+    c:stop "n1"
+    assert.is_true(damaged == cluster.read_file(data .. "/tables.damaged"))
+
+    assert.matches("lost: {.*add %-%-yes", expect.exit(2, follow_doctor(c, "n1")))
+    expect.exit(0, follow_doctor(c, "n1", "--yes"))
+    assert.is_true(damaged == cluster.read_file(data .. "/tables.salvaged-1.damaged"))
+    assert.is_true(remove_lost(rows, data .. "/tables.salvaged-1.lost") > 0)
+    for n = 1, ROWS do
+      assert.is_true(rows[n] ~= nil or hit[n] or n == 300, n)
+    end
+    assert.matches("<new 100>", rows[100]) -- The log still had this row of the damaged page.
+    c:start()
+    assert.same(rows, rows_of(c, "n1"))
+    write(c, "later", 1, 1)
+
+    run("restore", backup, "--without-rows", "--yes", "--addr", address)
+    assert.equal("2\n", call(c, "query.writes()"))
+  end)
+end)
+
+describe("repair salvage", function()
+  local c, data, rows, intact, old_backup
+
+  -- The backup is older than the log. Since then, row 100 was changed and row 300 was deleted.
+  lazy_setup(function()
+    cluster.run(function()
+      c = new_cluster(1)
+      data, old_backup, intact =
+        c.nodes.n1.data, c.folder .. "/old.backup", c.folder .. "/intact"
+      c:start()
+      write(c, "old", 1, ROWS)
+      retry("backup", old_backup, "--addr", c:address "n1")
+      write(c, "new", 100, 100)
+      call(c, "command.remove { n = 300 }")
+      local index = tonumber(c:status("n1"):match '"applied_index":(%d+)')
+      drop_logs(c)
+      cluster.eventually(
+        "the log has lost both changes",
+        function() return tonumber(c:status("n1"):match '"first_index":(%d+)') > index end
+      )
+      write(c, "new", 200, 200)
+      rows = rows_of(c, "n1")
+      c:stop "n1"
+      assert(os.rename(data, intact))
+    end)
+  end)
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+  end)
+
+  local function it(name, body)
+    cluster.it(name, function()
+      cluster.remove(data)
+      expect.exit(0, cluster.execute("cp", { "-a", intact, data }))
+      body()
+    end)
+  end
+  local function dump(path)
+    local statement = "SELECT n, text, share, odd, _index, _number FROM entries"
+    return expect.exit(
+      0,
+      cluster.execute("sqlite3", { "file:" .. path .. "?immutable=1", statement })
+    )
+  end
+  -- Salvages the folder. Checks that it has exactly the original rows, except those that are listed
+  -- as lost. Returns the command's output, and the sorted keys of the lost rows.
+  local function salvage(...)
+    local text, lost = run("repair", "salvage", data, "--yes", ...), {}
+    local wanted, list = "\n" .. dump(intact .. "/tables.db"), data .. "/tables.salvaged-1.lost"
+    for n in (uv.fs_stat(list) and cluster.read_file(list) or ""):gmatch '"n":(%d+)' do
+      lost[#lost + 1], wanted = tonumber(n), wanted:gsub("\n" .. n .. "|[^\n]*", "")
+    end
+    assert.is_true(wanted == "\n" .. dump(data .. "/tables.db"), text)
+    assert.is_nil(text:find "further rows", text)
+    return text, lost
+  end
+
+  it("corrects a page in which one bit has flipped", function()
+    damage(
+      c,
+      "n1",
+      leaf_with(100),
+      function(page)
+        return page:sub(1, 3999) .. string.char(page:byte(4000) ~ 16) .. page:sub(4001)
+      end
+    )
+    assert.matches("entries: 599 rows saved, none lost", (salvage()))
+  end)
+
+  it("finds the rows below a damaged root page", function()
+    local hit = damage(
+      c,
+      "n1",
+      function(page) return page:byte() == INTERIOR and page:find "<old" end
+    )
+    local _, lost = salvage()
+    assert.is_true(#lost > 0)
+    for _, n in ipairs(lost) do
+      assert.is_true(hit[n], n)
+    end
+  end)
+
+  it("names a row whose overflow page is damaged", function()
+    damage(c, "n1", function(page) return page:find(("x"):rep(4000), 1, true) end)
+    assert.same({ 500 }, select(2, salvage()))
+  end)
+
+  it("takes a row from an old backup only if it has not been written since", function()
+    damage(c, "n1", leaf_with(100))
+    assert.same({ 100 }, select(2, salvage("--from", old_backup)))
+  end)
+
+  it("uses a file that has lost its position, and says so", function()
+    damage(c, "n1", function(_, number) return number == 2 end)
+    local text, lost = salvage()
+    assert.matches("has lost its position", text)
+    assert.same({}, lost)
+  end)
+
+  it("loses nothing if the log continues a backup, even without any file", function()
+    assert(os.remove(data .. "/tables.db"))
+    assert.matches("none lost", (salvage("--from", c.folder .. "/latest.backup")))
+  end)
+
+  it("takes rows that may be outdated only on request", function()
+    assert(os.remove(data .. "/tables.db"))
+    local text = expect.exit(2, moonclave("repair", "salvage", data, "--from", old_backup))
+    assert.matches("entries: 1 rows saved.*further rows may be lost.*%-%-outdated adds", text)
+    text = run("repair", "salvage", data, "--from", old_backup, "--outdated", "--yes")
+    assert.matches("600 rows saved.*may have been changed or deleted since", text)
+    assert.matches("<old 100>.*<new 200>", dump(data .. "/tables.db"))
+  end)
+
+  it(
+    "does not replace intact tables",
+    function()
+      assert.matches(
+        "not damaged",
+        expect.exit(1, moonclave("repair", "salvage", data, "--yes"))
+      )
+    end
+  )
+
+  it("saves the data of an only voter whose log is damaged, as doctor advises", function()
+    lose_vote(data)
+    expect.exit(0, follow_doctor(c, "n1"))
+    cluster.remove(data)
+    c:start()
+    run("restore", c.folder .. "/salvaged.backup", "--yes", "--addr", c:address "n1")
+    assert.same(rows, rows_of(c, "n1"))
+    assert.equal("3\n", call(c, "query.writes()"))
+    c:stop "n1"
+  end)
+end)
+
+describe("a cluster whose nodes have different damaged pages", function()
+  cluster.it("loses no row #extra", function()
+    local c <close> = new_cluster(3)
+    fill(c)
+    local rows, nodes = rows_of(c, "n1"), c.nodes
+    c:stop("n1", "n2", "n3")
+    for i, name in ipairs(c.names) do
+      damage(c, name, leaf_with(({ 100, 250, 450 })[i]))
+    end
+    c:launch()
+    for _, name in ipairs(c.names) do
+      wait_until_lacking(c, name)
+    end
+    local state = retry("export", "--without-rows", "--addr", c:address "n2")
+    assert.matches('{"path":%["writes"%],"value":1}', state)
+    c:kill("n1", "n2", "n3")
+
+    local text = expect.exit(1, moonclave("repair", "salvage", nodes.n1.data, "--yes"))
+    assert.matches("nothing was changed: n2, n3 may have the lost rows", text)
+    text =
+      run("repair", "salvage", nodes.n1.data, "--from", nodes.n2.data .. "," .. nodes.n3.data)
+    assert.matches("600 rows saved, none lost", text)
+    c:start()
+    for _, name in ipairs(c.names) do
+      assert.same(rows, rows_of(c, name))
+    end
+    retry("repair", "doctor", "--rows", "--addr", c:address "n1")
+  end)
+end)
+
+describe("a node that has the only intact SQL tables, and a damaged log", function()
+  cluster.it("is not given up by the advice of doctor #extra", function()
+    local c <close> = new_cluster(3)
+    fill(c)
+    local rows, nodes = rows_of(c, "n1"), c.nodes
+    c:stop("n1", "n2", "n3")
+    for _, name in ipairs { "n1", "n2" } do
+      assert(os.remove(nodes[name].data .. "/tables.db"))
+    end
+    lose_vote(nodes.n3.data)
+    c:launch("n1", "n2")
+    wait_until_lacking(c, "n1")
+    wait_until_lacking(c, "n2")
+    local advice = cluster.eventually("doctor finds a leader", function()
+      local _, text = moonclave("repair", "doctor", nodes.n3.data)
+      return text:find "the others have a leader" and text, text
+    end)
+    assert.matches(
+      "this folder may have them.*1%. stop the other nodes, .*repair salvage",
+      advice
+    )
+    c:kill("n1", "n2")
+    run("repair", "salvage", nodes.n1.data, "--from", nodes.n3.data)
+    c:start("n1", "n2")
+    assert.same(rows, rows_of(c, "n2"))
+  end)
+end)
+
+describe("repair recover", function()
+  cluster.it("rejects a survivor if one that is still running has more entries", function()
+    local c <close> = cluster.started { flags = FLAGS }
+    c:kill "n1"
+    retry("repl", c:address "n2", "-e", 'put { key = "a", value = "1" }')
+    c:kill "n3"
+    local text = cluster.eventually("n2 answers in time", function()
+      -- Without --yes and without input, the command changes nothing.
+      local _, text = moonclave("repair", "recover", c.nodes.n1.data)
+      return text:find "has more" and text, text
+    end)
+    assert.matches("n2, which runs at .* recover that one", text)
+  end)
+end)
