@@ -1,0 +1,119 @@
+/*
+ * native.sql_file: the file of the SQL tables in a real folder, without a node.
+ *
+ *   new(folder) -> writer       Closing the writer closes the file, as a clean stop does.
+ *   writer:run(kind, job)       Does a job of host/sql/jobs.h. `kind` is "open", "write", "read",
+ *                               "scan", "receive" or "check". `job` may have bytes, index, copy,
+ *                               offset and size. Returns the bytes of a read, and otherwise the
+ *                               index that the file has reached.
+ *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (host/sql/select.h).
+ *   inspect(folder) -> rows     Checks the file as `doctor` does.
+ *
+ * A failure returns nil, the error's name and its text, which for a SELECT is inside msgpack.
+ */
+#include "store/sql/reader.h"
+#include "store/sql/tables.h"
+
+#include <lauxlib.h>
+
+#define WRITER "native.sql_file"
+
+static int push_error(lua_State *L, enum error_code code, struct slice text)
+{
+    lua_pushnil(L);
+    lua_pushstring(L, error_name(code));
+    lua_pushlstring(L, (const char *)text.data, text.size);
+    return 3;
+}
+
+static uint64_t number_field(lua_State *L, const char *name)
+{
+    lua_getfield(L, 3, name);
+    return (uint64_t)luaL_optinteger(L, -1, 0);
+}
+
+static int run_job(lua_State *L)
+{
+    static const char *const names[] = {"open", "write", "read", "scan", "receive", "check", NULL};
+    static const enum sql_kind kinds[] = {SQL_OPEN, SQL_WRITE,   SQL_READ,
+                                          SQL_SCAN, SQL_RECEIVE, SQL_CHECK};
+    struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
+    struct sql_job job = {.kind = kinds[luaL_checkoption(L, 2, NULL, names)]};
+    struct sql_report report;
+    if (lua_isnone(L, 3)) lua_newtable(L);
+    if (job.kind == SQL_RECEIVE || job.kind == SQL_CHECK) job.file = SQL_INCOMING;
+    job.position.index = number_field(L, "index");
+    job.copy = number_field(L, "copy");
+    job.offset = number_field(L, "offset");
+    job.size = number_field(L, "size");
+    lua_getfield(L, 3, "bytes");
+    job.bytes.data = (const uint8_t *)luaL_optlstring(L, -1, "", &job.bytes.size);
+    store_sql_run(*writer, &job, &report);
+    if (job.kind == SQL_READ)
+        lua_pushlstring(L, (const char *)report.bytes.data, report.bytes.size);
+    else
+        lua_pushinteger(L, (lua_Integer)report.position.index);
+    buffer_deinit(&report.bytes);
+    if (report.error.code == ERROR_OK) return 1;
+    return push_error(L, report.error.code, slice_text(report.error.text));
+}
+
+static int close_writer(lua_State *L)
+{
+    struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
+    store_sql_free(*writer);
+    *writer = NULL;
+    return 0;
+}
+
+/* The writer borrows the folder's name, so the userdata keeps that string. */
+static int new_writer(lua_State *L)
+{
+    const struct store_sql_options options = {.folder = luaL_checkstring(L, 1)};
+    struct store_sql **writer = lua_newuserdatauv(L, sizeof *writer, 1);
+    *writer = store_sql_new(&options);
+    luaL_setmetatable(L, WRITER);
+    lua_pushvalue(L, 1);
+    lua_setiuservalue(L, -2, 1);
+    return 1;
+}
+
+static int select_rows(lua_State *L)
+{
+    struct slice select;
+    struct select_outcome outcome;
+    select.data = (const uint8_t *)luaL_checklstring(L, 2, &select.size);
+    struct sql_reader *reader = sql_reader_new(luaL_checkstring(L, 1));
+    sql_reader_select(reader, select, 1 << 24, &outcome);
+    sql_reader_free(reader);
+    lua_pushlstring(L, (const char *)outcome.body.data, outcome.body.size);
+    int count =
+        outcome.code == ERROR_OK ? 1 : push_error(L, outcome.code, buffer_slice(&outcome.body));
+    buffer_deinit(&outcome.body);
+    return count;
+}
+
+static int inspect(lua_State *L)
+{
+    struct sql_digest digest;
+    struct error error;
+    enum error_code code = store_sql_inspect(luaL_checkstring(L, 1), &digest, &error);
+    if (code != ERROR_OK) return push_error(L, code, slice_text(error.text));
+    lua_pushinteger(L, (lua_Integer)digest.rows);
+    return 1;
+}
+
+__attribute__((visibility("default"))) int luaopen_native_sql_file(lua_State *L);
+int luaopen_native_sql_file(lua_State *L)
+{
+    static const luaL_Reg methods[] = {
+        {"run", run_job}, {"__close", close_writer}, {"__gc", close_writer}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"new", new_writer}, {"select", select_rows}, {"inspect", inspect}, {NULL, NULL}};
+    luaL_newmetatable(L, WRITER);
+    luaL_setfuncs(L, methods, 0);
+    lua_pushvalue(L, -1);
+    lua_setfield(L, -2, "__index");
+    luaL_newlib(L, functions);
+    return 1;
+}

@@ -1,0 +1,242 @@
+-- The checksums of the pages of the SQL tables, on real files. To get the files that a killed
+-- process leaves, a test copies them while the writer has them open. Another process makes these
+-- copies, because closing a file would release the locks that this process has on it.
+local channel = require "moonclave.channel"
+local cluster = require "support.cluster"
+local pages = require "support.pages"
+local sql_file = require "native.sql_file"
+
+local PAGE, FRAME, WAL_HEADER, ROWS = pages.BYTES, 24 + pages.BYTES, 32, 300
+local SCHEMA = channel.pack {
+  0,
+  {
+    t = {
+      columns = { { name = "n", type = "integer" }, { name = "text", type = "string" } },
+      key = { "n" },
+    },
+  },
+}
+local ALL = channel.pack { sql = "SELECT n, text FROM t" }
+
+local function puts(first, last, letter)
+  local changes = {}
+  for n = first, last do
+    changes[#changes + 1] = channel.pack { 1, "t", 1, n, n, letter:rep(100) .. n }
+  end
+  return table.concat(changes)
+end
+
+local function shell(format, ...)
+  local pipe = assert(io.popen(format:format(...) .. " 2>&1"))
+  local text = pipe:read "a"
+  assert(pipe:close(), text)
+  return (text:gsub("\n$", ""))
+end
+
+local function assert_damage(pattern, result, code, text)
+  assert.same({ nil, "corrupt" }, { result, code })
+  assert.matches(pattern, text)
+end
+
+describe("the file of the SQL tables", function()
+  local folder, other, path, sound
+
+  local function opened(at)
+    local writer = sql_file.new(at or folder)
+    assert(writer:run "open")
+    return writer
+  end
+  local function copy_to_other() shell("cp %s %s-wal %s", path, path, other) end
+  local function with_page(number, bytes)
+    return sound:sub(1, (number - 1) * PAGE) .. bytes .. sound:sub(number * PAGE + 1)
+  end
+  local function page_with(text) return sound:find(text, 1, true) // PAGE + 1 end
+  -- Inverts a bit without releasing the locks of this process.
+  local function flip(file, bit)
+    shell("lua5.4 -e 'require(\"support.pages\").flip(%q, %d)'", file, bit)
+  end
+
+  -- The file has two levels of pages, an index and free pages.
+  before_each(function()
+    folder, other = cluster.folder(), cluster.folder()
+    path = folder .. "/tables.db"
+    do
+      local writer <close> = opened()
+      assert(writer:run("write", { index = 1, bytes = SCHEMA .. puts(1, 2 * ROWS, "a") }))
+      assert(writer:run("write", { index = 2, bytes = channel.pack { 2, "t", ROWS + 1, 999 } }))
+    end
+    sound = cluster.read_file(path)
+  end)
+  after_each(function()
+    cluster.remove(folder)
+    cluster.remove(other)
+  end)
+
+  it("has a checksum in every page, and sqlite3 can read it", function()
+    assert.same({}, pages.damaged(sound))
+    assert.equal(ROWS, sql_file.inspect(folder))
+    assert.equal(
+      "ok\n" .. ROWS .. "\n1",
+      shell(
+        "sqlite3 %s 'PRAGMA integrity_check' 'SELECT count(*) FROM t' "
+          .. "'SELECT freelist_count > 1 FROM pragma_freelist_count'",
+        path
+      )
+    )
+  end)
+
+  it("is found damaged by an inspection whichever page has a flipped bit", function()
+    for number = 1, #sound // PAGE do
+      for _, at in ipairs { 200, PAGE - 24, PAGE - 16, PAGE - 1 } do
+        cluster.write_file(path, sound)
+        pages.flip(path, ((number - 1) * PAGE + at) * 8 + number % 8)
+        assert_damage(
+          ("tables.db: page %d has a wrong"):format(number),
+          sql_file.inspect(folder)
+        )
+      end
+    end
+  end)
+
+  it("is not opened if any bit of its header is flipped", function()
+    for bit = 0, 100 * 8 - 1 do
+      cluster.write_file(path, sound)
+      pages.flip(path, bit)
+      local writer <close> = sql_file.new(folder)
+      assert_damage("tables.db: page 1 has a wrong checksum", writer:run "open")
+    end
+  end)
+
+  it("gives no result from a page that is changed, zeroed, misplaced or cut off", function()
+    local number = page_with "a150"
+    local neighbor = page_with "a10"
+    for _, bytes in ipairs {
+      (sound:gsub("a150", "a151")),
+      with_page(number, ("\0"):rep(PAGE)),
+      with_page(number, sound:sub((neighbor - 1) * PAGE + 1, neighbor * PAGE)),
+      sound:sub(1, (number - 1) * PAGE + 100),
+    } do
+      cluster.write_file(path, bytes)
+      cluster.write_file(path .. "-wal", "")
+      assert_damage("tables.db: ", sql_file.select(folder, ALL))
+    end
+  end)
+
+  it("counts as damaged once another program has written to it", function()
+    local _ <close> = opened()
+    shell("sqlite3 %s \"UPDATE t SET text = 'b' WHERE n = 7\"", path)
+    assert_damage("in its WAL .* another program has written it", sql_file.select(folder, ALL))
+  end)
+
+  it("rejects a write to a damaged page", function()
+    cluster.write_file(path, (sound:gsub("a150", "a151")))
+    local writer <close> = opened()
+    assert_damage(
+      ("page %d has"):format(page_with "a150"),
+      writer:run("write", { index = 3, bytes = puts(150, 150, "b") })
+    )
+  end)
+
+  it("is not read for a copy beyond a page that is damaged while it is frozen", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, copy = 1 }))
+    local function read(offset)
+      return writer:run("read", { copy = 1, offset = offset, size = 5000 })
+    end
+    assert.equal(sound:sub(10001, 15000), read(10000))
+    flip(path, 15500 * 8)
+    assert_damage("page 4 has", read(10000))
+    assert.equal(sound:sub(20001, 25000), read(20000))
+  end)
+
+  it("is not accepted as a copy if a page is damaged, or the end is missing", function()
+    local writer <close> = sql_file.new(other)
+    local function check(bytes)
+      assert(writer:run("receive", { bytes = bytes }))
+      return writer:run "check"
+    end
+    assert.equal(2, check(sound))
+    for number = 1, #sound // PAGE do -- SQLite's own check reads no free pages.
+      local at = number * PAGE - 100
+      local bytes = sound:sub(1, at - 1) .. string.char(sound:byte(at) ~ 1) .. sound:sub(at + 1)
+      assert_damage(("tables.incoming: page %d has"):format(number), check(bytes))
+    end
+    assert_damage("tables.incoming: ", check(sound:sub(1, -PAGE - 1)))
+  end)
+
+  it("is scanned to its end again and again, which finds damage that nothing reads", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, bytes = puts(1000, 20000, "c"), copy = 1 }))
+    local size = tonumber(shell("wc -c <%s", path))
+    local scans = (size - 1) // (1 << 20) + 1
+    assert.is_true(scans > 1)
+    for _ = 1, scans do
+      assert(writer:run "scan")
+    end
+    flip(path, (size - 2000) * 8)
+    for _ = 1, scans - 1 do
+      assert(writer:run "scan")
+    end
+    assert_damage(("page %d has"):format(size // PAGE), writer:run "scan")
+  end)
+
+  it("is not found damaged by a scan in a page that the WAL replaces", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, bytes = puts(150, 150, "b") }))
+    flip(path, sound:find "a150" * 8)
+    assert(writer:run "scan")
+    assert.equal(ROWS, #channel.unpack(assert(sql_file.select(folder, ALL)))[1])
+  end)
+
+  it("gives no result and makes no checkpoint from a damaged page of its WAL", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, bytes = puts(150, 150, "b") }))
+    copy_to_other()
+    flip(path .. "-wal", cluster.read_file(other .. "/tables.db-wal"):find "b150" * 8)
+    assert_damage("in its WAL has a wrong checksum", sql_file.select(folder, ALL))
+    assert_damage(
+      "in its WAL has a wrong checksum",
+      writer:run("write", { index = 4, copy = 1 })
+    )
+  end)
+
+  -- The checksum VFS of SQLite 3.40.1 loses them (findings/sqlite-cksumvfs-drops-wal.sh).
+  it("keeps its commits and checksums when sqlite3 recovers and checkpoints its WAL", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, bytes = puts(1, 1000, "b") }))
+    copy_to_other()
+    assert.equal("1000", shell("sqlite3 %s/tables.db 'SELECT count(*) FROM t'", other))
+    assert.same({}, pages.damaged(cluster.read_file(other .. "/tables.db")))
+    assert.equal(1000, sql_file.inspect(other))
+  end)
+
+  it("drops a last commit that a power cut has torn only in a page's trailer", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, bytes = puts(1, 1, "b") }))
+    assert(writer:run("write", { index = 4, bytes = puts(2, 2, "b") }))
+    copy_to_other()
+    local wal = cluster.read_file(other .. "/tables.db-wal")
+    cluster.write_file(other .. "/tables.db-wal", wal:sub(1, -25) .. ("\0"):rep(24))
+    local next_writer <close> = sql_file.new(other)
+    assert.same({ 3 }, { next_writer:run "open" })
+  end)
+
+  it("is not opened if its WAL has lost commits that a checkpoint had copied", function()
+    local writer <close> = opened()
+    assert(writer:run("write", { index = 3, bytes = puts(1, 1, "b") }))
+    local frames = (tonumber(shell("wc -c <%s-wal", path)) - WAL_HEADER) // FRAME
+    assert(writer:run("write", { index = 4, bytes = puts(1, ROWS, "c") }))
+    local function open_with_flip()
+      copy_to_other()
+      pages.flip(other .. "/tables.db-wal", (WAL_HEADER + frames * FRAME + 1000) * 8)
+      local rows = sql_file.inspect(other)
+      local next_writer <close> = sql_file.new(other)
+      return rows, next_writer:run "open"
+    end
+    assert.same({ ROWS, 3 }, { open_with_flip() })
+    shell("sqlite3 %s 'PRAGMA wal_checkpoint(FULL)'", path)
+    local rows, index, code, text = open_with_flip()
+    assert.is_nil(rows)
+    assert_damage("is newer than the WAL", index, code, text)
+  end)
+end)
