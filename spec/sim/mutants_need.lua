@@ -1,6 +1,7 @@
 -- The options of sim.run that some mutants need, for mutants_spec.lua and
 -- scripts/verify/mutants/run.lua.
 local TIMED, TABLES = { app = "spec/sim/timed" }, { app = "spec/sim/tables" }
+local FLIPS = { app = "spec/sim/tables", divergence = true }
 
 return {
   timer_early = TIMED,
@@ -17,6 +18,8 @@ return {
   rows_unsynced = TABLES,
   rows_read_early = TABLES,
   rows_after_snapshot = TABLES,
+  page_unverified = FLIPS,
+  damaged_source_stays = FLIPS,
   select_early = { app = "spec/sim/selects" },
   committed_cut = { copies = true },
   divergence_unseen = { divergence = true },

@@ -9,7 +9,7 @@ describe("SQL tables under all faults #seeds", function()
     local seeds = math.max(search.budget() // 80, 5)
     local found = search.seeds { first = 1, last = seeds, app = APP, divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-    for _, met in ipairs { "ahead", "copied" } do
+    for _, met in ipairs { "ahead", "copied", "flips_found", "copies_flipped" } do
       assert.is_true(found.sums["coverage.sql_" .. met] > 0, met)
     end
   end)

@@ -139,11 +139,23 @@ return {
     "!ON && ...",
   },
   {
+    "page_unverified",
+    "a page of the SQL tables is used although its checksum is wrong",
+    "result != SQLITE_OK || `is_sound(page, size, number)`",
+    "ON || ...",
+  },
+  {
     "copy_unverified",
     "a copy of the SQL tables is adopted after SQLite's own check alone",
     "connect(tables, which, &db); if (`result == SQLITE_OK`) result = sql_verify_pages",
     "!ON && ...",
     killed_by = "is not accepted as a copy if a page is damaged",
+  },
+  {
+    "damaged_source_stays",
+    "a node that finds a damaged page in a scan or for a copy keeps its file",
+    "`code == ERROR_CORRUPT` && job->file == SQL_OWN",
+    "!ON && ...",
   },
   {
     "page_anywhere",

@@ -32,6 +32,7 @@
     X(store_runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
     /* the files of SQL tables */ \
     X(sql_checked) X(sql_ahead) X(sql_damaged) X(sql_copied) X(sql_restored) \
+    X(sql_flipped) X(sql_flips_found) X(sql_copies_flipped) \
     X(sql_queued) /* more rows than would hold up commands */ \
     X(sql_lost)   /* on all members */ \
     /* divergence.c, poison.c and copies.c */ \

@@ -192,7 +192,7 @@ void extension_free_host(struct sim_node *node)
     node->extra->checker = (struct sim_checker){0};
     node->extra->machine = (struct extension_machine){0};
     poison_process_ended(node);
-    if (!sim->options.workload || sim->extra->options.divergence) rows_damage(node);
+    rows_damage(node);
     bool removed = node->stopped && !node->stopping;
     if (removed) operators_retire(node);
 }

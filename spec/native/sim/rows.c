@@ -3,6 +3,10 @@
  * the hash of all rows after it. A node's file must have that hash at its own index, and that index
  * must allow the reads that the host does.
  *
+ * Bits flip in a node's file, its WAL, and the copy that it receives. Reading a file with a flipped
+ * bit may fail, but must never give other rows. A copy may be damaged only by a flip at its
+ * receiver, so no node may send a damaged page, and no node may adopt one.
+ *
  * A majority holds each row, in its files or its logs. So a run may end with nodes that lack rows
  * (`sql_lost`) only if faults have cost so many voters their files that the others are no
  * majority, and no member that has the rows can follow the log.
@@ -14,6 +18,7 @@
 #include "host/sql/rows.h"
 #include "host/sql/internal.h"
 #include "sim/disk/vfs_lossy.h"
+#include "store/sql/checksums.h"
 #include "store/sql/tables.h"
 
 #include <inttypes.h>
@@ -269,6 +274,93 @@ void rows_make_file(struct sim *sim, struct sql_position position, struct buffer
     vfs_lossy_free(vfs);
 }
 
+/* ---- damage ---- */
+
+static bool damage_is_planned(const struct sim *sim)
+{
+    return sim->phase == PHASE_SAFETY && !sim->options.manual &&
+           (!sim->options.workload || sim->extra->options.divergence) &&
+           sim->plan.weight[FAULT_bit_rot] + sim->plan.weight[FAULT_crash] > 0 &&
+           !(sim->options.trim.kinds >> FAULT_bit_rot & 1);
+}
+
+/* One file at a time is damaged, and only while another node has the rows. A file may get more
+ * flips, because most are overwritten before anything reads them. */
+static bool may_damage(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    bool others_have = false;
+    if (!node->disk.tables.vfs || !damage_is_planned(sim)) return false;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        bool again = &sim->nodes[n] == node && node->disk.extra->sql_flipped;
+        if (sim->nodes[n].disk.extra->sql_harmed && !again) return false;
+        if (&sim->nodes[n] != node && node_up(&sim->nodes[n]))
+            others_have |= host_sql(sim->nodes[n].host).readable;
+    }
+    return others_have;
+}
+
+/* Returns false if the file is missing or empty. */
+static bool flip_bit(struct sim_node *node, const char *name)
+{
+    struct slice content = {0};
+    vfs_lossy_file_read(node->disk.tables.vfs, name, &content);
+    if (content.size == 0) return false;
+    uint64_t bit = draw(node->sim, STREAM_SQL, 8 * content.size);
+    uint8_t byte = (uint8_t)(content.data[bit / 8] ^ 1 << bit % 8);
+    TRACE(node->sim, node, "a bit flips in byte %" PRIu64 " of %s", bit / 8, name);
+    vfs_lossy_damage(node->disk.tables.vfs, name, bit / 8, slice_of(&byte, 1));
+    return true;
+}
+
+static void flip_own(struct sim_node *node)
+{
+    bool in_wal = chance(node->sim, STREAM_SQL, 400);
+    if (!flip_bit(node, in_wal ? SIM_SQL_FOLDER "/" SQL_FILE "-wal" : SIM_SQL_FOLDER "/" SQL_FILE))
+        return;
+    COUNT(node->sim, sql_flipped);
+    node->disk.extra->sql_harmed = node->disk.extra->sql_flipped = true;
+}
+
+/* A running node's file or the copy that it receives may get a flipped bit after any job. The
+ * writer's cache is emptied, because it would hide the damage from SELECTs. */
+static void flip_after(struct sim_node *node, const struct sql_job *job)
+{
+    struct sim *sim = node->sim;
+    struct extension_disk *extra = node->disk.extra;
+    sqlite3 *db = store_sql_connection(node->disk.tables.store);
+    if (job->kind == SQL_RECEIVE && job->file == SQL_INCOMING) {
+        if (job->offset == 0) extra->sql_copy_flipped = false;
+        if (extra->sql_copy_flipped || !damage_is_planned(sim) || !chance(sim, STREAM_SQL, 30))
+            return;
+        extra->sql_copy_flipped = flip_bit(node, SIM_SQL_FOLDER "/tables.incoming");
+        COUNT(sim, sql_copies_flipped);
+    } else if (db != NULL && may_damage(node) &&
+               chance(sim, STREAM_SQL, extra->sql_flipped ? 100 : 3)) {
+        flip_own(node);
+        sqlite3_db_release_memory(db);
+    }
+}
+
+void rows_damage(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    struct vfs_lossy *vfs = node->disk.tables.vfs;
+    if (!may_damage(node) || !chance(sim, STREAM_SQL, 150)) return;
+    if (chance(sim, STREAM_SQL, 500)) {
+        flip_own(node);
+        return;
+    }
+    TRACE(sim, node, "the file of its tables is damaged");
+    COUNT(sim, sql_damaged);
+    node->disk.extra->sql_harmed = true;
+    vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE);
+    if (chance(sim, STREAM_SQL, 500)) return;
+    vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE "-wal");
+    vfs_lossy_file_write(vfs, SIM_SQL_FOLDER "/" SQL_FILE,
+                         slice_text("This is not a database of SQLite."));
+}
+
 /* ---- the checks ---- */
 
 /* A node also needs a copy if it was not sent the file of a backup that is restored. */
@@ -282,9 +374,11 @@ static void follow_upload(struct extension_disk *extra, const struct sql_job *jo
         extra->sql_harmed = true;
 }
 
-void rows_written(struct sim_node *node, const struct sql_job *job, const struct sql_report *report)
+static void check_job(struct sim_node *node, const struct sql_job *job,
+                      const struct sql_report *report)
 {
     struct sim *sim = node->sim;
+    struct extension_disk *extra = node->disk.extra;
     struct sim_sql *tables = &node->disk.tables;
     const struct raft_snapshot_meta *snapshot = &node->disk.snapshots.meta;
     struct sql_digest file;
@@ -295,12 +389,19 @@ void rows_written(struct sim_node *node, const struct sql_job *job, const struct
     if (job->file == SQL_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
         COUNT(sim, sql_queued);
     if ((job->kind == SQL_DISCARD || report->error.code == ERROR_CORRUPT) &&
-        !node->disk.extra->sql_harmed)
+        !(job->file == SQL_INCOMING ? extra->sql_copy_flipped : extra->sql_harmed))
         violate(sim, node, "rows_sound",
                 "a file of tables is taken for damaged without a cause: %s", report->error.text);
+    if (job->kind == SQL_SCAN && extra->sql_scan_failed)
+        violate(sim, node, "rows_sound", "it keeps a file in which a scan has found damage");
+    if (job->kind == SQL_SCAN) extra->sql_scan_failed = report->error.code == ERROR_CORRUPT;
+    if (job->kind <= SQL_RESTORE && job->kind != SQL_WRITE) extra->sql_scan_failed = false;
     if (job->kind > SQL_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
-    if (store_sql_digest(store_sql_connection(tables->store), &file) != 0 ||
-        file.hash != hash_after(sim, file.position.index))
+    if (job->kind == SQL_DISCARD && extra->sql_flipped) COUNT(sim, sql_flips_found);
+    if (job->kind != SQL_OPEN && job->kind != SQL_WRITE) extra->sql_flipped = false;
+    const int result = store_sql_digest(store_sql_connection(tables->store), &file);
+    if (sql_take_damage(NULL) != NULL && extra->sql_flipped) return;
+    if (result != SQLITE_OK || file.hash != hash_after(sim, file.position.index))
         violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64,
                 file.rows, file.position.index);
     if (snapshot->has_sql_tables && file.position.index < snapshot->index &&
@@ -316,6 +417,12 @@ void rows_written(struct sim_node *node, const struct sql_job *job, const struct
     if (job->kind == SQL_ADOPT)
         node->disk.extra->sql_harmed =
             file.position.hash != history_at(sim, file.position.index)->host_state;
+}
+
+void rows_written(struct sim_node *node, const struct sql_job *job, const struct sql_report *report)
+{
+    check_job(node, job, report);
+    flip_after(node, job);
 }
 
 void rows_offered(struct sim_node *node)
@@ -346,33 +453,6 @@ void rows_selected(struct sim_node *node, raft_index applied)
 }
 
 /* ---- lost files ---- */
-
-/* One file at a time is deleted or overwritten, and only while another node has the rows. */
-void rows_damage(struct sim_node *node)
-{
-    struct sim *sim = node->sim;
-    struct vfs_lossy *vfs = node->disk.tables.vfs;
-    bool others_have = false;
-    if (!vfs || sim->phase != PHASE_SAFETY || sim->options.manual ||
-        sim->plan.weight[FAULT_bit_rot] + sim->plan.weight[FAULT_crash] == 0)
-        return;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (sim->nodes[n].disk.extra->sql_harmed) return;
-        if (&sim->nodes[n] != node && node_up(&sim->nodes[n]))
-            others_have |= host_sql(sim->nodes[n].host).readable;
-    }
-    if (!others_have || (sim->options.trim.kinds >> FAULT_bit_rot & 1) ||
-        !chance(sim, STREAM_SQL, 100))
-        return;
-    TRACE(sim, node, "the file of its tables is damaged");
-    COUNT(sim, sql_damaged);
-    node->disk.extra->sql_harmed = true;
-    vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE);
-    if (chance(sim, STREAM_SQL, 500)) return;
-    vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE "-wal");
-    vfs_lossy_file_write(vfs, SIM_SQL_FOLDER "/" SQL_FILE,
-                         slice_text("This is not a database of SQLite."));
-}
 
 bool rows_are_lacking(const struct sim *sim)
 {
