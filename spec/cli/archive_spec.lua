@@ -28,15 +28,18 @@ return fsm]]
 
 -- A command with rclone's subcommands, for remote paths that begin with "far:". It fails while a
 -- file named "down" exists, and hangs once if a file named "hang" exists. With a file named "full",
--- it stores no entries and no snapshots until something is deleted.
+-- it stores no entries and no snapshots until something is deleted. With a file "tear.KIND", an
+-- upload to NAME.KIND leaves its first bytes under that name, creates the file "torn", and fails.
 local COMMAND = [[
 cd "$(dirname "$0")" || exit
 [ ! -e down ] || { echo "the store is down"; exit 5; }
 ! mv hang hung 2>/dev/null || { sleep 600 & echo $! > hung; wait; }
-case $3 in far:*/0*) [ ! -e full ] || exit 7 ;; esac
+case $3 in far:*/0* | *.partial) [ ! -e full ] || exit 7 ;; esac
+case $3 in far:*) [ ! -e "tear.${3##*.}" ] || { head -c 30 "$2" > "${3#far:}"; touch torn; exit 5; } ;; esac
 case $1 in
   lsf) [ -d "${2#far:}" ] || exit 3; ls "${2#far:}" ;;
   copyto) mkdir -p "$(dirname "${3#far:}")" && cp "${2#far:}" "${3#far:}.$$" && mv "${3#far:}.$$" "${3#far:}" ;;
+  moveto) mv "${2#far:}" "${3#far:}" ;;
   deletefile) rm "${2#far:}" && rm -f full ;;
 esac]]
 
@@ -614,6 +617,68 @@ describe("an archive of one node #extra", function()
     )
     assert.matches("failed at `lsf far:far`: exit code 1", text)
     assert.not_matches("tulip", text)
+  end)
+end)
+
+describe("an archive on a remote that shows interrupted uploads #extra", function()
+  set_up(1)
+
+  -- Kills the archiver after a torn upload. With arguments, first starts it.
+  local function tear(kind, ...)
+    os.remove(path "torn")
+    shell.write(path("tear." .. kind), "")
+    add(1)
+    if ... then follow(...) end
+    cluster.eventually(
+      "an upload is torn",
+      function() return uv.fs_stat(path "torn"), said() end
+    )
+    end_archiver "sigkill"
+    os.remove(path("tear." .. kind))
+  end
+
+  cluster.it("gets back the entries of a log file that an upload has destroyed", function()
+    local via = "--via=sh " .. shell.quote(path "command")
+    shell.write(path "command", COMMAND)
+    place = "far:far"
+    follow(via)
+    wait_for_archive()
+    add(3)
+    wait_for_archive()
+    tear "log"
+    compact()
+    follow(via)
+    wait_for_archive()
+    end_archiver "sigterm"
+    must("restore", "--verify", place, via)
+  end)
+
+  cluster.it("never has a part of a snapshot under a snapshot's name", function()
+    local via = "--via=sh " .. shell.quote(path "command")
+    tear("partial", via, "--every=0s")
+    must("restore", "--verify", place, via)
+    follow(via)
+    cluster.eventually(
+      "the part is deleted",
+      function()
+        return not shell.output("ls " .. shell.quote(path "far")):find "partial", said()
+      end
+    )
+  end)
+
+  cluster.it("has no upload that outlives its archiver", function()
+    wait_for_archive()
+    shell.write(path "hang", "")
+    add(1)
+    local pid = cluster.eventually(
+      "the command hangs",
+      function() return cluster.read_file(path "hung"):match "%d+" end
+    )
+    end_archiver "sigkill"
+    cluster.eventually(
+      "the command has ended",
+      function() return not cluster.read_file("/proc/" .. pid .. "/stat"):find "%) [^Z]" end
+    )
   end)
 end)
 

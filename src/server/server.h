@@ -75,7 +75,8 @@ struct server_ports {
                                  void *answer_context);
     /* Takes an archiver's report, a borrowed map whose keys are all optional. The archive has the
      * entries up to `index`, was complete `age_ms` ago, and has its newest gap at the entry `gap`.
-     * `unfollow` is true to say that the cluster no longer has an archiver. */
+     * It may need the entries after `keep_after` again. `unfollow` is true to say that the cluster
+     * no longer has an archiver. */
     void (*backup_archived)(void *context, struct slice report);
     /* Returns true while an answer is pending. Accepts null. */
     bool (*backup_is_busy)(const struct backup *backup);

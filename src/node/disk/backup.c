@@ -292,8 +292,10 @@ void backup_archived(void *owner, struct slice report)
         memset(&node->archive, 0, sizeof node->archive);
     } else if (mp_get_u64(report, "index", &index)) {
         if (!node->archive.expected) node->archive.expected = marker_create(node, ARCHIVER_MARKER);
+        uint64_t keep_after = index;
+        mp_get_u64(report, "keep_after", &keep_after);
         if (index != node->archive.index || index >= host_committed(node->host))
-            snapshot_thread_hold(node->snapshot_thread, index, HOLD_MS);
+            snapshot_thread_hold(node->snapshot_thread, keep_after, HOLD_MS);
         node->archive.index = index;
         mp_get_u64(report, "gap", &node->archive.gap);
         if (mp_get_u64(report, "age_ms", &node->archive.age_ms))

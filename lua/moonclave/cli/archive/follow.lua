@@ -189,6 +189,12 @@ function Archiver:resume()
   end
 end
 
+-- Returns true if the next entries may be stored by replacing the newest log file.
+function Archiver:may_rewrite()
+  local open = self.open
+  return open and (open.is_damaged or channel.clock() - open.began < OPEN_S)
+end
+
 -- Reports the archive's progress to all nodes. Returns the nodes that answer, as { address,
 -- committed }, with the leader last. Also returns the leader's commit index, or nil and the reasons
 -- that the other nodes gave.
@@ -198,8 +204,17 @@ function Archiver:report()
     addresses[i] = node.address
   end
   local age_ms = self.complete_at and math.ceil((channel.clock() - self.complete_at) * 1000)
-  local params =
-    channel.pack { channel.object { index = self.last, age_ms = age_ms, gap = self.gap } }
+  -- An interrupted upload can destroy the file that it replaces, so the nodes keep its entries.
+  local keep_after = self.options.via and self:may_rewrite() and self.open.first - 1
+    or self.last
+  local params = channel.pack {
+    channel.object {
+      index = self.last,
+      age_ms = age_ms,
+      gap = self.gap,
+      keep_after = keep_after,
+    },
+  }
   local answers = retry.ask_each(
     self.client,
     addresses,
@@ -266,16 +281,12 @@ function Archiver:read(node, batch)
     or #bytes < SHORT_BYTES and batch.last >= node.committed
 end
 
--- Nothing changes in the archiver if the file cannot be written.
+-- If the file cannot be written, the archiver stays at its last entry. A file that was being
+-- replaced then counts as damaged, so that the next attempt replaces it too.
 function Archiver:store(batch)
   local open, size = self.open, batch.size
-  if
-    open
-    and (
-      open.is_damaged
-      or open.size + size <= OPEN_BYTES and channel.clock() - open.began < OPEN_S
-    )
-  then
+  if self:may_rewrite() and (open.is_damaged or open.size + size <= OPEN_BYTES) then
+    open.is_damaged = true
     table.insert(batch, 1, table.concat(open))
     batch.first, batch.size, batch.began = open.first, #batch[1] + size, open.began
   end
@@ -285,11 +296,17 @@ function Archiver:store(batch)
     batch.last, batch.chain, batch.due, self.log_bytes + size
 end
 
--- Starts a new run of the log, which needs a new snapshot. It starts with the entry at `goal`, or
--- after that entry if it is no longer available either.
+-- Starts a new run of the log after the newest snapshot, if that is ahead of the log. Otherwise the
+-- run needs a new snapshot. It then starts with the entry at `goal`, or after that entry if it is
+-- no longer available either.
 function Archiver:begin(goal)
-  self.last, self.chain, self.due, self.open =
-    self.last == goal - 1 and goal or goal - 1, nil, goal, nil
+  local snapshot = self.snapshot
+  self.open = nil
+  if self.last and snapshot.index > self.last then
+    self.last, self.chain, self.due = snapshot.index, nil, snapshot.index
+  else
+    self.last, self.chain, self.due = self.last == goal - 1 and goal or goal - 1, nil, goal
+  end
 end
 
 -- Gives up the next entry, which `lacking` nodes no longer have. A node that is down or behind may
@@ -325,7 +342,10 @@ function Archiver:round()
         .. "to older data, give it a new archive"
     )
   end
-  if goal and not self.last then self:begin(goal) end
+  if goal and not self.last then
+    self:begin(goal)
+    return true -- The next report makes the nodes keep their entries.
+  end
   local batch = {
     first = (self.last or 0) + 1,
     last = self.last,
@@ -363,7 +383,8 @@ function Archiver:round()
   if batch.size == 0 and (problem or lacking == 0) then
     fail("unavailable", "%s", problem and problem.message or "the nodes send no entries")
   elseif batch.size == 0 then
-    if self.chain then self:accept_gap(lacking) end -- Otherwise this run has no entry yet.
+    -- A run that has neither an entry nor a snapshot yet has nothing to lose.
+    if self.chain or self.snapshot.index >= self.due then self:accept_gap(lacking) end
     self:begin(goal)
   end
   return true
@@ -384,18 +405,50 @@ function Archiver:__close()
   if self.child then self.child:kill() end
 end
 
+-- Repeats `action` while no node answers or the storage command fails, and returns its result. A
+-- signal or any other error ends the attempts.
+local function persist(options, action)
+  local said, result
+  while true do
+    local err = failure_of(function() result = action() end)
+    if not err then return result end
+    local may_pass = err.code == "unavailable"
+      or err.code == "timeout"
+      or err.code == "io_error" and options.via
+    if not may_pass or process.take_signal() then error(err, 0) end
+    if err.message ~= said then
+      say("cannot begin yet, and will keep trying: %s", err.message)
+    end
+    said = err.message
+    pause(ROUND_S_VIA)
+  end
+end
+
+-- Returns a terminal whose client knows the cluster's id and its members.
+local function connect(options)
+  local cluster = terminal.connect(options)
+  if cluster.client:members { timeout = READ_S } and cluster.client.cluster then
+    return cluster
+  end
+  cluster.client:close()
+  fail(
+    "unavailable",
+    "%s does not belong to a cluster yet, or does not answer",
+    cluster.address
+  )
+end
+
 -- Archives until a signal arrives, and then runs one more round. `options` has `follow` (the
--- archive's location), `via`, `timeout`, and `keep` and `every` in seconds. Returns the index of
--- the last archived entry.
-return function(options, cluster)
+-- archive's location), `addr`, `via`, `timeout`, and `keep` and `every` in seconds. Returns the
+-- index of the last archived entry.
+return function(options)
   process.take_signal()
   program.protect_output()
-  local kept <close> = files.open(options.follow, options.via, options)
-  cluster.client:members()
-  kept:claim(
-    cluster.client.cluster
-      or fail("unavailable", "%s does not belong to a cluster yet", cluster.address)
+  local kept <close> = persist(
+    options,
+    function() return files.open(options.follow, options.via, options) end
   )
+  local cluster <close> = persist(options, function() return connect(options) end)
   local self <close> = setmetatable({
     options = options,
     archive = kept,
@@ -407,7 +460,10 @@ return function(options, cluster)
     answer_s = ANSWER_S,
     read_s = READ_S,
   }, Archiver)
-  self:resume()
+  persist(options, function()
+    kept:claim(cluster.client.cluster)
+    self:resume()
+  end)
   say(
     "archiving cluster %s to %s%s",
     kept.cluster,

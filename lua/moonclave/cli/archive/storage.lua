@@ -1,6 +1,11 @@
 -- Stores the files of an archive: in a folder, or through an operator's command that has the same
 -- subcommands as rclone. This module also creates temporary folders. Failures are raised as { code,
 -- message }.
+--
+-- A folder replaces a file atomically. A command may not: with rclone on WebDAV, or with rclone
+-- 1.60 on SFTP, an interrupted upload leaves a part of the file under its final name, and destroys
+-- the previous version. A snapshot is therefore uploaded under a temporary name and then renamed.
+-- That would double the cost of the log files, which follow.lua repairs instead.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local program = require "moonclave.program"
@@ -92,12 +97,27 @@ end
 
 local command = {}
 
+-- Without this flag, rclone skips a file whose size has not changed, unless the remote has
+-- checksums or exact times that differ. It still exits with 0.
+local ALWAYS = "--ignore-times"
+
+-- Matches the temporary names of snapshots, and those that rclone gives to files of the log.
+local PARTIAL = "^" .. ("%x"):rep(16) .. "%..*partial$"
+
+-- The shell's standard input ends when this process dies. The background job then kills the
+-- command, whose late upload could otherwise replace a file that the next archiver has written.
+local SCRIPT = [[
+exec 3<&0 </dev/null
+(read -r _ <&3; kill -KILL 0) >/dev/null 2>&1 &
+%s "$@"
+status=$?; kill $!; exit $status]]
+
 -- Runs the storage command, and returns its output. `bytes` is the amount to transfer, which
 -- extends the timeout. The command has no standard input, so it cannot wait for a password. The
 -- shell keeps running, so that the output pipe closes only when the command ends, even if the
 -- command redirects its own output. Errors do not quote `via`, which may contain a password.
 local function run(self, bytes, verb, ...)
-  local script, printed = "exec </dev/null; " .. self.via .. ' "$@"; exit', {}
+  local script, printed = SCRIPT:format(self.via), {}
   local child, began =
     process.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
   local limit_s, ended = self.timeout_s + bytes / BYTES_PER_S_MIN
@@ -117,7 +137,7 @@ local function run(self, bytes, verb, ...)
     "io_error",
     "the command of --via has failed at `%s`: %s",
     table.concat({ verb, ... }, " "),
-    why
+    why:match "^%d+/%d+/%d+ %d+:%d+:%d+ (.*)" or why -- rclone's time would make each error new
   )
 end
 
@@ -132,21 +152,36 @@ end
 
 function command:prepare(timeout_s) self.timeout_s = timeout_s end
 
--- The command's operations can neither lock the archive nor tell whether an earlier archiver is
--- still alive. The newest archiver therefore takes over.
-function command:take_over()
-  self.owner = ("%016x\n"):format(math.floor(channel.random() * 2 ^ 53))
-  self:write("owner", function(write)
-    write(self.owner)
-    return "owner"
-  end)
-end
-
-function command:check_owner()
+local function is_owner(self)
   local file <close> = io.open(self:fetch "owner", "rb")
   local owner = file and file:read "a"
     or fail("io_error", "the command of --via did not fetch %s", self:path "owner")
-  if owner ~= self.owner then
+  return owner == self.owner .. "\n"
+end
+
+-- The command's operations can neither lock the archive nor tell whether an earlier archiver is
+-- still alive. The newest archiver therefore takes over, and deletes the unfinished uploads.
+function command:take_over()
+  self.owner = ("%016x"):format(math.floor(channel.random() * 2 ^ 53))
+  self:write("owner", function(write)
+    write(self.owner .. "\n")
+    return "owner"
+  end)
+  if not is_owner(self) then
+    fail(
+      "io_error",
+      "the command of --via has exited with 0, but has not replaced %s: `copyto` must always copy",
+      self:path "owner"
+    )
+  end
+  for _, name in ipairs(self:list()) do
+    -- The file may be gone by now, and one that stays does no harm.
+    if name:find(PARTIAL) then pcall(self.delete, self, name) end
+  end
+end
+
+function command:check_owner()
+  if not is_owner(self) then
     fail("conflict", "another `backup --follow` has taken over %s", self.place)
   end
 end
@@ -160,7 +195,10 @@ end
 
 function command:put(file, path, name)
   M.written(path, file:flush())
-  run(self, file:seek(), "copyto", path, self:path(name))
+  local size, renames = file:seek(), name:find "%.backup$"
+  local first = self:path(renames and self.owner .. ".partial" or name)
+  run(self, size, "copyto", path, first, ALWAYS)
+  if renames then run(self, size, "moveto", first, self:path(name), ALWAYS) end
 end
 
 function command:delete(name) run(self, 0, "deletefile", self:path(name)) end
@@ -194,8 +232,8 @@ end
 --                        command
 --   take_over()          makes check_owner() raise "conflict" in every earlier archiver
 --   write(draft, fill)   calls fill(write), which returns the file's name, and stores the file
---                        atomically and durably. `draft` names the temporary file, and must differ
---                        between processes that write at the same time.
+--                        durably. `draft` names the temporary file, and must differ between
+--                        processes that write at the same time.
 --   delete(name)         deletes a file
 function M.open(place, via)
   if not via then return setmetatable({ place = place, scratch = place }, folder) end

@@ -72,7 +72,7 @@ the archiver and then run --unfollow.
 
 Exit code 70: the file is damaged.
 ]],
-  connects = true,
+  connects = function(options) return not options.follow end,
   arguments = { "FILE" },
   flags = {
     {
@@ -144,7 +144,7 @@ Exit code 70: the file is damaged.
   run = function(options, cluster)
     if options.unfollow then return unfollow(cluster) end
     if options.follow then
-      local index = follow(options, cluster)
+      local index = follow(options)
       return { index = index }, ("%s: archived up to index %d"):format(options.follow, index)
     end
     local path = options[1]
