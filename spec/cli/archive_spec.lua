@@ -23,6 +23,10 @@ function fsm.commands.wipe(state, _, ctx)
   --ctx.sql.delete("items", {}, { from = 0 })
   return { count = count, index = ctx.index, time = ctx.time }
 end
+function fsm.commands.spin(_, _, ctx)
+  log "burns"
+  while true do end
+end
 --fsm.sql = { tables = { items = { key = { "n" }, columns = { n = "integer", time = "integer" } } } }
 return fsm]]
 
@@ -311,6 +315,10 @@ describe("an archive of three nodes", function()
       assert.matches(
         "entry %d+ restores a backup, whose SQL tables are not in the log. The last whole moment",
         expect.exit(1, cluster.moonclave("restore", without, "--to=latest", "--verify"))
+      )
+      assert.matches(
+        "no snapshot follows it",
+        expect.exit(1, cluster.moonclave("restore", without, "--verify"))
       )
     end
   )
@@ -620,6 +628,142 @@ describe("an archive of one node #extra", function()
   end)
 end)
 
+describe("an archive with three snapshots and three log files", function()
+  local logs, snapshots
+  set_up(1)
+
+  local function without(...)
+    local damaged = copy("copy" .. uv.hrtime())
+    for _, name in ipairs { ... } do
+      assert(os.remove(damaged .. "/" .. name))
+    end
+    return damaged
+  end
+
+  local function verify(status, damaged)
+    return expect.exit(status, cluster.moonclave("restore", "--verify", damaged))
+  end
+
+  local function index_of(name) return tonumber(name:match "%d+") end
+
+  cluster.it(
+    "is searched for a key from its oldest snapshot, or within --from and --to",
+    function()
+      follow()
+      wait_for_archive()
+      for round = 1, 3 do
+        add(2)
+        wait_for_archive()
+        end_archiver "sigterm"
+        if round == 3 then break end
+        -- The spec adds the snapshots itself, so that each lies at the end of a log file.
+        local about = ask("backup", path "new.backup", "--json")
+        local name = files.snapshot_name {
+          index = number(about, "index"),
+          time_ms = number(about, "time_ms"),
+        }
+        assert(os.rename(path "new.backup", place .. "/" .. name))
+        follow()
+      end
+      logs, snapshots = names "log", names "backup"
+      local text = must("inspect", "replay", place, "--key=[1]")
+      assert.matches("%[1%]: %(none%) %-> %d+", text)
+      assert.matches(
+        ("replayed entries %d to %%d+, 1 shown"):format(index_of(snapshots[1]) + 1),
+        text
+      )
+      assert.matches(
+        ", 4 shown",
+        must("inspect", "replay", place, "--key=count", "--to=" .. index_of(snapshots[3]))
+      )
+      assert.matches(
+        ", 2 shown",
+        must("inspect", "replay", place, "--key=count", "--from=" .. index_of(snapshots[3]) + 1)
+      )
+    end
+  )
+
+  cluster.it(
+    "reports each missing log file that a snapshot follows, and is searched past it",
+    function()
+      local gap = ("entries %d to %d"):format(
+        index_of(snapshots[2]) + 1,
+        index_of(snapshots[3])
+      )
+      local after = {}
+      for _, name in ipairs(logs) do
+        after[#after + 1] = index_of(name) > index_of(snapshots[2]) and name or nil
+      end
+      for damaged, last in pairs { [without(after[1])] = 6, [without(table.unpack(after))] = 4 } do
+        assert.matches("problem   " .. gap .. " are not in the archive", verify(1, damaged))
+        local text =
+          expect.exit(1, cluster.moonclave("inspect", "replay", damaged, "--key=count"))
+        assert.matches(gap .. " cannot be searched[^\n]*\n    count: 2 %-> 4\n", text)
+        assert.matches(("%%-> %d\n%%-%%- replayed[^\n]* except 2 in gaps"):format(last), text)
+      end
+      assert.matches("has no log file", verify(1, without(table.unpack(logs))))
+    end
+  )
+
+  cluster.it("reports truncated and misnamed files, and restores past a stray one", function()
+    local wanted = hash(moment "latest")
+    for _, name in ipairs { logs[#logs], snapshots[2] } do
+      local damaged, bytes = without(), shell.read(place .. "/" .. name)
+      shell.write(damaged .. "/" .. name, bytes:sub(1, -2))
+      assert.matches(name .. " is damaged", verify(70, damaged), 1, true)
+    end
+    for name, other in pairs {
+      [logs[1]] = ("%016d.log"):format(index_of(logs[#logs]) + 1),
+      [snapshots[1]] = snapshots[1]:gsub("%-2", "-1"),
+    } do
+      local damaged = without()
+      shell.write(damaged .. "/" .. other, shell.read(place .. "/" .. name))
+      assert.matches(other, verify(70, damaged), 1, true)
+      assert.equal(wanted, hash(moment(number(moment "latest", "index"), damaged)))
+    end
+    assert.matches("precede the oldest snapshot", verify(0, without(snapshots[1])))
+    assert.matches(
+      "cluster%-ID is missing",
+      verify(70, without(shell.output("ls " .. shell.quote(place)):match "cluster%-%x+"))
+    )
+  end)
+end)
+
+describe("an archive with a skipped entry #extra", function()
+  set_up(1)
+
+  cluster.it("reports a missing .skip file, and takes the SKIP from its log", function()
+    c:stop "n1"
+    table.insert(c.flags, "--command-steps-max=100000000000")
+    c:start "n1"
+    follow()
+    wait_for_archive()
+    cluster.spawn(function() c:http("n1", "POST", "/v1/command/spin", "{}") end)
+    for run = 1, 2 do
+      cluster.eventually(
+        "the command runs",
+        function() return select(2, c:log("n1"):gsub("burns", "")) == run end
+      )
+      c:kill "n1"
+      c:launch "n1"
+    end
+    local index = cluster.eventually(
+      "the node halts",
+      function() return (c:status "n1" or ""):match 'halted_at":([1-9]%d*)' end
+    )
+    ask("repair", "skip", index, "--yes")
+    add(1)
+    wait_for_archive()
+    end_archiver "sigterm"
+    assert(os.remove(place .. "/" .. names "skip"[1]))
+    assert.matches(
+      "skip file of entry %d+ is missing",
+      expect.exit(70, cluster.moonclave("restore", "--verify", place))
+    )
+    assert.equal(hash(c:status "n1"), hash(moment "latest"))
+  end)
+end)
+
 describe("an archive on a remote that shows interrupted uploads #extra", function()
   set_up(1)
 
@@ -711,6 +855,12 @@ describe("an archive of a cluster whose time was ahead #extra", function()
       wait_for_archive()
       end_archiver "sigterm"
       assert.equal(count + 1, number(moment(files.time_text(number(wipe, "time"))), "items"))
+      local without = copy "without"
+      assert(os.remove(without .. "/" .. names "rewind"[1]))
+      assert.matches(
+        "rewind file of entry %d+ is missing",
+        expect.exit(70, cluster.moonclave("restore", "--verify", without))
+      )
     end
   )
 

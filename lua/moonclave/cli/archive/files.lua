@@ -122,7 +122,7 @@ end
 -- Returns true if the path is a folder that contains an archive.
 function M.is_archive(path)
   for _, name in ipairs(program.folder(path) or {}) do
-    if cluster_of(name) then return true end
+    if cluster_of(name) or name:find("^" .. ("%d"):rep(16) .. "%.log$") then return true end
   end
   return false
 end
@@ -255,18 +255,36 @@ end
 
 -- Calls take(log) for each piece of the log after the entry with this index and chain hash (see
 -- M:read_log), until `take` returns true or the archive ends. Returns { code, message } if it meets
--- a gap or damage first, and otherwise nothing.
-function M:walk(index, chain, take)
-  for at = find(self, index + 1), #self.logs do
+-- a gap or damage first, and otherwise nothing. A damaged file does not end the walk if other files
+-- have the entries; `passed`, if given, is then called with its problem.
+function M:walk(index, chain, take, passed)
+  local from, problem = find(self, index + 1), nil
+  local function read_from(at) return self:read_log(self.logs[at], index, chain) end
+  local log = self.logs[from] and read_from(from)
+  while log and log.problem and log.size == 0 and from > 1 do
+    from = from - 1 -- A stray file may have hidden the one that has the entry.
+    log = read_from(from)
+  end
+  for at = from, #self.logs do
     local file = self.logs[at]
     if file.index > index + 1 then
+      if problem then break end
       return { code = "not_found", message = M.gap(index + 1, file.index - 1) }
     end
-    local log = self:read_log(file, index, chain)
+    log = at == from and log or read_from(at)
+    if problem and passed then passed(problem) end
     if log.size > 0 and take(log) then return end
-    if log.problem then return { code = "corrupt", message = log.problem } end
-    index, chain = log.index, log.chain
+    index, chain, problem = log.index, log.chain or chain, log.problem
   end
+  return problem and { code = "corrupt", message = problem } or nil
+end
+
+-- Returns a message if the archive lacks the file that belongs to this SKIP or REWIND entry.
+function M:missing_file_of(entry)
+  for _, file in ipairs(entry.type == "skip" and self.skips or self.rewinds) do
+    if file.index == entry.index then return nil end
+  end
+  return ("the .%s file of entry %d is missing"):format(entry.type, entry.index)
 end
 
 -- Iterates over the bytes of each entry of a piece.
@@ -316,6 +334,10 @@ function M:read_snapshot(terminal, file, reader, take)
   if origin.index ~= file.index then
     fail("corrupt", "%s is of index %d", name, origin.index)
   end
+  local time_ms = reader.heads.snapshot.time_ms
+  if time_ms ~= file.time_ms then
+    fail("corrupt", "%s is of the time %s", name, M.time_text(time_ms))
+  end
   return origin
 end
 
@@ -323,11 +345,13 @@ end
 
 function M:about()
   local first, last = self.logs[1], self.logs[#self.logs]
+  local log = last and self:read_log(last, last.index - 1)
   return {
     cluster = self.cluster,
     is_archive = true,
     first_entry = first and first.index,
-    last_entry = last and self:read_log(last, last.index - 1).index,
+    last_entry = log and log.index,
+    damaged_end = log and log.problem,
   }
 end
 

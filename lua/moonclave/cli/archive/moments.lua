@@ -105,6 +105,20 @@ local function snapshot_after(kept, index)
   end
 end
 
+-- Announces the SKIP entries of a piece whose files are missing. That is too late, and raises an
+-- error, if the skipped entry is already applied.
+local function announce_skips(kept, base, log, applied)
+  for _, bytes in ipairs(log.unusual) do
+    local entry = folders.entry(bytes)
+    local missing = entry.type == "skip" and kept:missing_file_of(entry)
+    if missing and entry.payload.index > applied then
+      base.replica:skip(bytes)
+    elseif missing and entry.payload.index > base.index then
+      fail("corrupt", "%s. The last whole moment is --to %d", missing, entry.payload.index - 1)
+    end
+  end
+end
+
 -- Applies the log after the base, within the limits. Returns the last moment, and an error if that
 -- is too early.
 local function replay(terminal, kept, base, to, folder)
@@ -123,6 +137,7 @@ local function replay(terminal, kept, base, to, folder)
     base.replica:skip(bytes)
   end
   local err = kept:walk(base.index, base.chain, function(log)
+    announce_skips(kept, base, log, moment.index)
     batch[#batch + 1], size = log.bytes, size + log.size
     return (size >= BATCH_BYTES or #batch == BATCH_FILES or log.index >= to.index) and apply()
   end)
@@ -193,6 +208,17 @@ end
 
 -- ---- all moments ----
 
+-- The results of a verification: the lists `problems` and `notes`, and the exit code `status`.
+local Findings = {}
+Findings.__index = Findings
+
+function Findings:add(code, message)
+  if message ~= self.problems[#self.problems] then table.insert(self.problems, message) end
+  self.status = math.max(self.status, code == "corrupt" and 70 or 1)
+end
+
+function Findings:note(format, ...) table.insert(self.notes, format:format(...)) end
+
 local function check_snapshot(terminal, kept, file)
   local reader <close> = readers.new()
   local copy <close> = temporary_rows.new "-"
@@ -204,24 +230,47 @@ local function check_snapshot(terminal, kept, file)
   return base
 end
 
+-- Reports an entry that restores a backup. The moments from there to the next snapshot are missing.
+local function check_restore(kept, entry, findings)
+  local later = snapshot_after(kept, entry.index - 1)
+  if not later then
+    findings:add(
+      "not_found",
+      ("entry %d restores a backup, and no snapshot follows it"):format(entry.index)
+    )
+  elseif later.index > entry.index then
+    findings:note(
+      "entry %d restores a backup, so the moments %d to %d cannot be restored",
+      entry.index,
+      entry.index,
+      later.index - 1
+    )
+  end
+end
+
 -- Returns the moments that follow from a snapshot, as { from, to }, and the error that ends them,
 -- if any.
-local function check_range(kept, base, notes)
+local function check_range(kept, base, findings)
   local last, rewind_ms = nil, base.rewind_ms
-  local err = kept:walk(base.index, base.chain, function(log)
+  local function check_piece(log)
     last = log
     for _, bytes in ipairs(log.unusual) do
       local entry = folders.entry(bytes)
+      local missing = entry.type ~= "restore" and kept:missing_file_of(entry)
+      if missing then findings:add("corrupt", missing) end
       if entry.type == "rewind" then
         rewind_ms = math.max(rewind_ms, entry.payload.total_ms)
       elseif files.needs_snapshot(entry) then
-        notes[#notes + 1] = (
-          "entry %d restores a backup: SQL tables can be restored again from "
-          .. "the next snapshot on"
-        ):format(entry.index)
+        check_restore(kept, entry, findings)
       end
     end
-  end)
+  end
+  local err = kept:walk(
+    base.index,
+    base.chain,
+    check_piece,
+    function(problem) findings:add("corrupt", problem) end
+  )
   local from, final = { index = base.index, time_ms = base.time_ms }, nil
   if not last then return { from = from, to = from }, err end
   for bytes in files.each(last) do
@@ -234,26 +283,49 @@ local function check_range(kept, base, notes)
     err
 end
 
+-- Checks each snapshot, and the log after it. Returns the ranges of moments, oldest first.
+local function check_ranges(terminal, kept, findings)
+  local ranges, err = {}, nil
+  for _, file in ipairs(kept.snapshots) do
+    local base, damage = unless_damaged(check_snapshot, terminal, kept, file)
+    local last = ranges[1] and ranges[#ranges].to.index
+    if not base then
+      findings:add("corrupt", damage)
+    elseif last and base.index <= last then
+      -- The log is already checked, but it must also continue this snapshot.
+      local foreign = base.index < last
+        and kept:walk(base.index, base.chain, function() return true end)
+      if foreign then
+        findings:add(
+          "corrupt",
+          ("the log does not continue %s"):format(kept.storage:path(file.name))
+        )
+      end
+    else
+      if last and not err then findings:add("not_found", files.gap(last + 1, base.index)) end
+      ranges[#ranges + 1], err = check_range(kept, base, findings)
+      if err then findings:add(err.code, err.message) end
+    end
+  end
+  return ranges
+end
+
 -- Reads all snapshots, and the log after them. Returns { cluster, snapshots, ranges, problems },
 -- the same as text, and the exit code: 70 for damage, and 1 for a gap.
 function M.verify(terminal, kept)
-  local ranges, problems, notes, status = {}, {}, {}, 0
-  local function add(code, message)
-    if message ~= problems[#problems] then problems[#problems + 1] = message end
-    status = math.max(status, code == "corrupt" and 70 or 1)
-  end
-  for _, file in ipairs(kept.snapshots) do
-    local base, damage = unless_damaged(check_snapshot, terminal, kept, file)
-    if not base then
-      add("corrupt", damage)
-    elseif not ranges[1] or base.index > ranges[#ranges].to.index then
-      local range, err = check_range(kept, base, notes)
-      ranges[#ranges + 1] = range
-      if err then add(err.code, err.message) end
-    end
-  end
+  local findings = setmetatable({ problems = {}, notes = {}, status = 0 }, Findings)
+  local ranges, problems, notes =
+    check_ranges(terminal, kept, findings), findings.problems, findings.notes
   local skips, damage = unless_damaged(kept.skips_after, kept, 0)
-  if not skips then add("corrupt", damage) end
+  if not skips then findings:add("corrupt", damage) end
+  if not kept.cluster then findings:add("corrupt", "the file cluster-ID is missing") end
+  if not kept.logs[1] then findings:add("not_found", "the archive has no log file") end
+  if kept.logs[2] and kept.logs[2].index <= kept.snapshots[1].index + 1 then
+    findings:note(
+      "entries from %d on precede the oldest snapshot, and cannot be restored",
+      kept.logs[1].index
+    )
+  end
   local lines = {
     ("%s: an archive of cluster %s, with %d snapshot%s%s"):format(
       kept.storage.place,
@@ -279,7 +351,7 @@ function M.verify(terminal, kept)
     problems = problems,
   },
     table.concat(lines, "\n  "),
-    status
+    findings.status
 end
 
 return M

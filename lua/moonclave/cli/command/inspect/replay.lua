@@ -183,17 +183,8 @@ local function open_history(options, cluster)
     }
 end
 
--- Describes an archive like a data folder. Also returns its newest snapshot before the first entry
--- to show.
-local function open_archive(kept, options)
-  if options.backup then
-    fail("usage", "--backup needs a data folder, and %s is an archive", options[1])
-  end
-  local file, about, pieces = kept.snapshots[1], kept:about(), {}
-  for _, later in ipairs(kept.snapshots) do
-    if later.index < (options.from or options.to or math.maxinteger) then file = later end
-  end
-  local reader <close> = readers.new(true)
+local function read_archived(kept, file)
+  local reader <close>, pieces = readers.new(true), {}
   local base = kept:read_snapshot(
     { wait_text = function() end },
     file,
@@ -201,9 +192,24 @@ local function open_archive(kept, options)
     function(data) pieces[#pieces + 1] = data ~= "" and data or nil end
   )
   base.name, base.pieces, base.skips = "the snapshot", pieces, kept:skips_after(base.index)
+  return base
+end
+
+-- Describes an archive like a data folder. Also returns its newest snapshot before the first entry
+-- to show. Without --from, a search for a key begins at the oldest snapshot.
+local function open_archive(kept, options)
+  if options.backup then
+    fail("usage", "--backup needs a data folder, and %s is an archive", options[1])
+  end
+  local file, about = kept.snapshots[1], kept:about()
+  local first = options.from or options.key and 0 or options.to or math.maxinteger
+  for _, later in ipairs(kept.snapshots) do
+    if later.index < first then file = later end
+  end
+  local base = read_archived(kept, file)
   base.more = file ~= kept.snapshots[1]
     and ("--from can go back to %d"):format(kept.snapshots[1].index + 1)
-  about.last_entry = about.last_entry or base.index
+  about.last_entry = math.max(about.last_entry or 0, kept.snapshots[#kept.snapshots].index)
   about.committed = about.last_entry
   return about, base
 end
@@ -478,7 +484,7 @@ function Run:call(replica, method, bytes, index)
 end
 
 function Run:step(entry)
-  if entry.index == self.from then
+  if entry.index >= self.from and self.copy == nil then
     self.copy = not self.profile and mirror.new(self.real)
     if self.next then self:migrate(entry.index - 1) end
   end
@@ -542,6 +548,30 @@ function Run:ask(index)
   io.write("    => ", self:answer(outcome), "\n")
 end
 
+-- Continues the search for a key at the archive's next snapshot, because the entries from `index`
+-- on are missing or damaged. Returns that snapshot, or raises an error if this run cannot continue.
+function Run:cross_gap(kept, index, problem)
+  local later
+  for _, file in ipairs(kept.snapshots) do
+    later = later or file.index >= index and file.index <= self.to and file
+  end
+  problem = problem or files.gap(index, later and later.index or self.to)
+  if not (later and self.key) or self.next then fail("corrupt", "%s", problem) end
+  self.missed = self.missed + later.index - index + 1
+  self:note("entries %d to %d cannot be searched: %s", index, later.index, problem)
+  self.real = replicas.new()
+  return read_archived(kept, later)
+end
+
+-- Shows the changes between the state before a gap and the snapshot after it.
+function Run:print_gap(index)
+  local before = self.copy
+  self.copy = mirror.new(self.real)
+  local changes = self:select(mirror.compare({}, before:get {}, self.copy:get {}, {}))
+  if not self.options.json then return self:print_changes(changes, " -> ") end
+  io.write(printer.json { type = "gap", index = index, changes = changes }, "\n")
+end
+
 -- Applies the entries of `source` that follow the base, up to `self.to`.
 function Run:apply(source, base, snapshot)
   local skips = base.skips or {}
@@ -557,8 +587,11 @@ function Run:apply(source, base, snapshot)
     end
   end
   base.pieces = nil
+  if self.copy then self:print_gap(base.index) end
+  local applied, problem = base.index, nil
   source:entries(base.index + 1, self.to, function(entry)
-    if entry.damaged and source.storage then fail("corrupt", "%s", entry.damaged) end
+    problem = entry.damaged
+    if source.storage and (problem or entry.index > applied + 1) then return true end
     if entry.damaged then
       fail(
         "corrupt",
@@ -569,9 +602,13 @@ function Run:apply(source, base, snapshot)
       )
     end
     self:step(entry)
+    applied = entry.index
     if entry.index == snapshot.index then self:check(snapshot) end
     io.flush() -- the next entry may kill the process
   end, false, true)
+  if source.storage and applied < self.to then
+    return self:apply(source, self:cross_gap(source, applied + 1, problem), snapshot)
+  end
   if self.query then self:ask(self.to) end
 end
 
@@ -623,6 +660,7 @@ local function replay(options, cluster)
   local run = setmetatable({
     options = options,
     shown = 0,
+    missed = 0, -- entries in the gaps of an archive
     key = options.key and parse_key(options.key),
     bundle = options.app and read_app(options.app),
     real = replicas.new(),
@@ -653,6 +691,9 @@ local function replay(options, cluster)
   run.committed, run.listener =
     math.max(about.committed, snapshot.index), run.debugger or run.profile or {}
   if not run.debugger then run:note("%s", range) end
+  if about.damaged_end and not options.to then
+    run:note("the log ends early: %s", about.damaged_end)
+  end
   if run.debugger or run.profile then
     calls.observe(run.listener, function() run:apply(source, base, snapshot) end)
   else
@@ -667,14 +708,16 @@ local function replay(options, cluster)
     return nil, nil, run.debugger.failed and 1 or 0
   elseif not run.query then
     run:note(
-      "replayed entries %d to %d, %d %s; state hash %s%s",
+      "replayed entries %d to %d%s, %d %s; state hash %s%s",
       run.from,
       run.to,
+      run.missed > 0 and (" except %d in gaps"):format(run.missed) or "",
       run.shown,
       run.next and "with differences" or "shown",
       run.real:hash(),
       run.next and ", next app " .. run.next:hash() or ""
     )
+    return nil, nil, run.missed > 0 and 1 or 0
   end
 end
 
@@ -686,7 +729,9 @@ Applies a node's log again, in this process. Prints each command with its answer
 what it changed, and the processor time that it takes here. Without DATA it fetches the history of a running
 node, which keeps serving. DATA is the data folder of a stopped node, an archive, or a file from
 `moonclave backup --history`; nothing in it is changed. The replay starts at the oldest state that the
-node has kept, or at an archive's newest snapshot. The first line tells which entries there are.
+node has kept, or at an archive's newest snapshot. --key searches the whole archive, unless --from or --to limits
+it; if it passes a gap, the exit code is 1. The first line tells which entries there are, and the last which were
+replayed.
 
 --profile counts steps by command, function and line. --debug opens a prompt inside one command, with
 breakpoints. `moonclave help debugging` shows both at work.
