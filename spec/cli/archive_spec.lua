@@ -376,7 +376,7 @@ describe("a node whose archiver has stopped", function()
     shim.set(c, "n1", { free_mib = mib })
     cluster.eventually(
       "the node has measured its disk",
-      function() return number(c:status "n1", "disk_free_bytes") >> 20 == mib end
+      function() return (number(c:status "n1", "disk_free_bytes") or 0) >> 20 == mib end
     )
   end
 
