@@ -22,6 +22,8 @@ local SERIES = {
   { SLOW .. '{le="0.131072"}', "0+999x20", SlowDisk = "0+900x20" },
   { SLOW .. '{le="0.524288"}', "0+1000x20" },
   { SLOW .. '{le="+Inf"}', "0+1000x20" },
+  { "tables_bytes", "400x20", NoSpaceForCopy = "600x20" },
+  { "disk_free_bytes", "500x4 300 500x14" },
   { "tables_locked", "0x4 1 0x14" },
   { "tables_wal_bytes", "0x4 900000000 0x14", TablesInUse = "900000000x20" },
   { "peer_clock_off_seconds", "-1x20", ClockOff = "-3x20" },
@@ -83,7 +85,7 @@ describe("moonclave monitor", function()
       for alert in rules:gmatch "alert: Moonclave(%a+)" do
         tests[#tests + 1] = scene(alert)
       end
-      assert.equal(18, #tests)
+      assert.equal(19, #tests)
       promtool("test", { rule_files = { "rules.yml" }, tests = tests })
     end
   )

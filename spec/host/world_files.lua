@@ -103,7 +103,10 @@ function M.free_bytes(disk, size)
   for _, snapshot in pairs(disk.snapshots) do
     snapshots = snapshots + #snapshot.bytes
   end
-  return math.max(size - log - snapshots, 0)
+  local tables = #(disk.tables or "")
+    + #(disk.tables_aside or "")
+    + #(disk.tables_incoming or "")
+  return math.max(size - log - snapshots - tables, 0)
 end
 
 -- ---- the file of the SQL tables: disk.tables. It can be copied, but no command changes it ----
@@ -113,8 +116,12 @@ function M.tables_file(index, rows) return string.pack("<i8", index) .. rows end
 
 -- Carries out a job of src/host/sql/jobs.h, and returns its report.
 function M.carry_out_tables(disk, job)
-  assert(job.kind ~= "discard" and job.kind ~= "restore", "this job is not modelled")
-  if job.kind == "receive" then
+  assert(job.kind ~= "restore", "this job is not modelled")
+  if job.kind == "discard" then
+    disk.tables, disk.tables_aside = M.tables_file(0, ""), disk.tables
+  elseif job.kind == "delete" and job.aside then
+    disk.tables_aside = nil
+  elseif job.kind == "receive" then
     disk.tables_incoming = (job.offset > 0 and disk.tables_incoming or "") .. job.bytes
   elseif job.kind == "adopt" then
     disk.tables, disk.tables_incoming = disk.tables_incoming, nil

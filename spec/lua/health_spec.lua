@@ -85,7 +85,7 @@ describe("the health rules", function()
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
       archive = { expected = false, age_ms = 100000, gap = 0 },
-      tables_file = { wal_bytes = 0 },
+      tables_file = { bytes = 0, needed_bytes = 0, wal_bytes = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
       configuration = { { id = "n1", votes = true }, { id = "n2", votes = true } },
       peers = { { id = "n2", silent_us = 0, caught_up = true, lag = 0 } },
@@ -114,6 +114,27 @@ describe("the health rules", function()
     assert.equal("silent n2: silent for 2.0 s", problems(status))
     status.peers[1].departed = true
     assert.equal("", problems(status))
+  end)
+
+  it("show the progress of the SQL tables that a peer fetches before a snapshot", function()
+    local status = healthy()
+    local peer = status.peers[1]
+    peer.snapshot_transfer = { received_bytes = 0, bytes = 1350 }
+    peer.tables_copy = { received_bytes = 3 << 20, bytes = 8 << 20 }
+    assert.equal("snapshot n2: is fetching the SQL tables: 3.0 of 8.0 MiB", problems(status))
+    peer.snapshot_transfer.received_bytes = 100
+    assert.equal("snapshot n2: gets a snapshot: 100 of 1350 bytes", problems(status))
+  end)
+
+  it("warn of a disk without space for a second copy of the SQL tables", function()
+    local status = healthy()
+    status.tables_file.bytes, status.snapshot.size, status.disk_free_bytes =
+      60 << 20, 1350, 61 << 20
+    assert.equal("", problems(status))
+    status.disk_free_bytes = 40 << 20
+    assert.matches("^tables_space n1: has 40 MiB of free .* %(60 MiB%)", problems(status))
+    status.configuration[3] = { id = "n3", votes = true }
+    assert.matches("^tables_space%? n1: .* give it more disk space$", problems(status))
   end)
 
   it("report a server that has another release of Lua than the leader", function()

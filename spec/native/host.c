@@ -339,7 +339,8 @@ static int sql_done(lua_State *L)
     luaL_argcheck(L, handle.size == sizeof job, 2, "not the handle of a job");
     memcpy(&job, handle.data, sizeof job);
     struct sql_report report = {.position.index = field_u64(L, 3, "index"),
-                                .size = field_u64(L, 3, "size")};
+                                .size = field_u64(L, 3, "size"),
+                                .file_bytes = field_u64(L, 3, "size")};
     buffer_append_slice(&report.bytes, field_slice(L, 3, "bytes"));
     host_sql_done(world->host, &job, &report);
     buffer_deinit(&report.bytes);

@@ -228,6 +228,7 @@ static inline void port_tables(void *context, const struct sql_job *job)
     handle.bytes = (struct slice){0};
     lua_newtable(L);
     set_text(L, "kind", kinds[job->kind]);
+    set_boolean(L, "aside", job->file == SQL_ASIDE);
     set_boolean(L, "of_backup", job->file == SQL_OF_BACKUP);
     set_u64(L, "offset", job->offset);
     set_u64(L, "size", job->size);

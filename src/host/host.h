@@ -319,8 +319,9 @@ struct host_sql {
     bool delayed; /* a long write, such as building an index, keeps the file behind the state */
     /* a read that begins now sees the rows of all entries up to here; 0: not readable */
     raft_index reached;
-    uint64_t generation; /* changes when the file is replaced */
-    uint64_t wal_bytes;
+    uint64_t generation;   /* changes when the file is replaced */
+    uint64_t needed_bytes; /* the free space for a copy that does not fit on the disk; 0: none */
+    uint64_t file_bytes, wal_bytes;
     const char *wal_reader; /* what keeps a long WAL from being emptied: copy, program or select */
     uint64_t copied_bytes, copy_bytes; /* of the copy that is being fetched; 0: none */
     const char *damage; /* why a file was last set aside since the start; empty: none was */

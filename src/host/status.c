@@ -172,6 +172,9 @@ static void write_peers(const struct host *host, const struct raft_status *statu
         if (peer->snapshot_index != 0)
             put_transfer(&map, "snapshot_transfer", peer->snapshot_offset, peer->snapshot_size);
         mp_put_boolean(&map, "stuck", peer->stuck);
+        const struct member *member = member_find(host, peer->id.text);
+        if (peer->snapshot_index != 0 && member != NULL)
+            put_transfer(&map, "tables_copy", member->copied_bytes, member->copy_bytes);
     }
 }
 
@@ -302,6 +305,8 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
         put_transfer(&map, "tables_copy", tables.copied_bytes, tables.copy_bytes);
     if (tables.damage[0] != 0) mp_put_text(&map, "tables_damage", tables.damage);
     struct mp_map file = mp_put_map(&map, "tables_file");
+    mp_put_u64(&file, "bytes", tables.file_bytes);
+    mp_put_u64(&file, "needed_bytes", tables.needed_bytes);
     mp_put_u64(&file, "wal_bytes", tables.wal_bytes);
     mp_put_text(&file, "wal_reader", tables.wal_reader);
     mp_put_u64(&map, "term", host->term);

@@ -77,9 +77,12 @@ end
 
 -- ---- evaluating a report ----
 
--- Silence ranks below the other problems that disable a server, because they may be its cause.
+-- Silence and the wait for a snapshot rank below the other problems that disable a server, because
+-- those may be their cause.
+local SYMPTOMS = { silent = 3, snapshot = 4 }
+
 local function importance(problem)
-  if problem.disables then return problem.code == "silent" and 3 or 4 end
+  if problem.disables then return SYMPTOMS[problem.code] or 5 end
   return problem.note and 1 or 2
 end
 

@@ -82,6 +82,28 @@ local function long_wal(s)
   )
 end
 
+local function copy_progress(copy)
+  return ("is fetching the SQL tables: %.1f of %.1f MiB"):format(
+    copy.received_bytes / MIB,
+    copy.bytes / MIB
+  )
+end
+
+-- A node that falls behind fetches a copy of the SQL tables, and then a snapshot.
+local function lacks_space_for_copy(s)
+  local bytes = s.tables_file.bytes
+  return bytes > 0
+    and #s.configuration > 1
+    and s.tables_file.needed_bytes == 0
+    and s.disk_free_bytes
+    and bytes + s.snapshot.size > s.disk_free_bytes
+    and (
+      "has %d MiB of free disk space, too little for a second copy of the SQL tables (%d MiB). "
+      .. "It cannot take a restore, and can replace an outdated or damaged file only while two "
+      .. "other members are up: give it more disk space"
+    ):format(s.disk_free_bytes // MIB, bytes // MIB)
+end
+
 local function wrong_time(s)
   local offset = clock_offset(s.time_off_ms)
   if not offset then return nil end
@@ -208,8 +230,12 @@ return {
   -- ---- the SQL tables ----
   { "tables", "node", "disables", function(s)
     if s.tables_copy then
-      return ("is fetching the SQL tables: %d of %d MiB"):format(
-        s.tables_copy.received_bytes // MIB, s.tables_copy.bytes // MIB)
+      return copy_progress(s.tables_copy)
+    elseif s.tables_file.needed_bytes > (s.disk_free_bytes or 0) then
+      return ("needs %d MiB of free disk space for a copy of the SQL tables, and has %d: free some "
+        .. "space, or enlarge the disk. It deletes its outdated or damaged file by itself, but "
+        .. "only when two other members have the rows: start any that are down"):format(
+        s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB)
     elseif s.tables == "lacking" then
       return "lacks rows of the SQL tables, and waits for a member to send a copy. If none does, "
         .. "start the members that are down. If no member has the rows, keep all files, and see "
@@ -227,6 +253,12 @@ return {
   end },
   { "tables_damage", "node", "note", function(s)
     return when(s.tables_damage, "has set a file of the SQL tables aside: %s", s.tables_damage)
+  end },
+  { "tables_space", "node", "degrades", function(s)
+    return #s.configuration < 3 and lacks_space_for_copy(s)
+  end },
+  { "tables_space", "node", "note", function(s)
+    return #s.configuration >= 3 and lacks_space_for_copy(s)
   end },
   { "tables_wal", "node", "degrades", function(s)
     return s.tables_file.wal_reader == "program" and long_wal(s)
@@ -306,8 +338,12 @@ return {
   { "diverged", "peer", "disables", function(_, peer)
     return peer.diverged and "has a wrong state and waits for its repair"
   end },
-  { "snapshot", "peer", "disables", function(_, peer)
-    local sent = peer.snapshot_transfer
+  { "snapshot", "peer", "disables", function(s, peer)
+    local sent, copy = peer.snapshot_transfer, peer.tables_copy
+    if sent and sent.received_bytes == 0 and s.tables ~= "none" then
+      return copy and copy.bytes > 0 and copy_progress(copy)
+        or "needs a snapshot, and before that a copy of the SQL tables, which has not begun"
+    end
     return sent and ("gets a snapshot: %d of %d bytes"):format(sent.received_bytes, sent.bytes)
   end },
   { "stuck", "peer", "disables", function(_, peer)

@@ -1075,6 +1075,13 @@ return {
     killed_by = "accepts a copy from a leader that it knows only",
   },
   {
+    "old_rows_deleted_early",
+    "a node deletes its SQL tables for a copy although only one other member has the rows",
+    "bool is_second = `has_witness(host)`;",
+    "ON || ...",
+    killed_by = "keeps its outdated file while only one member has the rows",
+  },
+  {
     "lacking_node_spins",
     "the event loop of a node that waits for a copy of the SQL tables never sleeps",
     "return `rejects`;",

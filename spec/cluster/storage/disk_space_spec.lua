@@ -624,3 +624,68 @@ describe("a cluster on small disks", function()
     end
   )
 end)
+
+describe("a follower without disk space for a second copy of the SQL tables #extra", function()
+  local APP = [[
+local fsm = { commands = {} }
+fsm.sql = { tables = { t = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
+function fsm.init() return {} end
+function fsm.commands.put(_, a, ctx)
+  for n = 1, a.rows do ctx.sql.put("t", { n = n, text = ("x"):rep(100000) }) end
+end
+return fsm
+]]
+
+  cluster.it("warns beforehand, and catches up by itself after it has fallen behind", function()
+    local app = os.tmpname()
+    finally(function() os.remove(app) end)
+    cluster.write_file(app, APP)
+    local c <close> = on_disks({ 40, 40, 40 }, app)
+    local follower, other = table.unpack(c:others(c:leader()))
+    local function post(name, path, body)
+      return cluster.eventually(path, function()
+        local answer = c:http(name, "POST", path, body)
+        return answer and answer.status == 200 and answer.body, answer and answer.body
+      end)
+    end
+    local function expect_health(pattern)
+      cluster.eventually(pattern, function()
+        local _, text = cluster.moonclave("health", "--addr", c:address(other))
+        return text:find(pattern), text
+      end)
+    end
+    local function rows(name)
+      return post(name, "/v1/sql?consistency=stale", '{"sql":"SELECT count(*) AS n FROM t"}')
+    end
+    for _, name in ipairs(c.names) do
+      for _, setting in ipairs {
+        "disk_reserve_bytes=1MiB",
+        "trailing_entries=0",
+        "append_window=4",
+      } do
+        expect.exit(0, cluster.moonclave("config", "set", setting, "--addr", c:address(name)))
+      end
+    end
+    post(other, "/v1/command/put", '{"rows":40}')
+    cluster.eventually("the rows", function() return rows(follower) == '[{"n":40}]' end)
+    leave_free(c, follower, 40, 2)
+    expect_health(follower .. " has %d MiB of free disk space, too little for a second copy")
+    c:signal(follower, "sigstop")
+    -- These are more entries than a leader sends to a follower that does not answer.
+    for _ = 1, 30 do
+      post(other, "/v1/command/put", '{"rows":0}')
+    end
+    local missed = number(c, other, "last_index")
+    for _, name in ipairs(c:others(follower)) do
+      cluster.eventually(name .. " has dropped the entries that the follower needs", function()
+        post(name, "/v1/command/put", '{"rows":0}')
+        post(name, "/v1/snapshot", "{}")
+        return number(c, name, "first_index") > missed
+      end)
+    end
+    c:signal(follower, "sigcont")
+    all_apply(c)
+    assert.matches("deletes its outdated SQL tables", c:log(follower))
+    assert.equal('[{"n":40}]', rows(follower))
+  end)
+end)

@@ -64,6 +64,8 @@ struct member {
     /* Only a leader uses these. */
     /* when it last answered, or else when the leader began to wait for an answer */
     uint64_t contact_us;
+    /* the progress of the last copy of the SQL tables that it has fetched for a snapshot */
+    uint64_t copied_bytes, copy_bytes;
     bool silent;         /* its silence was reported */
     bool wiped;          /* a node without data, at its address, asks to join under its id */
     uint64_t healthy_us; /* when it became healthy, for the policy; 0: it is not healthy */

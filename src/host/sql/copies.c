@@ -7,8 +7,16 @@
  * tables}, or only {round, tables} if it has abandoned that copy. `round` identifies the attempt. A
  * lost note is repeated, so a copy resumes after a broken connection.
  *
- * Meanwhile the node sends {hold, tables} to the leader. The leader then keeps offering the same
- * snapshot, and keeps the log after it. Otherwise each newer snapshot would need a newer copy.
+ * Meanwhile the node sends {hold, offset, size, tables} to the leader. The leader then keeps
+ * offering the same snapshot, and keeps the log after it. Otherwise each newer snapshot would need
+ * a
+ * newer copy. The leader's status shows the offset and the size as the progress of the copy.
+ *
+ * Small disks. A copy normally arrives beside the node's old file. If it does not fit, the old file
+ * is deleted first, but only after two other members have each begun to send a copy. One is not
+ * enough: its disk may fail, or a later page of its file may be damaged, and the old file would
+ * then have been the last one with any rows. A node deletes only a file that is older than those
+ * two copies, so two files remain even if several nodes do this at once.
  */
 #include "host/sql/internal.h"
 
@@ -22,6 +30,8 @@
 #define PIECE_BYTES_MIN 4096
 #define COPY_TIMEOUTS   10 /* election timeouts of silence after which both nodes abandon a copy */
 #define FIRST_TIMEOUTS  4  /* election timeouts that a source has for its first answer */
+/* election timeouts after which a node without space for a copy asks the same members again */
+#define SHORTAGE_TIMEOUTS 30
 
 /* ---- the source ---- */
 
@@ -126,6 +136,23 @@ static raft_index needed(const struct host *host)
     return offered ? fetch->offered : tables->file.index < tables->base ? own : 0;
 }
 
+/* Returns true if another member than the source has recently offered a copy that did not fit. */
+static bool has_witness(const struct host *host)
+{
+    const struct fetch *fetch = &host->sql->fetch;
+    return host->now_us < fetch->shortage_until_us && !raft_id_none(&fetch->witness) &&
+           !raft_id_equal(&fetch->witness, &fetch->source);
+}
+
+/* Returns false while the disk has no space for a copy, unless an answer from this source would
+ * allow the node to delete its old file. Each request makes its source's WAL grow for a while. */
+static bool is_worth_asking(const struct host *host)
+{
+    const struct fetch *fetch = &host->sql->fetch;
+    return host->now_us >= fetch->shortage_until_us ||
+           host->space.free_bytes >= fetch->needed_bytes || has_witness(host);
+}
+
 /* Every second attempt asks the leader, because it is the most likely to have the rows. */
 static void begin(struct host *host)
 {
@@ -134,7 +161,8 @@ static void begin(struct host *host)
     fetch->source = attempt % 2 == 0 || host->member_count == 0
                         ? host->leader
                         : host->members[attempt / 2 % host->member_count].id;
-    if (raft_id_none(&fetch->source) || is_self(host, fetch->source.text)) {
+    if (raft_id_none(&fetch->source) || is_self(host, fetch->source.text) ||
+        !is_worth_asking(host)) {
         fetch->again_us = retry_at(host);
         return;
     }
@@ -164,8 +192,12 @@ static void ask(struct host *host, raft_index min)
     struct fetch *fetch = &host->sql->fetch;
     struct mp_map note = scratch_map(host);
     mp_put_boolean(&note, "hold", true);
+    mp_put_u64(&note, "offset", fetch->offset);
+    mp_put_u64(&note, "size", fetch->size);
     mp_put_text(&note, "tables", "hold");
-    if (min == fetch->offered && !raft_id_none(&host->leader) && host->role != RAFT_LEADER)
+    /* A node without space may wait for days, and the leader's log must not grow meanwhile. */
+    if (min == fetch->offered && !raft_id_none(&host->leader) && host->role != RAFT_LEADER &&
+        fetch->needed_bytes == 0)
         note_send(host, &host->leader);
     fetch->again_us = retry_at(host);
     if (fetch->stage != FETCH_RECEIVING) return;
@@ -191,6 +223,36 @@ void copies_arriving(struct host *host, const char *from)
         fetch->again_us = retry_at(host);
 }
 
+/* Deletes a damaged file that was set aside, and the node's own file if the copy fits then. */
+static void delete_old_files(struct host *host)
+{
+    struct sql *tables = host->sql;
+    if (!tables->busy &&
+        host->space.free_bytes + tables->file_bytes >= tables->fetch.needed_bytes) {
+        host_log(host, LOG_LEVEL_WARN,
+                 "deletes its outdated SQL tables to make space for a copy, because two other "
+                 "members have the rows");
+        tables->discards = true;
+        tables->synced = 0;
+        sql_submit(host, &(struct sql_job){.kind = SQL_DISCARD});
+    }
+    sql_submit(host, &(struct sql_job){.kind = SQL_DELETE, .file = SQL_ASIDE});
+}
+
+/* Called when a source has offered a copy that does not fit. The pause lets the disk be measured
+ * again, because the last measurement may have counted an abandoned copy. */
+static void note_shortage(struct host *host)
+{
+    struct fetch *fetch = &host->sql->fetch;
+    bool is_second = has_witness(host);
+    fetch->needed_bytes =
+        fetch->size + host->space.next_bytes + host->settings.disk_reserve_bytes / 8;
+    fetch->witness = is_second ? (struct raft_id){0} : fetch->source;
+    fetch->shortage_until_us = host->now_us + timeouts_us(host, SHORTAGE_TIMEOUTS);
+    give_up(host, timeouts_us(host, 1));
+    if (is_second) delete_old_files(host);
+}
+
 /* A copy must leave free space for the log and the next snapshot. */
 static bool accept_copy(struct host *host, struct slice note)
 {
@@ -203,7 +265,8 @@ static bool accept_copy(struct host *host, struct slice note)
              "%s the SQL tables at index %" PRIu64 " from %s, %" PRIu64 " bytes",
              fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text,
              fetch->size);
-    if (!fits) give_up(host, timeouts_us(host, COPY_TIMEOUTS));
+    fetch->needed_bytes = 0;
+    if (!fits) note_shortage(host);
     return fits;
 }
 
@@ -242,14 +305,19 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
 void copies_on_note(struct host *host, const struct identity *from, struct slice note)
 {
     const struct raft_id id = raft_id_of(from->id);
+    struct member *member = member_find(host, from->id);
     struct slice value;
     if (from->cluster != host->identity.cluster) return;
-    if (mp_is_true(note, "hold"))
+    if (mp_is_true(note, "hold")) {
         host->sql->hold_until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
-    else if (!mp_map_get(note, "min_index", &value))
+        if (member == NULL) return;
+        member->copied_bytes = note_number(note, "offset");
+        member->copy_bytes = note_number(note, "size");
+    } else if (!mp_map_get(note, "min_index", &value)) {
         take_piece(host, &id, note);
-    else if (member_find(host, from->id) != NULL && member_is_accepted(host, from))
+    } else if (member != NULL && member_is_accepted(host, from)) {
         serve(host, &id, note);
+    }
 }
 
 static void received(struct host *host, const struct sql_job *job, const struct sql_report *report)
@@ -321,6 +389,7 @@ void copies_poll(struct host *host)
     if (min == 0 || tables->discards) {
         fetch->stage = FETCH_NONE;
         fetch->again_us = 0;
+        if (tables->open) fetch->needed_bytes = 0;
         return;
     }
     if (fetch->stage == FETCH_CHECKED && !tables->busy) adopt(host);

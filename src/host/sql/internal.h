@@ -21,8 +21,8 @@ struct sql {
     bool discards; /* the file is wrong, and the next job sets it aside */
     struct sql_position file;
     raft_index synced;
-    raft_index purged;     /* the value of host->purging for which SQL_PURGE has last succeeded */
-    uint64_t unused_bytes; /* free pages within the file */
+    raft_index purged; /* the value of host->purging for which SQL_PURGE has last succeeded */
+    uint64_t file_bytes, unused_bytes; /* all pages of the file, and its free pages */
     struct sql_wal wal;
     uint64_t truncate_us; /* a long WAL is not truncated before this time */
     bool locked;          /* the last job has found the file locked by another program */
@@ -85,6 +85,9 @@ struct sql {
         uint64_t again_us, moved_us;
         raft_index offered; /* the snapshot that the leader last offered, at offered_us */
         uint64_t offered_us;
+        /* The last copy did not fit, and needs this much free space; 0: it did fit. */
+        uint64_t needed_bytes, shortage_until_us;
+        struct raft_id witness; /* the member that offered it; none: a second one has done so too */
     } fetch;
 
     /* The file of a backup that an operator sends before a restore. */

@@ -82,8 +82,9 @@ struct sql_report {
     /* WRITE: the size of the frozen file; 0: it was not frozen, because a reader blocked that */
     uint64_t size;
     bool thawed; /* WRITE: the frozen copy was abandoned for lack of disk space */
-    /* reported with the node's position: the size of the free pages that deleted rows have left */
-    uint64_t unused_bytes;
+    /* reported with the node's position: the size of all pages, and of the free pages that deleted
+     * rows have left */
+    uint64_t file_bytes, unused_bytes;
     /* reported by THAW and by the jobs that change the file, also if they fail */
     struct sql_wal wal;
     struct buffer bytes; /* READ */

@@ -468,7 +468,10 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
         written(host, job, report);
     else
         opened(host, job, report);
-    if (report->error.code == ERROR_OK) tables->unused_bytes = report->unused_bytes;
+    if (report->error.code == ERROR_OK) {
+        tables->file_bytes = report->file_bytes;
+        tables->unused_bytes = report->unused_bytes;
+    }
     tables->long_us = 0;
     tables->wal = report->wal;
     tables->locked = report->error.code == ERROR_UNAVAILABLE;
@@ -585,6 +588,8 @@ struct host_sql host_sql(const struct host *host)
         .lacking = host->lacks_rows,
         .full = host->sql_full,
         .locked = tables->locked,
+        .needed_bytes = tables->fetch.needed_bytes,
+        .file_bytes = tables->file_bytes,
         .wal_bytes = tables->wal.bytes,
         .wal_reader = tables->frozen.size > 0 ? "copy"
                       : tables->wal.is_held   ? "program"
