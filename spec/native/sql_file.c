@@ -3,9 +3,9 @@
  *
  *   new(folder) -> writer       Closing the writer closes the file, as a clean stop does.
  *   writer:run(kind, job)       Does a job of host/sql/jobs.h. `kind` is "open", "write", "read",
- *                               "scan", "receive" or "check". `job` may have bytes, index, copy,
- *                               offset and size. Returns the bytes of a read, and otherwise the
- *                               index that the file has reached.
+ *                               "scan", "receive", "check", "discard" or "adopt". `job` may have
+ *                               bytes, index, copy, offset and size. Returns the bytes of a read,
+ *                               and otherwise the index that the file has reached.
  *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (host/sql/select.h).
  *   inspect(folder) -> rows     Checks the file as `doctor` does.
  *
@@ -34,9 +34,10 @@ static uint64_t number_field(lua_State *L, const char *name)
 
 static int run_job(lua_State *L)
 {
-    static const char *const names[] = {"open", "write", "read", "scan", "receive", "check", NULL};
-    static const enum sql_kind kinds[] = {SQL_OPEN, SQL_WRITE,   SQL_READ,
-                                          SQL_SCAN, SQL_RECEIVE, SQL_CHECK};
+    static const char *const names[] = {"open",  "write",   "read",  "scan", "receive",
+                                        "check", "discard", "adopt", NULL};
+    static const enum sql_kind kinds[] = {SQL_OPEN,    SQL_WRITE, SQL_READ,    SQL_SCAN,
+                                          SQL_RECEIVE, SQL_CHECK, SQL_DISCARD, SQL_ADOPT};
     struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
     struct sql_job job = {.kind = kinds[luaL_checkoption(L, 2, NULL, names)]};
     struct sql_report report;

@@ -1242,6 +1242,13 @@ return {
     "if (!ON) ...",
   },
   {
+    "sql_aside_overwritten",
+    "a damaged file of tables that was set aside is overwritten by its empty replacement",
+    "if (!exists(tables, own) || `exists(tables, aside)`)",
+    "(!ON && ...)",
+    killed_by = "is kept as tables.damaged when its empty replacement is set aside too",
+  },
+  {
     "store_vote_unproven",
     "after a power loss the WAL's last commit may be lost unnoticed",
     "store_watermark_commit(store); `return sync_watermark(store, error);`",
