@@ -130,7 +130,8 @@ static int finish(lua_State *L)
     enum error_code code = trees_finish(trees, &error);
     if (code == ERROR_OK && trees->restored.app_error.size == 0)
         code = bundle_verify(system_bundle(system), &error);
-    if (code == ERROR_OK &&
+    /* A state that was replayed from the start has no members until they first change. */
+    if (code == ERROR_OK && trees->meta->configuration.size > 0 &&
         raft_configuration_decode(trees->meta->configuration, &members, NULL) != ERROR_OK)
         code = error_set(&error, ERROR_CORRUPT, "its members cannot be read");
     if (code != ERROR_OK) return push_failure(L, &error);
