@@ -189,6 +189,30 @@ describe("a single node with a damaged page in its SQL tables", function()
   end)
 end)
 
+describe("a single node that loses its SQL tables before its first snapshot", function()
+  cluster.it("saves its state, and has all rows again after a restart", function()
+    local c <close> = new_cluster(1)
+    c:start()
+    write(c, "old", 1, 10)
+    local rows, backup = rows_of(c, "n1"), c.folder .. "/state.backup"
+    assert(os.remove(c.nodes.n1.data .. "/tables.db"))
+    cluster.eventually("a SELECT notices the loss", function()
+      moonclave("sql", "SELECT * FROM entries", "--timeout=1", "--addr", c:address "n1")
+      return (c:status "n1" or ""):find '"tables":"lacking"'
+    end)
+    run("backup", backup, "--without-rows", "--addr", c:address "n1")
+    c:stop "n1"
+    assert.matches(
+      "start the node",
+      expect.exit(1, moonclave("repair", "salvage", c.nodes.n1.data))
+    )
+    c:start()
+    assert.same(rows, rows_of(c, "n1"))
+    run("restore", backup, "--without-rows", "--yes", "--addr", c:address "n1")
+    assert.equal("1\n", call(c, "query.writes()"))
+  end)
+end)
+
 describe("repair salvage", function()
   local c, data, rows, intact, old_backup
 
@@ -281,11 +305,12 @@ describe("repair salvage", function()
     assert.same({ 100 }, select(2, salvage("--from", old_backup)))
   end)
 
-  it("uses a file that has lost its position, and says so", function()
+  it("treats a file that has lost its position as outdated", function()
     damage(c, "n1", function(_, number) return number == 2 end)
-    local text, lost = salvage()
-    assert.matches("has lost its position", text)
-    assert.same({}, lost)
+    local text = expect.exit(2, moonclave("repair", "salvage", data))
+    assert.matches("1 rows saved.*%-%-outdated adds.*has lost its position", text)
+    run("repair", "salvage", data, "--outdated", "--yes")
+    assert.is_true(dump(intact .. "/tables.db") == dump(data .. "/tables.db"))
   end)
 
   it("loses nothing if the log continues a backup, even without any file", function()
@@ -300,6 +325,15 @@ describe("repair salvage", function()
     text = run("repair", "salvage", data, "--from", old_backup, "--outdated", "--yes")
     assert.matches("600 rows saved.*may have been changed or deleted since", text)
     assert.matches("<old 100>.*<new 200>", dump(data .. "/tables.db"))
+  end)
+
+  it("removes the temporary folder of an interrupted run", function()
+    local leftover = data .. "/tables.salvaged-Ab12Cd"
+    assert(uv.fs_mkdir(leftover, tonumber("700", 8)))
+    cluster.write_file(leftover .. "/tables.db", "rows")
+    damage(c, "n1", leaf_with(100))
+    salvage()
+    assert.is_nil(uv.fs_stat(leftover))
   end)
 
   it(
@@ -379,6 +413,47 @@ describe("a node that has the only intact SQL tables, and a damaged log", functi
     run("repair", "salvage", nodes.n1.data, "--from", nodes.n3.data)
     c:start("n1", "n2")
     assert.same(rows, rows_of(c, "n2"))
+  end)
+end)
+
+describe("a cluster whose logs are damaged at different entries", function()
+  cluster.it("has a backup of all its entries salvaged #extra", function()
+    local c <close> = cluster.started { nodes = 2 }
+    local backup, nodes = c.folder .. "/salvaged.backup", c.nodes
+    for i = 1, 5 do
+      retry(
+        "repl",
+        c:address "n1",
+        "-e",
+        ('put { key = "k%d", value = "value %d" }'):format(i, i)
+      )
+    end
+    for _, name in ipairs(c.names) do
+      retry("repl", c:address(name), "-e", 'get { key = "k5" }')
+    end
+    local state = "hash " .. c:status("n1"):match '"state_hash":"(%x+)"'
+    c:stop("n1", "n2")
+    for name, value in pairs { n1 = "value 2", n2 = "value 4" } do
+      for file in uv.fs_scandir_next, uv.fs_scandir(nodes[name].data) do
+        if file:find "^journal" or file:find "^moonclave%.db" then
+          local path = nodes[name].data .. "/" .. file
+          cluster.write_file(path, (cluster.read_file(path):gsub(value, "damaged")))
+        end
+      end
+    end
+    local advice = expect.exit(70, moonclave("repair", "doctor", nodes.n1.data))
+    assert.matches("if no folder is sound.* repair salvage .*%-%-output", advice)
+    assert.matches(
+      "lost: entries %d+ to %d+",
+      run("repair", "salvage", nodes.n1.data, "--output", backup)
+    )
+    local text =
+      run("repair", "salvage", nodes.n1.data, "--from", nodes.n2.data, "--output", backup)
+    assert.is_nil(text:find "lost:", text)
+    assert.matches(state, run("backup", "--verify", backup), 1, true)
+    local new <close> = cluster.started { nodes = 1 }
+    run("restore", backup, "--yes", "--addr", new:address "n1")
+    assert.matches("value 4", call(new, 'get { key = "k4" }'))
   end)
 end)
 

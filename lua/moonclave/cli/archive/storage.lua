@@ -30,17 +30,18 @@ local function empty(path, pattern)
   end
 end
 
+-- Removes a temporary folder with its files.
+function M.remove(path)
+  empty(path, "^%w")
+  os.remove(path)
+end
+
 -- Returns { path } of a new folder, whose path begins with `prefix`, or else is in TMPDIR. Closing
 -- it removes the folder with its files.
 function M.temporary(prefix)
   prefix = prefix or ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-archive"
   local path = M.written(prefix, program.temporary_folder(prefix .. "-XXXXXX"))
-  return setmetatable({ path = path }, {
-    __close = function()
-      empty(path, "^%w")
-      os.remove(path)
-    end,
-  })
+  return setmetatable({ path = path }, { __close = function() M.remove(path) end })
 end
 
 -- ---- a folder ----

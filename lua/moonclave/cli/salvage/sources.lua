@@ -5,8 +5,7 @@
 --   folders   a list of the folders' descriptions (folder:about()), with `damaged`
 --   bases     a list of { index, load }, sorted by index. load(replica) gives a replica that state
 --   runs      a list of { path, first, last }: consecutive intact entries of a folder's log
---   files     a list of the files of SQL tables, each { name, path, snapshot_index }. The last
---             field is that of the file's folder, and nil for the file of a backup
+--   files     a list of the files of SQL tables, each { name, path }
 --   skips     the SKIP entries of all logs, by index
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
@@ -78,10 +77,7 @@ local function add_folder(self, path)
   for _, name in ipairs(program.folder(path)) do
     if name == "tables.damaged" or name == "tables.db" then
       local file = about.folder .. "/" .. name
-      table.insert(
-        self.files,
-        { name = file, path = file, snapshot_index = about.snapshot_index }
-      )
+      table.insert(self.files, { name = file, path = file })
     end
   end
 end

@@ -18,21 +18,19 @@ local KEYS_SHOWN = 20 -- of the lost rows of one table
 
 -- ---- the plan (see salvage/rows.lua) ----
 
--- A node syncs its file before it takes a snapshot, so a file without a readable position is
--- somewhere between the snapshot and the end of the log. Adding its rows too early does no harm,
--- because the replay repeats all changes since then.
-local function place_file(plan, file, source)
-  file.name, file.at = source.name, file.index or source.snapshot_index
-  if file.index == 0 or not file.at then return end
+-- A file without a readable position may be of any age, because its WAL may have lost commits too.
+-- The log must then be replayed to its end, which repeats all changes that the file may have.
+local function place_file(plan, file, name)
+  file.name, file.at = name, file.index and math.min(file.index, plan.reach)
+  if file.index == 0 then return end
   if not file.index then
-    plan.note(file.name .. " has lost its position: it is taken to be the node's newest file")
+    plan.note(name .. " has lost its position, so it counts as outdated")
   end
   plan.replays_all = plan.replays_all or not file.index or file.unfinished
-  if file.at > plan.reach then
-    plan.ahead = file
-    file.at, file.hash = plan.reach, nil
+  if file.at ~= file.index then
+    plan.ahead, file.hash = file, nil
   end
-  table.insert(file.at >= plan.base.index and plan.files or plan.old_files, file)
+  table.insert(file.at and file.at >= plan.base.index and plan.files or plan.old_files, file)
 end
 
 local function make_plan(sources, notes)
@@ -42,13 +40,16 @@ local function make_plan(sources, notes)
   for _, source in ipairs(sources.files) do
     local file, why = databases.open(source.path)
     if file then
-      place_file(plan, file, source)
+      place_file(plan, file, source.name)
     else
       plan.note(("%s is not used: %s"):format(source.name, why))
     end
   end
   table.sort(plan.files, function(a, b) return a.at < b.at end)
-  table.sort(plan.old_files, function(a, b) return a.at > b.at end)
+  table.sort(
+    plan.old_files,
+    function(a, b) return (a.at or plan.reach) > (b.at or plan.reach) end
+  )
   return plan
 end
 
@@ -89,7 +90,10 @@ local function describe_table(plan, result, add)
   if result.outdated then
     add("  rows from %s may have been changed or deleted since", result.outdated)
   elseif plan.old_files[1] then
-    add("  --outdated adds the rows of %s, which is older than the log", plan.old_files[1].name)
+    add(
+      "  --outdated adds the rows of %s, which may have changed since",
+      plan.old_files[1].name
+    )
   end
 end
 
@@ -228,6 +232,16 @@ local function replace_tables(plan, tables, options, terminal, scratch)
   }
 end
 
+-- Returns a temporary folder on the file system of the result. An interrupted run may have left one
+-- in the data folder, where it would keep deleted rows.
+local function make_scratch(options)
+  if options.output then return storages.temporary(options.output) end
+  for _, name in ipairs(program.folder(options[1])) do
+    if name:find "^tables%.salvaged%-%w+$" then storages.remove(options[1] .. "/" .. name) end
+  end
+  return storages.temporary(options[1] .. "/tables.salvaged")
+end
+
 local function build(plan, options, scratch)
   local replica, tables = rows.build(plan, scratch)
   for _, result in ipairs(options.outdated and tables or {}) do
@@ -261,7 +275,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
     { "output", "write a backup, and leave DATA as it is", value = "FILE" },
     {
       "outdated",
-      "where rows are missing, also take those that may have changed since a backup",
+      "where rows are missing, also take those that may have changed since",
     },
     { "force", "even if rows are lost and the folders of some members were not given" },
     { "json", "print the answer as JSON; needs --yes if rows are lost" },
@@ -283,8 +297,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
       paths[#paths + 1] = path
     end
     if not options.output then check_folder(options[1]) end
-    local scratch <close> =
-      storages.temporary(options.output or options[1] .. "/tables.salvaged")
+    local scratch <close> = make_scratch(options)
     local plan = make_plan(sources_of.read(terminal, paths, scratch.path), notes)
     if plan.reach == 0 then
       fail(
@@ -294,6 +307,8 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
       )
     end
     plan.index = options.output and plan.reach or index_in_folder(plan, plan.sources.folders[1])
+    local draft = scratch.path .. "/tables.db"
+    program.protect_output(draft, draft .. "-wal", draft .. "-shm", scratch.path)
     local replica, tables = build(plan, options, scratch.path)
     terminal:print(describe(plan, tables, notes))
     local lines = options.output
