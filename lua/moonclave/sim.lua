@@ -33,6 +33,7 @@ local M = {}
 ---@field poison? boolean * a command crashes every node that applies it, until it is skipped (only
 ---  without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
+---@field purges? boolean  * operators ask for purges instead of snapshots
 ---@field copies? boolean * the data folders of a majority are replaced by older copies, which ends
 ---  the run
 ---@field divergence? boolean * nodes compare their states, and some diverge; default: in a fifth of
@@ -81,7 +82,7 @@ local known = {}
 for name in
   (
     "seed nodes duration steps machine app deploy replay disk policy outcome_only poison "
-    .. "restores copies late frequent small_disks slow_links long_calls divergence "
+    .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
     .. "deploys trace record "
     .. "record_rows"
   ):gmatch "%S+"
@@ -171,6 +172,7 @@ function M.run(options)
     outcome_only = options.outcome_only,
     poison = options.poison,
     restores = options.restores,
+    purges = options.purges,
     copies = options.copies,
     late = options.late,
     frequent = options.frequent and faults_mask(options.frequent),
@@ -193,7 +195,7 @@ end
 function M.replay_command(options)
   local fields = {}
   local names = "seed nodes duration steps machine app outcome_only poison "
-    .. "restores copies late frequent small_disks slow_links long_calls divergence "
+    .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
     .. "deploys disk policy"
   for name in names:gmatch "%S+" do
     if options[name] ~= nil then

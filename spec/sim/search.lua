@@ -34,6 +34,7 @@ local function command(options, first, stride)
     "slow_links",
     "long_calls",
     "small_disks",
+    "purges",
     "frequent",
   } do
     if options[name] then words[#words + 1] = quote(name .. "=" .. tostring(options[name])) end

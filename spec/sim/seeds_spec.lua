@@ -58,6 +58,7 @@ describe("simulated clusters #seeds", function()
           or name:find "^coverage%.fsm_"
           or name:find "^state%.fault blackout," -- disk_spec.lua
           or name:find "^coverage%.poison_" -- below
+          or name:find "^coverage%.purge_" -- below
           or name:find "^coverage%.restores_" -- restores_spec.lua
           or name == "coverage.clock_requests" -- Only live queries send them: live_spec.lua.
           or name:find "^coverage%.copies_" -- copies_spec.lua
@@ -111,6 +112,14 @@ describe("simulated clusters #seeds", function()
       assert.is_true(found.sums["coverage.small_disk_refusals"] > 0)
     end
   )
+
+  it("run no command twice and lose nothing while operators purge", function()
+    local count = math.max(20, search.budget() // 20)
+    local options = { first = 1, last = count, jobs = 2, purges = true }
+    local found = search.seeds(options)
+    assert.are.equal(0, #found.violations, complain(found, options))
+    assert.is_true(found.sums["coverage.purge_entries"] > 0)
+  end)
 
   it("keep every invariant with the workload's state machine in Lua", function()
     local count = math.max(1, search.budget() // 50)

@@ -51,6 +51,7 @@
     X(in_session_run) X(in_session_again) X(in_session_expired) X(in_session_too_old) \
     X(in_session_conflict) X(in_session_full) \
     X(keyed_run) X(keyed_again) X(keyed_conflict) X(keyed_full) \
+    X(purge_entries) X(purge_keyed_retries) \
     /* sessions and keys */ \
     X(sessions_opened) X(sessions_expired) X(sessions_closed) X(sessions_evicted) \
     X(sessions_foreign) /* named by another owner */ \

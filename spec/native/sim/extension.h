@@ -105,6 +105,7 @@ struct once_kept {    /* a reply */
     uint64_t body_hash;
     struct provenance provenance;
     size_t cost;
+    bool erased; /* by a purge, which has kept the idempotency key */
 };
 
 struct once_session {
@@ -395,6 +396,7 @@ struct extension_options {
     enum sim_policy policy;
     enum sim_deploying deploys;
     bool small_disks; /* the model's disks are small, and fill up; false: drawn */
+    bool purges;      /* operators ask for purges instead of snapshots */
     bool long_calls;  /* some commands and queries take many election timeouts; false: drawn */
     /* check only what clients and disks notice, to show that a mutant does harm */
     bool outcome_only;

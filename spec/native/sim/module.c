@@ -21,7 +21,7 @@ void simulation_read_extra(lua_State *L, struct sim_options *options)
 {
 #define ROW(member) FIELD_ROW(struct extension_options, member)
     static const struct field fields[] = {
-        ROW(small_disks), ROW(long_calls), ROW(outcome_only), ROW(restores),
+        ROW(small_disks), ROW(long_calls), ROW(outcome_only), ROW(restores), ROW(purges),
         ROW(copies),      ROW(divergence), ROW(poison),       {0},
     };
 #undef ROW

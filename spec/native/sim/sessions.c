@@ -37,6 +37,7 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
                  size_t reply_size);
 static void follow_session_request(struct sim *sim, raft_index index,
                                    const struct once_claim *claim);
+static void follow_purge(struct sim *sim);
 static struct once_session *find(struct sim_once *once, uint64_t id);
 static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner);
 static void open_session(struct sim_once *once, uint64_t id, uint64_t owner);
@@ -97,6 +98,7 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
          ledger_record(&sim->extra->ledger, index)->restored && i < once->session_count; i++) {
         if (once->sessions[i].open) close_session(once, &once->sessions[i]);
     }
+    if (version->type == RAFT_PURGE) follow_purge(sim);
     if (version->claim == 0) return;
     const struct once_claim *claim = &once->claims[version->claim - 1];
     if (claim->type == RAFT_INIT) {
@@ -198,15 +200,16 @@ static void use_session(struct sim_once *once, struct once_session *session)
     session->active_ms = once->clock_ms;
 }
 
-/* A key has no session, and its age is not known, so a command under a key is never expired or too
- * old. */
+/* A key has no session, and its age is not known, so a command under a key is never expired. It is
+ * too old only after a purge. */
 static void cover_once(struct sim *sim, bool keyed, enum once_decision decision)
 {
     struct extension_counts *met = &sim->extra->counts;
     uint64_t *const counters[2][ONCE_DECISIONS] = {
         {&met->in_session_run, &met->in_session_again, &met->in_session_expired,
          &met->in_session_too_old, &met->in_session_conflict, &met->in_session_full},
-        {&met->keyed_run, &met->keyed_again, NULL, NULL, &met->keyed_conflict, &met->keyed_full},
+        {&met->keyed_run, &met->keyed_again, NULL, &met->purge_keyed_retries, &met->keyed_conflict,
+         &met->keyed_full},
     };
     assert(counters[keyed][decision] != NULL);
     ++*counters[keyed][decision];
@@ -274,7 +277,10 @@ static enum once_decision by_key(struct sim *sim, const struct once_claim *claim
     const struct settings *settings = settings_in_force(sim);
     const struct once_key *key = key_of(sim, claim);
     if (!key) return ONCE_run;
-    if (key->kept.index > 0) return by_kept(sim, &key->kept, claim);
+    if (key->kept.index > 0) {
+        enum once_decision decision = by_kept(sim, &key->kept, claim);
+        return decision == ONCE_again && key->kept.erased ? ONCE_forgotten : decision;
+    }
     bool fits = once->key_bytes < settings->idempotency_bytes_max || forgettable(once) != NULL;
     return fits ? ONCE_run : ONCE_overloaded;
 }
@@ -327,6 +333,19 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
     if (sequence > session->highest) session->highest = sequence;
     uint64_t window = settings_in_force(sim)->session_window;
     if (session->highest > window) raise_floor(once, session, session->highest - window);
+}
+
+/* The simulator's replies are so few that one entry erases them all. */
+static void follow_purge(struct sim *sim)
+{
+    struct sim_once *once = &sim->extra->once;
+    COUNT(sim, purge_entries);
+    for (size_t i = once->first_open; i < once->session_count; i++) {
+        struct once_session *session = &once->sessions[i];
+        if (session->open) raise_floor(once, session, session->highest);
+    }
+    for (size_t i = once->forgotten_keys; i < once->kept_key_count; i++)
+        once->keys[once->kept_keys[i]].kept.erased = true;
 }
 
 /* Follows a SESSION entry. */

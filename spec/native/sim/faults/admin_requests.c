@@ -98,7 +98,7 @@ static void write_body(const struct sim *sim, const struct sim_admin_request *ad
     bool prefers = admin->action == ACTION_PRIORITY;
     bool expects = admin->expects && admin->action != ACTION_SNAPSHOT;
     mp_write_array(out, 2);
-    mp_write_text(out, actions[admin->action]);
+    mp_write_text(out, admin->purges ? "purge" : actions[admin->action]);
     if (admin->action == ACTION_CONFIG) {
         settings_write_request(&admin->change, out);
         return;
@@ -272,6 +272,8 @@ static void judge(struct sim_node *node, struct sim_admin_request *admin, const 
         deploys_judge(node, admin, reply);
     else if (reply->code != ERROR_OK)
         judge_error(node, admin, reply);
+    else if (admin->purges)
+        return; /* sessions.c follows the entry */
     else if (admin->action == ACTION_SNAPSHOT)
         judge_snapshot(node, reply);
     else if (admin->action == ACTION_CONFIG)

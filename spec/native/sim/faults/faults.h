@@ -141,6 +141,7 @@ struct sim_admin_request {
     uint32_t set;     /* SET: the voters, as bits */
     uint32_t priority;
     bool forced, learner, expects;
+    bool purges;         /* SNAPSHOT: it asks for a purge, which makes every node take a snapshot */
     raft_index expected; /* with `expects`: the index of the configuration that is to be changed */
     struct sim_new_settings change; /* CONFIG */
     struct sim_deploy deploy;       /* DEPLOY */

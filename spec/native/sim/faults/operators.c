@@ -249,7 +249,9 @@ void strike_priority(struct sim *sim)
 
 void strike_snapshot(struct sim *sim)
 {
-    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_SNAPSHOT, .subject = SIM_NOBODY});
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_SNAPSHOT,
+                                                 .subject = SIM_NOBODY,
+                                                 .purges = sim->extra->options.purges});
 }
 
 /* The target of a transfer is paused, perhaps until the leader has given up the transfer and trusts
