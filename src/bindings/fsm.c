@@ -235,6 +235,12 @@ static int machine_types(lua_State *L)
     return push_data(L, fsm_types(check_machine(L, 1)->fsm));
 }
 
+/* machine:version(): the app's version, or 0 */
+static int machine_version(lua_State *L)
+{
+    return push_u64(L, (uint64_t)fsm_version(check_machine(L, 1)->fsm));
+}
+
 /* machine:sql(): { tables, queries } as fsm_sql describes them, or nothing */
 static int machine_sql(lua_State *L)
 {
@@ -391,6 +397,7 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"names", machine_names},
         {"types", machine_types},
         {"sql", machine_sql},
+        {"version", machine_version},
         {"changes", machine_changes},
         {"check_select", machine_check_select},
         {"logged", machine_logged},

@@ -120,13 +120,15 @@ end
 --   sql    the result of fsm_sql, or nil
 --   api    the report of api/load.lua. Names that it closes to all clients are omitted. If it is
 --          nil although the app has an API, the result has `roles_unknown`.
-return function(names, types, sql, api)
+--   version  the version of the app
+return function(names, types, sql, api, version)
   local roles = api and api.commands or {}
   local result = {
     about = object(),
     arguments = object(),
     types = types,
     sql = sql,
+    version = version,
     workflows = workflows_of(names.queries),
   }
   if not api and (files["api.lua"] or (names.modules or {}).needs_api) then

@@ -87,7 +87,8 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     value_push_data(reader, &types);
     value_push_bytes(reader, fsm_sql(fsm));
     value_push_bytes(reader, api);
-    lua_call(reader, 4, 1);
+    lua_pushinteger(reader, fsm->version);
+    lua_call(reader, 5, 1);
     value_encode(reader, -1, out);
     lua_close(reader);
 }

@@ -51,6 +51,11 @@ struct slice fsm_types(const struct fsm *fsm)
     return mp_map_get(buffer_slice(&fsm->types), "types", &types) ? types : slice_text("\x80");
 }
 
+int64_t fsm_version(const struct fsm *fsm)
+{
+    return fsm->version;
+}
+
 struct slice fsm_sql(const struct fsm *fsm)
 {
     return buffer_slice(&fsm->sql);
