@@ -10,10 +10,10 @@ local SELECT_S = 65 -- a node ends a SELECT after a minute
 
 M.TABLE_COLUMNS = { "table", "key", "columns", "indexes" }
 
--- Returns a record with M.TABLE_COLUMNS for each of the app's tables.
-function M.tables(cluster)
+-- Returns a record with M.TABLE_COLUMNS for each table of a schema (src/host/sql/rows.h).
+function M.describe(schema)
   local list = {}
-  for name, declared in pairs((cluster:call "app".sql or {}).tables or {}) do
+  for name, declared in pairs(schema) do
     local columns, indexes = {}, {}
     for i, one in ipairs(declared.columns) do
       columns[i] = one.name .. " " .. one.type .. (one.optional and "?" or "")
@@ -41,20 +41,12 @@ function M.tables(cluster)
   return list
 end
 
--- Runs a SELECT. Returns its rows as records, and the names of its columns in order. A name that
--- several columns have is numbered, as in n, n:2. `options` may have `consistency` and `timeout`.
-function M.select(cluster, statement, arguments, options)
-  local result, err = cluster.client:query(
-    "$sql",
-    { sql = statement, arguments = arguments, columns = true },
-    {
-      node = cluster.target,
-      address = cluster.address,
-      consistency = options.consistency,
-      timeout = options.timeout or SELECT_S,
-    }
-  )
-  if err then error(errors.of(err), 0) end
+-- Returns the result of M.describe for the app's tables.
+function M.tables(cluster) return M.describe((cluster:call "app".sql or {}).tables or {}) end
+
+-- Converts a result with `columns` and `rows`. Returns its rows as records, and the names of its
+-- columns in order. A name that several columns have is numbered, as in n, n:2.
+function M.records(result)
   local columns, taken, rows = {}, {}, {}
   for i, name in ipairs(result.columns) do
     columns[i] = taken[name] and name .. ":" .. i or name
@@ -67,6 +59,23 @@ function M.select(cluster, statement, arguments, options)
     end
   end
   return rows, columns
+end
+
+-- Runs a SELECT, and returns the results of M.records. `options` may have `consistency` and
+-- `timeout`.
+function M.select(cluster, statement, arguments, options)
+  local result, err = cluster.client:query(
+    "$sql",
+    { sql = statement, arguments = arguments, columns = true },
+    {
+      node = cluster.target,
+      address = cluster.address,
+      consistency = options.consistency,
+      timeout = options.timeout or SELECT_S,
+    }
+  )
+  if err then error(errors.of(err), 0) end
+  return M.records(result)
 end
 
 return M

@@ -62,8 +62,10 @@ local function keys()
   )):match '"k":"(.-)"'
 end
 
+-- Returns the lines of an export that have rows.
 local function export(...)
-  return must(moonclave("export", ...)):match '^.-\n(.*){"end":true}\n$'
+  local lines = must(moonclave("export", ...)):match '^.-\n(.*){"end":true}\n$'
+  return (lines:gsub('{"table":"%l+","rows":%[%]}\n', ""))
 end
 
 local function deploy(source, ...)

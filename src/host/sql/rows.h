@@ -49,6 +49,9 @@ enum rows_change {
     /* [kind, table, index]: deletes the rows whose `_index` is at most this, because their
      * `keep_ms` has passed. */
     ROWS_EXPIRE = 3,
+    /* Like ROWS_PUT, but changes nothing if a row has that key. Only an import makes this change,
+     * to bring back lost rows without replacing those that were written since. */
+    ROWS_ADD = 4,
 };
 
 #endif

@@ -6,7 +6,9 @@
  *   {path, value}     assigns the value to the key at that path, which is a list of keys
  *   {path}            assigns an undecided table (assign.c), which msgpack cannot express
  *   {path, expires}   calls expire for that key, if it exists; the map may also have a value
- *   {row, table}      puts a row into an SQL table
+ *   {absent, path}    fails if that key has a value, so that the next writes replace nothing
+ *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
+ *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
  */
 #include "script/fsm/internal.h"
 
@@ -15,15 +17,25 @@
 
 enum { LINE = 1, PATH, VALUE, EXPIRES, TABLE, KEY }; /* the stack of import_line */
 
+static int import_rows(lua_State *L, bool absent)
+{
+    bool deletes = lua_getfield(L, LINE, "range") != LUA_TNIL;
+    lua_pushcfunction(L, deletes ? rows_delete : absent ? rows_add : rows_put);
+    lua_getfield(L, LINE, "table");
+    if (deletes)
+        lua_newtable(L);
+    else
+        lua_getfield(L, LINE, "row");
+    lua_getfield(L, LINE, "range");
+    lua_call(L, 3, 0);
+    return 0;
+}
+
 static int import_line(lua_State *L)
 {
-    if (lua_getfield(L, LINE, "path") == LUA_TNIL) {
-        lua_pushcfunction(L, rows_put);
-        lua_getfield(L, LINE, "table");
-        lua_getfield(L, LINE, "row");
-        lua_call(L, 2, 0);
-        return 0;
-    }
+    bool absent = lua_getfield(L, LINE, "absent") != LUA_TNIL;
+    lua_pop(L, 1);
+    if (lua_getfield(L, LINE, "path") == LUA_TNIL) return import_rows(L, absent);
     luaL_checktype(L, PATH, LUA_TTABLE);
     bool has_value = lua_getfield(L, LINE, "value") != LUA_TNIL,
          expires = lua_getfield(L, LINE, "expires") != LUA_TNIL;
@@ -40,6 +52,10 @@ static int import_line(lua_State *L)
         return expires && !has_value
                    ? 0
                    : luaL_error(L, "the state has no table at key %I of the path", i);
+    }
+    if (absent) {
+        if (lua_gettable(L, TABLE) == LUA_TNIL) return 0;
+        return luaL_error(L, "a command has written this key since the import looked for it");
     }
     if (has_value || !expires) {
         lua_pushvalue(L, KEY);

@@ -197,6 +197,8 @@ void fsm_send_published(struct fsm *fsm, struct buffer *messages);
 void fsm_take_sql(lua_State *L, int module);
 int rows_push_functions(lua_State *L); /* Pushes ctx.sql, and returns 1. */
 int rows_put(lua_State *L);            /* ctx.sql.put */
+int rows_add(lua_State *L);    /* Like ctx.sql.put, but keeps a row that has the same key. */
+int rows_delete(lua_State *L); /* ctx.sql.delete */
 /* Returns whether the open transaction has changed an SQL table. */
 static inline bool rows_are_pending(const struct fsm *fsm)
 {

@@ -450,7 +450,7 @@ static int charge_change(lua_State *L, size_t start)
     return 0;
 }
 
-int rows_put(lua_State *L)
+static int write_row(lua_State *L, enum rows_change kind)
 {
     struct fsm *fsm = fsm_of(L);
     struct table *table = check_table(L);
@@ -461,7 +461,7 @@ int rows_put(lua_State *L)
     read_columns(L, table, &reader, values);
 
     const size_t start = next_offset(fsm);
-    struct buffer *out = begin_change(fsm, fsm->entry.index, ROWS_PUT, 3 + table->column_count);
+    struct buffer *out = begin_change(fsm, fsm->entry.index, kind, 3 + table->column_count);
     mp_write_string(out, table->name);
     mp_write_u64(out, fsm->entry.index + fsm->entry.fence_offset);
     mp_write_u64(out, fsm->rows.committed_puts + fsm->rows.puts + 1);
@@ -470,6 +470,16 @@ int rows_put(lua_State *L)
     fsm->rows.puts++;
     table->needs_mark = true;
     return charge_change(L, start);
+}
+
+int rows_put(lua_State *L)
+{
+    return write_row(L, ROWS_PUT);
+}
+
+int rows_add(lua_State *L)
+{
+    return write_row(L, ROWS_ADD);
 }
 
 /* Reads the argument 3 into bounds[0] and bounds[1]. */
@@ -509,7 +519,7 @@ static uint32_t check_key(lua_State *L, const struct table *table, const struct 
     return count;
 }
 
-static int rows_delete(lua_State *L)
+int rows_delete(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     const struct table *table = check_table(L);

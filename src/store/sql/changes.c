@@ -227,15 +227,16 @@ static int prepare(sqlite3 *db, struct buffer *sql, sqlite3_stmt **statement)
     return result;
 }
 
-static int prepare_put(struct sql_writer *writer, struct slice wanted)
+static int prepare_put(struct sql_writer *writer, struct slice wanted, bool replaces)
 {
-    struct sql_put put = {0};
+    struct sql_put put = {.replaces = replaces};
     struct slice table = {0}, column;
     struct buffer sql = {0};
     struct mp_reader tables = inside(buffer_slice(&writer->schema));
     while (next_table(&tables, &put.name, &table) && !slice_equal(put.name, wanted))
         continue;
-    buffer_append_format(&sql, "INSERT OR REPLACE INTO " NAME " (_index, _number", TEXT(wanted));
+    buffer_append_format(&sql, "INSERT OR %s INTO " NAME " (_index, _number",
+                         replaces ? "REPLACE" : "IGNORE", TEXT(wanted));
     buffer_append(&put.is_blob, "\0", 2);
     for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);) {
         buffer_append_format(&sql, ", " NAME, TEXT(field(column, "name")));
@@ -255,13 +256,14 @@ static int prepare_put(struct sql_writer *writer, struct slice wanted)
     return SQLITE_OK;
 }
 
-static int put_row(struct sql_writer *writer, struct slice name, struct mp_reader *values,
-                   uint32_t count)
+static int put_row(struct sql_writer *writer, struct slice name, bool replaces,
+                   struct mp_reader *values, uint32_t count)
 {
     size_t at = 0;
-    while (at < writer->put_count && !slice_equal(writer->puts[at].name, name))
+    while (at < writer->put_count &&
+           (writer->puts[at].replaces != replaces || !slice_equal(writer->puts[at].name, name)))
         at++;
-    int result = at < writer->put_count ? SQLITE_OK : prepare_put(writer, name);
+    int result = at < writer->put_count ? SQLITE_OK : prepare_put(writer, name, replaces);
     if (result != SQLITE_OK) return result;
     return run(writer->puts[at].statement, values, count, buffer_slice(&writer->puts[at].is_blob));
 }
@@ -336,15 +338,15 @@ int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, in
         assert(valid);
         if (kind == ROWS_SCHEMA && left < INT64_MAX) result = empty_dropped(writer, name, &left);
         if (result != SQLITE_OK || left == 0) break;
+        const bool deletes = kind == ROWS_DELETE || kind == ROWS_EXPIRE;
         if (kind == ROWS_SCHEMA)
             result = change_schema(writer, name);
-        else if (kind == ROWS_PUT)
-            result = put_row(writer, name, &reader, count - 2);
+        else if (!deletes)
+            result = put_row(writer, name, kind == ROWS_PUT, &reader, count - 2);
         else
             result = delete_rows(writer, name, kind == ROWS_EXPIRE, &reader, count - 2, left);
         if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
-        if (left > 0 || kind == ROWS_SCHEMA || kind == ROWS_PUT)
-            *done = (size_t)(reader.at - changes.data);
+        if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
     return result;
 }

@@ -11,6 +11,7 @@
 /* The statement that puts a row into a table. The slices are parts of the schema. */
 struct sql_put {
     struct slice name;
+    bool replaces; /* true for ROWS_PUT, and false for ROWS_ADD */
     sqlite3_stmt *statement;
     struct buffer is_blob; /* a byte for each column */
 };

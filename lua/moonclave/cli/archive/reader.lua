@@ -217,6 +217,9 @@ function Reader:finish(without_rows)
   return about
 end
 
+-- After `finish`, returns false if the file has ended before the end of its SQL tables.
+function Reader:has_rows() return self.section == "history" end
+
 -- Returns where the snapshot comes from: { cluster (an integer), index, chain, meta (encoded) }.
 -- With `without_rows`, a restore with that meta leaves the SQL tables empty.
 function Reader:origin(without_rows)

@@ -1,11 +1,14 @@
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
+local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
+local offline = require "moonclave.cli.archive.offline"
 local parse_path = require "moonclave.cli.export.path"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local redis = require "moonclave.cli.redis.copy"
 local rows = require "moonclave.cli.export.rows"
+local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 local writer = require "moonclave.cli.export.writer"
 
@@ -13,14 +16,52 @@ local function plural(count, one, many)
   return ("%d %s"):format(count, count == 1 and one or many)
 end
 
--- Returns the sorted names of the SQL tables that are to be exported.
-local function sql_tables(node, options)
+-- Returns the sorted names of the SQL tables of a schema that are to be exported.
+local function select_tables(schema, options)
   local names, keys = {}, options.keys
   if options.without_rows then return names end
-  for name in pairs((node:call "app".sql or {}).tables or {}) do
+  for name in pairs(schema) do
     if #keys == 0 or #keys == 1 and keys[1] == name then names[#names + 1] = name end
   end
   table.sort(names)
+  return names
+end
+
+-- The next two functions call begin(index), and then feed(data) for each piece of the state. They
+-- return the names of the SQL tables that are to be exported.
+
+local function read_cluster(cluster, options, tables, begin, feed)
+  local node = backups.one_node(cluster)
+  if (options[1] or "-") == "-" and tty.isatty(1) then
+    node = setmetatable({ wait_text = function() end }, { __index = node })
+  end
+  local function current_names()
+    return select_tables((node:call "app".sql or {}).tables or {}, options)
+  end
+  local names = current_names()
+  local _ <close> = backups.fetch(node, {
+    what = "export",
+    consistency = options.consistency,
+    timeout = options.timeout,
+    stream = feed,
+    tables = names[1] ~= nil,
+    rows = function(bytes) tables:feed(bytes) end,
+    begin = begin,
+  })
+  if table.concat(current_names(), " ") == table.concat(names, " ") then return names end
+  fail(
+    "conflict",
+    "a deploy has added or dropped SQL tables during the export: repeat the command"
+  )
+end
+
+local function read_backup(backup, options, begin, feed)
+  local names = select_tables(backup.sql_tables, options)
+  if names[1] then backup:check_rows() end
+  backup.rows:protect()
+  begin(backup.about.index)
+  feed(writer.before_state(backup.reader:system().fence_offset))
+  backup.reader:state(feed)
   return names
 end
 
@@ -35,14 +76,18 @@ the app and the settings are only in a backup. `moonclave help backup/export-and
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'
 
-This needs the role `operate`.
+This needs the role `operate`. With --backup, the command reads a backup or a moment of an archive instead, and asks no
+node. No time passes in that state, so it still has what a timer, an expiry or keep_ms has removed since.
+`moonclave help backup/getting-lost-data-back` shows how to put that back.
+
+  moonclave export lost.jsonl --backup /mnt/archive/kv --to 81233 --table items
 
 With a redis:// URL, this copies the keys of a cluster that runs examples/redis into that Redis, and then compares the
 two. That needs the role `admin`. `moonclave help migrating` describes the move.
 
   moonclave export redis://10.0.0.7:6379
 ]],
-  connects = true,
+  connects = function(options) return not options.backup end,
   arguments = { "FILE" },
   flags = {
     { "table", "only this table: items, or dbs[1].keys", value = "PATH" },
@@ -54,6 +99,9 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
       one_of = { "linearizable", "stale" },
       default = "linearizable",
     },
+    offline.BACKUP,
+    offline.TO,
+    files.VIA,
     { "json", "print the summary as JSON; needs a FILE" },
     {
       "timeout",
@@ -69,9 +117,13 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     { "yes", "for a Redis: do not ask before --mode replace deletes keys" },
   },
   check = function(options)
+    offline.check(options)
     if redis.check(options) then return end
     local path = options[1] or "-"
     options.keys = parse_path(options.table)
+    if options.backup and (program.path(path) or path) == program.path(options.backup) then
+      flags.usage("%s is the backup itself: name another file for the lines", path)
+    end
     if program.folder(path) then
       flags.usage("%s is a folder: name a file, as in %s/state.jsonl", path, path)
     end
@@ -83,7 +135,12 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     if options.redis then return redis.run(options, cluster, false) end
     local path, size = options[1] or "-", 0
     local first, feed, counts
+    cluster = cluster or terminal.alone(options)
+    local backup <close> = options.backup and offline.open(cluster, options, path)
     local file <close> = backups.create(path)
+    local function begin(index)
+      first = { index = index, table = options.keys[1] and options.keys }
+    end
     local function write(text) -- the first line waits until the table is found
       if text == "" then return end
       if size == 0 then
@@ -94,28 +151,11 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
       file:write(text)
     end
     feed, counts = writer.new(options.keys, write)
-    local node = backups.one_node(cluster)
-    if path == "-" and tty.isatty(1) then
-      node = setmetatable({ wait_text = function() end }, { __index = node })
-    end
-    local names = sql_tables(node, options)
-    local tables <close> = rows.new(path)
-    local _ <close>, about = backups.fetch(node, {
-      what = "export",
-      consistency = options.consistency,
-      timeout = options.timeout,
-      stream = feed,
-      tables = names[1] ~= nil,
-      rows = function(bytes) tables:feed(bytes) end,
-      begin = function(index) first = { index = index } end,
-    })
+    local fetched <close> = not backup and rows.new(path)
+    local tables = fetched or backup.rows
+    local names = backup and read_backup(backup, options, begin, feed)
+      or read_cluster(cluster, options, tables, begin, feed)
     feed(nil)
-    if table.concat(sql_tables(node, options), " ") ~= table.concat(names, " ") then
-      fail(
-        "conflict",
-        "a deploy has added or dropped SQL tables during the export: repeat the command"
-      )
-    end
     counts.rows = names[1] and 0
     for _, name in ipairs(names) do
       counts.rows = counts.rows + tables:write(name, write)
@@ -136,7 +176,7 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     file:keep()
     local text = ("%s: index %d, %s, %s, %s%s"):format(
       path == "-" and "export" or path,
-      about.index,
+      first.index,
       plural(counts.value, "value", "values"),
       plural(counts.expires, "expiry", "expiries"),
       counts.rows and plural(counts.rows, "row", "rows") .. ", " or "",
@@ -147,7 +187,7 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     end
     if path == "-" then return cluster:print(text) end
     return {
-      index = about.index,
+      index = first.index,
       values = counts.value,
       expiries = counts.expires,
       timers = counts.timers,

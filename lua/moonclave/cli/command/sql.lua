@@ -1,6 +1,11 @@
+local archive = require "moonclave.archive"
+local fail = require "moonclave.cli.cluster".fail
+local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
-local sql = require "moonclave.cli.sql"
+local offline = require "moonclave.cli.archive.offline"
 local printer = require "moonclave.cli.printer"
+local sql = require "moonclave.cli.sql"
+local terminal = require "moonclave.cli.shell.terminal"
 
 -- Returns the value that a word of the command line stands for. A column of strings takes a number
 -- as its plain text, so a number that is written in another way could mean either.
@@ -23,6 +28,17 @@ local function value_of(word)
   )
 end
 
+-- Runs the statement on the SQL tables of a backup (../archive/offline.lua).
+local function select_offline(backup, options)
+  sql.describe(backup.sql_tables) -- raises an error if the app has no SQL tables
+  backup:check_rows()
+  local result, code, text = archive.select(
+    backup.rows.folder,
+    { sql = options[1], arguments = options.values, columns = true }
+  )
+  return sql.records(result or fail(code, "%s", text))
+end
+
 return {
   summary = "run a SELECT on the app's SQL tables",
   usage = "[STATEMENT [VALUE...]] [flags]",
@@ -36,9 +52,12 @@ which may run for a minute at most.
   moonclave sql "SELECT account, sum(cents) FROM entries GROUP BY account ORDER BY account"
   moonclave sql "SELECT * FROM entries WHERE account = ? ORDER BY n" ann --json
 
-This needs the role `operate`.
+This needs the role `operate`. With --backup, the command reads a backup or a moment of an archive instead, and asks no
+node. That needs space in TMPDIR for a copy of the tables.
+
+  moonclave sql --backup /mnt/archive/bank --to 2026-12-26T14:30:05Z "SELECT count(*) FROM entries"
 ]],
-  connects = true,
+  connects = function(options) return not options.backup end,
   arguments = { "STATEMENT", "VALUE..." },
   flags = {
     {
@@ -50,20 +69,31 @@ This needs the role `operate`.
       one_of = { "linearizable", "stale" },
       default = "linearizable",
     },
+    offline.BACKUP,
+    offline.TO,
+    files.VIA,
   },
   check = function(options)
     if options[1] == "" then flags.usage "the statement is empty" end
+    offline.check(options)
     options.values = {}
     for i = 2, #options do
       options.values[i - 1] = value_of(options[i])
     end
   end,
   run = function(options, cluster)
+    local backup <close> = options.backup
+      and offline.open(terminal.alone(options), options, "-")
     if not options[1] then
-      local tables = sql.tables(cluster)
+      local tables = backup and sql.describe(backup.sql_tables) or sql.tables(cluster)
       return tables, printer.columns(tables, { columns = sql.TABLE_COLUMNS })
     end
-    local rows, columns = sql.select(cluster, options[1], options.values, options)
+    local rows, columns
+    if backup then
+      rows, columns = select_offline(backup, options)
+    else
+      rows, columns = sql.select(cluster, options[1], options.values, options)
+    end
     local count = ("%d row%s"):format(#rows, #rows == 1 and "" or "s")
     return rows,
       rows[1] and printer.columns(rows, { columns = columns }) .. "\n" .. count or count

@@ -115,7 +115,7 @@ end
 
 local function check_row(line)
   for name in pairs(line) do
-    if name ~= "table" and name ~= "row" then
+    if name ~= "table" and name ~= (line.row == nil and "rows" or "row") then
       refuse(
         'there is no field %s: a line for an SQL table has "table" and "row"',
         printer.line(name)
@@ -123,6 +123,10 @@ local function check_row(line)
     end
   end
   if type(line.table) ~= "string" then refuse '"table" must be the name of an SQL table' end
+  if line.rows ~= nil then
+    if printer.json(line.rows) == "[]" then return end
+    refuse '"rows" must be [], which empties the table: write each row on a line of its own'
+  end
   if type(line.row) ~= "table" or line.row[1] ~= nil then
     refuse '"row" must be an object with the values by column'
   end
@@ -157,6 +161,7 @@ local TYPES = {
 function M.check_columns(line, tables)
   local declared, known =
     tables[line.table] or refuse("the app has no SQL table %s", printer.line(line.table)), {}
+  if line.rows then return end
   for _, column in ipairs(declared.columns) do
     known[column.name] = true
   end
@@ -191,10 +196,11 @@ function M.fence(export)
   return index + offset
 end
 
--- Returns the line as a table. If the line has a `path` or a `row`, also returns its writes as
+-- Returns the line as a table. If the line has a `path` or a `table`, also returns its writes as
 -- msgpack, and their number. Otherwise it is the first or the last line of an export. Raises an
--- error message if the line is invalid. `keys` is the path of the table to import.
-function M.read(text, keys)
+-- error message if the line is invalid. `keys` is the path of the table to import. With
+-- `without_expiries`, a line loses its field `expires`, and gets `dropped_expiry` instead.
+function M.read(text, keys, without_expiries)
   local bytes, line, why = archive.from_json(text)
   if not bytes then refuse("this is not JSON: %s", (why:gsub("^line 1 ", ""))) end
   if type(line) ~= "table" or line[1] ~= nil then
@@ -208,18 +214,19 @@ function M.read(text, keys)
   end
   check(line)
   local inner = #line.path < #keys and inner_line(line, keys)
-  if not (inner or text:find("$", 1, true) or text:find("\\u0024", 1, true)) then
+  local drops = without_expiries and not inner and line.expires ~= nil
+  if not (inner or drops or text:find("$", 1, true) or text:find("\\u0024", 1, true)) then
     return line, bytes, 1
   end
   line = inner or line
-  local undecided, expires = {}, line.expires
+  local undecided, expires = {}, not drops and line.expires or nil
   line.value, line.expires = untagged(line.value, line.path, undecided), nil
   local writes = { line.value ~= nil and pack(line) or nil }
   for _, path in ipairs(undecided) do
     writes[#writes + 1] = channel.pack { path = path }
   end
   writes[#writes + 1] = expires and channel.pack { path = line.path, expires = expires }
-  line.expires = expires
+  line.expires, line.dropped_expiry = expires, drops
   return line, table.concat(writes), #writes
 end
 

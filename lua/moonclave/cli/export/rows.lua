@@ -25,13 +25,22 @@ local function written(self, done, why)
     )
 end
 
+-- Makes a signal that ends the program remove the temporary files.
+function rows:protect()
+  local paths = { table.unpack(self.others) }
+  program.protect_output(
+    self.output,
+    table.unpack(table.move(self.paths, 1, 4, #paths + 1, paths))
+  )
+end
+
 -- Appends a piece of the file.
 function rows:feed(bytes)
   if not self.file then
     self.folder = written(self, program.temporary_folder(self.prefix .. "-XXXXXX"))
     local path = self.folder .. "/tables.db"
     self.paths = { path, path .. "-wal", path .. "-shm", self.folder }
-    program.protect_output(self.output, table.unpack(self.paths))
+    self:protect()
     -- Create an empty WAL, because a reader treats a missing WAL as damage.
     written(self, program.open_private(path .. "-wal", "w")):close()
     self.file = written(self, program.open_private(path, "w"))
@@ -47,10 +56,12 @@ function rows:__close()
   end
 end
 
--- Calls write(text) with the lines of one table, when the file is complete. Returns their number.
+-- Calls write(text) with the lines of one table, when the file is complete. The first line
+-- empties the table. Returns the number of rows.
 function rows:write(name, write)
   local head, count, index, number, limit =
     ('{"table":"%s","row":'):format(name), 0, 0, 0, PAGE_ROWS
+  write(('{"table":"%s","rows":[]}\n'):format(name))
   while true do
     local page, code, text = archive.select(
       self.folder,
@@ -73,13 +84,14 @@ function rows:write(name, write)
 end
 
 -- `path` is the export's file, or "-". The temporary folder is beside it, where there is space for
--- as much data.
-function M.new(path)
+-- as much data. `others` is nil, or lists up to three more paths that a signal should remove.
+function M.new(path, others)
   local temporary = ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-export"
   return setmetatable({
     prefix = path == "-" and temporary or path,
     output = path ~= "-" and path .. ".partial" or nil,
     paths = {},
+    others = others or {},
   }, rows)
 end
 

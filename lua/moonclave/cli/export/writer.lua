@@ -283,6 +283,9 @@ function writer:run()
   self:flush()
 end
 
+-- Returns bytes that stand in for the first two trees, for a caller that has only the state.
+function M.before_state(fence_offset) return pack { fence_offset = fence_offset } .. pack(false) end
+
 -- Creates a writer for the table at the path `keys`, which passes its lines to write(text). Returns
 -- a function that takes the data piece by piece, and nil at the end. The second result has these
 -- counts, which are complete after the last call:

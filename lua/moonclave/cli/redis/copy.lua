@@ -30,17 +30,26 @@ M.DB = {
 }
 
 -- Checks the options of `import` or `export`. If they name a Redis, sets options.redis, and returns
--- true.
-function M.check(options)
+-- true. `file_modes` is nil, or the set of the modes that the command allows for a file.
+function M.check(options, file_modes)
   if not (options[1] or ""):find "^rediss?://" then
-    if options.mode or options.db then
-      flags.usage "--mode and --db are for a Redis, as in redis://127.0.0.1:6379"
+    if options.db or options.mode and not (file_modes or {})[options.mode] then
+      local flag = options.db and "--db" or "--mode " .. options.mode
+      flags.usage("%s is for a Redis, as in redis://127.0.0.1:6379", flag)
     end
     return false
   end
   options.redis = remote.parse(options[1])
   if options.table or (options.from or 1) ~= 1 or options.consistency == "stale" then
     flags.usage "--table, --from and --consistency are for a file, not for a Redis"
+  end
+  for flag, is_given in pairs {
+    backup = options.backup,
+    ["dry-run"] = options.dry_run,
+    ["mode missing"] = options.mode == "missing",
+    ["without-expiries"] = options.without_expiries,
+  } do
+    if is_given then flags.usage("--%s is for a file, not for a Redis", flag) end
   end
   if options.db and not options.redis.database then
     flags.usage "--db needs a URL that names one database, as in redis://127.0.0.1:6379/0"

@@ -142,9 +142,11 @@ local function find_base(folder, about, options)
   return { name = "the snapshot", index = index, meta = meta, pieces = pieces, more = more }
 end
 
--- Returns the history in a backup, and the backup's index and state hash.
-local function read_history(path)
+-- Returns the history in a backup, and the backup's index and state hash. A query needs no entries,
+-- so with `for_query` the history is nil if the backup has none.
+local function read_history(path, for_query)
   local reader <close>, about = backups.read({ wait_text = function() end }, path)
+  if for_query and not reader.history then return nil, about end
   local bytes = reader.history
     or fail(
       "usage",
@@ -170,7 +172,12 @@ local function open_history(options, cluster)
     past = history.fetch(backups.one_node(cluster))
     about = { index = past.last, state_hash = past.state_hash, name = "state" }
   else
-    past, about = read_history(options[1])
+    past, about = read_history(options[1], options.query)
+  end
+  if not past then
+    return { entries = function() end },
+      { last_entry = about.index, committed = about.index },
+      read_backup(options[1], 1, math.maxinteger)
   end
   local index, meta, pieces = past:snapshot()
   return past,
@@ -286,10 +293,11 @@ function Run:print_changes(changes, between)
   end
 end
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/host/sql/rows.h
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_ADD = 0, 1, 2, 4 -- src/host/sql/rows.h
 
 -- Returns an outcome's changes of SQL tables, as a list of these records:
 --   { change = "put", table, row }
+--   { change = "add", table, row }, which an import makes only if no row has that key
 --   { change = "delete", table, key, range }
 --   { change = "expire", table, index }
 local function rows_of(outcome)
@@ -301,8 +309,8 @@ local function rows_of(outcome)
     end
     if kind == ROWS_SCHEMA then
       schema = change[2]
-    elseif kind == ROWS_PUT then
-      list[#list + 1] = { change = "put", table = name, row = {} }
+    elseif kind == ROWS_PUT or kind == ROWS_ADD then
+      list[#list + 1] = { change = kind == ROWS_PUT and "put" or "add", table = name, row = {} }
       for i, column in ipairs(schema[name].columns) do
         list[#list].row[column.name] = values[4 + i]
       end
@@ -540,7 +548,8 @@ function Run:ask(index)
   if outcome.selects then
     fail(
       "bad_request",
-      "--query: this query is a SELECT, and a replay has no SQL tables: ask a running node"
+      "--query: this query is a SELECT, and a replay has no SQL tables: ask a running node, "
+        .. "or run its statement with `moonclave sql --backup`"
     )
   end
   if self.options.json then return io.write(printer.json(outcome), "\n") end
@@ -734,7 +743,7 @@ it; if it passes a gap, the exit code is 1. The first line tells which entries t
 replayed.
 
 --profile counts steps by command, function and line. --debug opens a prompt inside one command, with
-breakpoints. `moonclave help debugging` shows both at work.
+breakpoints. `moonclave help debugging` shows both at work. --query also takes a backup without a history.
 
   moonclave inspect replay data/n1 --key prices.7
   moonclave inspect replay data/n1 --app shop-v2 --from 5000

@@ -1,0 +1,99 @@
+-- Looks up which keys and rows a running cluster has, for the plan of an import. Commands continue
+-- meanwhile, so an answer may be out of date when the import writes. The writes of `--mode missing`
+-- therefore check again when they are applied (src/script/fsm/import.c).
+local channel = require "moonclave.channel"
+local sql = require "moonclave.cli.sql"
+
+local PAGE_KEYS = 500
+local COUNTED_ROWS_MAX = 1000000 -- limits the time that counting the rows of a table takes
+
+local M = {}
+M.__index = M
+
+function M.new(cluster) return setmetatable({ cluster = cluster }, M) end
+
+-- Returns a page of the table at `path` (src/server/browse.c), or nil if there is no such table.
+function M:page(path, options)
+  options.path = channel.array(path)
+  local page, err = self.cluster.client:call("state/page", options, { again = true })
+  if err and err.code ~= "not_found" then self.cluster.explain_call(err, "state/page") end
+  return page
+end
+
+-- Returns all keys of the table at `path`, in their order.
+function M:keys(path)
+  local keys = {}
+  repeat
+    local page = self:page(path, { after = keys[#keys], limit = PAGE_KEYS })
+    for _, item in ipairs(page and page.items or {}) do
+      keys[#keys + 1] = item.key
+    end
+  until not (page and page.more)
+  return keys
+end
+
+local function is_before(a, b)
+  if type(a) ~= type(b) then return type(a) == "number" end
+  return a < b
+end
+
+-- Returns { key, value, count } for the key at `path`, or nil if that key has no value. A table has
+-- a `count`. The last page is cached, so looking up the keys of a table in their order is fast.
+function M:find(path)
+  local parent, key = { table.unpack(path, 1, #path - 1) }, path[#path]
+  local id, cached = channel.pack(parent), self.cached
+  local is_cached = cached
+    and cached.id == id
+    and not is_before(key, cached.first)
+    and not (cached.last and is_before(cached.last, key))
+  if not is_cached then
+    local page = self:page(parent, { from = key, limit = PAGE_KEYS }) or { items = {} }
+    cached = { id = id, first = key, items = {} }
+    cached.last = page.more and page.items[#page.items].key
+    for _, item in ipairs(page.items) do
+      cached.items[item.key] = item
+    end
+    self.cached = cached
+  end
+  return cached.items[key]
+end
+
+-- Describes the number of rows of an SQL table, as in "3 rows". Returns nil if the table is empty.
+function M:count_rows(name)
+  local statement = ('SELECT count(*) AS n FROM (SELECT 1 FROM "%s" LIMIT ?)'):format(name)
+  local done, rows = pcall(sql.select, self.cluster, statement, { COUNTED_ROWS_MAX }, {})
+  if not done and type(rows) ~= "table" then error(rows, 0) end
+  if not done then return ("an unknown number of rows (%s)"):format(rows.message) end
+  local count = rows[1].n
+  if count == 0 then return nil end
+  return ("%s%d row%s"):format(
+    count == COUNTED_ROWS_MAX and "at least " or "",
+    count,
+    count == 1 and "" or "s"
+  )
+end
+
+-- Returns the set of the positions in the list `rows` whose primary key the SQL table has. `key`
+-- lists the columns of the primary key.
+function M:find_rows(name, key, rows)
+  local tuples, arguments, conditions, found = {}, {}, {}, {}
+  for position, row in ipairs(rows) do
+    tuples[position] = ("(%d%s)"):format(position, (", ?"):rep(#key))
+    for _, column in ipairs(key) do
+      arguments[#arguments + 1] = row[column]
+    end
+  end
+  for i, column in ipairs(key) do
+    conditions[i] = ('kept."%s" = wanted.column%d'):format(column, i + 1)
+  end
+  local statement = (
+    "SELECT wanted.column1 AS position FROM (VALUES %s) AS wanted "
+    .. 'WHERE EXISTS (SELECT 1 FROM "%s" AS kept WHERE %s)'
+  ):format(table.concat(tuples, ", "), name, table.concat(conditions, " AND "))
+  for _, row in ipairs((sql.select(self.cluster, statement, arguments, {}))) do
+    found[row.position] = true
+  end
+  return found
+end
+
+return M

@@ -1,0 +1,489 @@
+-- The plan of an import: which lines are written, and what that does to the cluster's data. The
+-- plan takes the lines one by one, and spools their writes to a temporary file. It changes nothing.
+--
+-- An *opening line* assigns an empty table, or empties an SQL table. The lines after it fill that
+-- table. The *roots* of an import are the keys at the top of the state, or the key that --table has
+-- named in the export or in the import. A *record* is a key directly below a root.
+--
+-- By default and with the mode "replace", every line is written. The mode "missing" writes only the
+-- roots, records and rows that the cluster lacks. A record that the cluster has is left as it is,
+-- even if the export has split it into many lines.
+local channel = require "moonclave.channel"
+local existing = require "moonclave.cli.export.existing"
+local fail = require "moonclave.cli.cluster".fail
+local printer = require "moonclave.cli.printer"
+local reader = require "moonclave.cli.export.reader"
+
+local BATCH_BYTES = 65536 -- a batch takes some milliseconds to apply
+local COMMAND_BYTES = 32 -- the overhead of a command, in addition to its writes
+local TABLES_SHOWN, KEYS_SHOWN = 10, 3
+local LOOKUP_VALUES = 400 -- one SELECT looks up about this many values of primary keys
+-- The format of a line in the temporary file: its number, its count of writes, and their bytes.
+local RECORD = "<jI4s4"
+local MODULES = "_modules" -- lua/moonclave/app.lua lists the app's modules in this table
+
+local M = {}
+M.__index = M
+
+local function spooled(done, why)
+  return done
+    or fail("io_error", "a temporary file cannot be written, and nothing was imported: %s", why)
+end
+
+local function plural(count, noun)
+  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
+end
+
+local function name_of(path) return printer.path { "state", table.unpack(path) } end
+
+-- Returns a string that identifies the first `depth` keys of a path.
+local function id_of(path, depth) return channel.pack { table.unpack(path, 1, depth or #path) } end
+
+local function is_within(path, keys)
+  for i = 1, #keys do
+    if path[i] ~= keys[i] then return false end
+  end
+  return true
+end
+
+local function is_opening(line) return type(line.value) == "table" and next(line.value) == nil end
+
+-- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode and
+-- without_expiries. The caller sets the field `number` to the number of the line that it adds.
+function M.new(cluster, options)
+  local status = cluster:call "status"
+  local self = setmetatable({
+    keys = options.keys,
+    from = options.from,
+    mode = options.mode,
+    without_expiries = options.without_expiries,
+    existing = existing.new(cluster),
+    sql_tables = (cluster:call "app".sql or {}).tables or {},
+    bytes_max = cluster:call "config".settings.entry_bytes_max.value,
+    now_ms = math.max(status.time_ms, status.wall_ms),
+    cluster_timers = status.timers.pending,
+    root_depth = math.max(#options.keys, 1),
+    number = 1,
+    matched = 0, -- the lines that --table and --from select
+    lines = 0, -- those of them that are written
+    bytes = 0,
+    batch = {},
+    batch_bytes = 0,
+    modules = {}, -- the names of the cluster's modules, as a set
+    module_lines = {}, -- the modules for whose tables the file has lines, as a set
+    top_keys = {}, -- the keys at the top of the state for which the file has lines, as a set
+    replaced = {}, -- the paths of the first roots that are assigned
+    not_shown = 0, -- the number of further roots
+    emptied = {}, -- the SQL tables that have an opening line, as a set
+    rows = {}, -- the number of rows that are written to each SQL table
+    expired = 0,
+    dropped_expiries = 0,
+    -- The remaining fields are for the mode "missing".
+    added = {}, -- for each written path, by its id: the number of the last line at or below it
+    opened = {}, -- the ids of the written paths that have an opening line, as a set
+    attached = {}, -- by the number of a line: the expiries that are written together with it
+    additions = {}, -- a list of { name, count, first keys } by table, also indexed by the name
+    unchecked = {}, -- the lines with rows that have not been looked up yet
+    kept_keys = 0,
+    kept_rows = 0,
+  }, M)
+  for _, name in ipairs(self.existing:keys { MODULES }) do
+    self.modules[name] = true
+  end
+  self.spool = spooled(io.tmpfile())
+  return self
+end
+
+function M:__close() self.spool:close() end
+
+-- ---- the temporary file ----
+
+local function end_batch(self)
+  if self.batch[1] then
+    spooled(self.spool:write(string.pack("<s4", table.concat(self.batch))))
+  end
+  self.batch, self.batch_bytes = {}, 0
+end
+
+local function spool(self, number, writes, count)
+  self.bytes, self.batch_bytes = self.bytes + #writes, self.batch_bytes + #writes
+  self.batch[#self.batch + 1] = RECORD:pack(number, count, writes)
+  if self.batch_bytes >= BATCH_BYTES then end_batch(self) end
+end
+
+local function write(self, number, writes, count)
+  self.lines = self.lines + 1
+  spool(self, number, writes, count)
+end
+
+-- Iterates over the batches of a finished plan. A batch has the lists `numbers`, `counts` and
+-- `writes`, with an element for each line.
+function M:batches()
+  self.spool:seek "set"
+  return function()
+    local size = self.spool:read(4)
+    if not size then return nil end
+    local bytes, at = self.spool:read((string.unpack("<I4", size))), 1
+    local numbers, counts, writes = {}, {}, {}
+    while at <= #bytes do
+      local i = #numbers + 1
+      numbers[i], counts[i], writes[i], at = RECORD:unpack(bytes, at)
+      local expiries = self.attached[numbers[i]]
+      if expiries then
+        counts[i], writes[i] = counts[i] + #expiries, writes[i] .. table.concat(expiries)
+      end
+    end
+    return { numbers = numbers, counts = counts, writes = writes }
+  end
+end
+
+-- ---- rows ----
+
+local function write_row(self, name, number, writes)
+  self.rows[name] = (self.rows[name] or 0) + 1
+  write(self, number, writes, 1)
+end
+
+-- Looks up the rows that wait in `unchecked`, and writes those that the cluster lacks.
+local function check_rows(self)
+  local unchecked, rows = self.unchecked, {}
+  if not unchecked[1] then return end
+  self.unchecked = {}
+  for i, line in ipairs(unchecked) do
+    rows[i] = line.row
+  end
+  local name = unchecked[1].table
+  local found = self.existing:find_rows(name, self.sql_tables[name].key, rows)
+  for i, line in ipairs(unchecked) do
+    if found[i] then
+      self.kept_rows = self.kept_rows + 1
+    else
+      local writes = channel.pack { absent = true, row = line.row, table = name }
+      write_row(self, name, line.number, writes)
+    end
+  end
+end
+
+local function empty_sql_table(self, name)
+  local declared = self.sql_tables[name]
+  for _, column in ipairs(declared.columns) do
+    if column.name == declared.key[1] then
+      local lowest = column.type == "integer" and math.mininteger or ""
+      write(self, self.number, channel.pack { range = { from = lowest }, table = name }, 1)
+    end
+  end
+end
+
+local function add_sql_line(self, line, writes)
+  if self.mode ~= "missing" then
+    if line.row then return write_row(self, line.table, self.number, writes) end
+    self.emptied[line.table] = true
+    return empty_sql_table(self, line.table)
+  end
+  if not line.row then return end
+  local first = self.unchecked[1]
+  if first and first.table ~= line.table then check_rows(self) end
+  line.number = self.number
+  table.insert(self.unchecked, line)
+  if #self.unchecked * #self.sql_tables[line.table].key >= LOOKUP_VALUES then
+    check_rows(self)
+  end
+end
+
+-- ---- the state ----
+
+local function note_expiry(self, line)
+  if not line.expires or line.expires > self.now_ms then return end
+  self.expired, self.first_expired = self.expired + 1, self.first_expired or self.number
+end
+
+local function add_assignment(self, line, writes, count)
+  local path = line.path
+  if
+    line.value ~= nil and (#path <= self.root_depth or self.lines == 0 and is_opening(line))
+  then
+    if #self.replaced < TABLES_SHOWN then
+      table.insert(self.replaced, path)
+    else
+      self.not_shown = self.not_shown + 1
+    end
+  end
+  note_expiry(self, line)
+  write(self, self.number, writes, count)
+end
+
+-- Returns the id of the longest beginning of a path that this import adds, and its number of keys.
+local function find_added(self, path)
+  for depth = #path, 1, -1 do
+    local id = id_of(path, depth)
+    if self.added[id] then return id, depth end
+  end
+end
+
+-- An expiry is written only for an added value, and in the same command. A key that a client writes
+-- in the meantime therefore never gets the old expiry, and an interrupted import loses none.
+local function attach_expiry(self, line, writes)
+  local number = self.added[find_added(self, line.path) or false]
+  if not number then return end
+  self.attached[number] = self.attached[number] or {}
+  table.insert(self.attached[number], writes)
+  self.lines, self.bytes = self.lines + 1, self.bytes + #writes
+  note_expiry(self, line)
+end
+
+local function count_addition(self, path)
+  local name = name_of { table.unpack(path, 1, #path - 1) }
+  local addition = self.additions[name]
+  if not addition then
+    addition = { name = name, count = 0 }
+    self.additions[#self.additions + 1], self.additions[name] = addition, addition
+  end
+  addition.count = addition.count + 1
+  if addition.count <= KEYS_SHOWN then addition[addition.count] = printer.line(path[#path]) end
+end
+
+local function add_if_missing(self, line, writes, count)
+  local path = line.path
+  if line.value == nil then return attach_expiry(self, line, writes) end
+  if self.kept_record and #path > #self.kept_record and is_within(path, self.kept_record) then
+    return
+  end
+  -- A record that began before --from was added by the import that has stopped.
+  if self.resumed and is_within(path, self.resumed) then
+    local id = id_of(self.resumed)
+    self.added[id], self.opened[id] = self.number, true
+  end
+  self.resumed = nil
+  local outer, depth = find_added(self, path)
+  if outer and (depth == #path or not self.opened[outer]) then return end -- an earlier line wins
+  if not outer and self.existing:find(path) then
+    local is_root = #path <= self.root_depth
+    if is_root and is_opening(line) then return end
+    if is_root and type(line.value) == "table" then
+      error(("%s is in one piece: export it with --table"):format(name_of(path)), 0)
+    end
+    self.kept_record, self.kept_keys = is_opening(line) and path, self.kept_keys + 1
+    return
+  end
+  if not outer or depth <= self.root_depth then count_addition(self, path) end
+  for i = 1, depth or 0 do
+    local id = id_of(path, i)
+    self.added[id] = self.added[id] and self.number
+  end
+  local id = id_of(path)
+  self.added[id], self.opened[id] = self.number, is_opening(line) or nil
+  note_expiry(self, line)
+  write(self, self.number, channel.pack { absent = true, path = path } .. writes, count + 1)
+end
+
+-- ---- lines ----
+
+-- Returns the module that owns the table of a line, or nil. The SQL tables of a module are not
+-- counted, because commands never read rows.
+local function module_of(self, line)
+  return line.path and self.modules[line.path[1]] and line.path[1]
+end
+
+-- Returns the number of timers that an export omits, according to its last line. With `top`, counts
+-- only the timers of the module that owns that table.
+local function lost_timers(ending, top)
+  if type(ending) ~= "table" then return nil end
+  if not top then return ending.timers end
+  return type(ending.modules) == "table" and ending.modules[top]
+end
+
+local function add_first_line(self, about)
+  if self.is_open then error("an export begins before the previous one has ended", 0) end
+  local fence = reader.fence(about)
+  if fence then self.fence = math.max(fence, self.fence or 0) end
+  local exported = type(about) == "table" and type(about.table) == "table" and about.table
+  self.is_open, self.root_depth = true, math.max(#self.keys, exported and #exported or 1)
+  self.is_whole = self.is_whole or not exported and not self.keys[1]
+end
+
+local function check_size(self, writes)
+  local bytes = #writes + COMMAND_BYTES
+  if bytes <= self.bytes_max then return end
+  error(
+    (
+      "it takes %d bytes, which is more than a command may have: "
+      .. "raise entry_bytes_max (%d) on all nodes"
+    ):format(bytes, self.bytes_max),
+    0
+  )
+end
+
+-- Notes a line before --from.
+local function pass_over(self, line)
+  local path = line.path
+  if line.rows then self.emptied[line.table] = false end
+  if path and #path == self.root_depth + 1 then self.resumed = is_opening(line) and path end
+end
+
+-- Adds the next line. Raises an error message if the line is invalid.
+function M:add(text)
+  if not text:find "%S" then return end
+  local line, writes, count = reader.read(text, self.keys, self.without_expiries)
+  if line.export then return add_first_line(self, line.export) end
+  if not writes then
+    self.last_line = self.number
+    self.is_open, self.timers = false, lost_timers(line["end"], self.keys[1]) or self.timers
+    return
+  end
+  if not is_within(line.path or { line.table }, self.keys) then return end
+  if line.path then self.top_keys[line.path[1]] = true end
+  if self.number < self.from then return pass_over(self, line) end
+  self.matched = self.matched + 1
+  check_size(self, writes)
+  if not line.path then
+    reader.check_columns(line, self.sql_tables)
+    return add_sql_line(self, line, writes)
+  end
+  check_rows(self) -- keeps the writes in the order of their lines
+  local module = module_of(self, line)
+  if module then self.module_lines[module] = true end
+  if line.dropped_expiry then self.dropped_expiries = self.dropped_expiries + 1 end
+  if count == 0 then return end
+  if self.mode ~= "missing" then return add_assignment(self, line, writes, count) end
+  -- Adding the missing keys of a module would bring back the jobs and calls that it has finished.
+  if module and not self.keys[1] or line.path[1] == MODULES then return end
+  add_if_missing(self, line, writes, count)
+end
+
+-- Ends the plan after the last line.
+function M:finish()
+  check_rows(self)
+  self.later_keys = {}
+  for _, key in ipairs(self.is_whole and self.mode ~= "missing" and self.existing:keys {} or {}) do
+    if not self.top_keys[key] then
+      table.insert(self.later_keys, key)
+      -- An expiry that has passed deletes the key.
+      self.matched = self.matched + 1
+      spool(self, self.last_line, channel.pack { expires = 0, path = { key } }, 1)
+    end
+  end
+  end_batch(self)
+  spooled(self.spool:flush())
+end
+
+-- ---- describing the plan ----
+
+local function describe_additions(self, note)
+  for i, addition in ipairs(self.additions) do
+    if i > TABLES_SHOWN then
+      note("adds: keys to %s", plural(#self.additions - TABLES_SHOWN, "more table"))
+      break
+    end
+    note(
+      "adds: %s to %s (%s%s)",
+      plural(addition.count, "key"),
+      addition.name,
+      table.concat(addition, ", "),
+      addition.count > KEYS_SHOWN and ", ..." or ""
+    )
+  end
+  for _, name in ipairs(printer.sorted_keys(self.rows)) do
+    note("adds: %s to the SQL table %s", plural(self.rows[name], "row"), name)
+  end
+  note(
+    "keeps: %s and %s that the cluster already has",
+    plural(self.kept_keys, "key"),
+    plural(self.kept_rows, "row")
+  )
+  if self.timers then
+    note("omits: the timers that were pending in the export, so the added keys have none")
+  end
+  for _, name in ipairs(self.keys[1] and {} or printer.sorted_keys(self.module_lines)) do
+    note(
+      "skips: %s, the table of a module, which would repeat finished work. --table includes it",
+      name_of { name }
+    )
+  end
+end
+
+local function describe_replacements(self, note, needs_mode)
+  for _, path in ipairs(self.replaced) do
+    local item = self.existing:find(path)
+    if item and not item.count then
+      note("replaces: %s, which is %s", name_of(path), printer.line(item.value))
+    elseif item and item.count > 0 then
+      note("replaces: %s, which has %s", name_of(path), plural(item.count, "key"))
+    end
+  end
+  if self.not_shown > 0 then
+    note("may replace: %d more at the top of the state", self.not_shown)
+  end
+  for _, key in ipairs(self.later_keys) do
+    needs_mode("deletes: %s, which the export does not have", name_of { key })
+  end
+  for _, name in ipairs(printer.sorted_keys(self.sql_tables)) do
+    local is_emptied, written = self.emptied[name], self.rows[name]
+    local is_left_out = self.is_whole and is_emptied == nil
+    local rows = (is_emptied or written or is_left_out) and self.existing:count_rows(name)
+    if rows and is_emptied then
+      needs_mode("replaces: the SQL table %s, which has %s, by %d", name, rows, written or 0)
+    elseif rows and written then
+      note(
+        "puts: %s into the SQL table %s, which has %s and keeps those with other keys",
+        plural(written, "row"),
+        name,
+        rows
+      )
+    elseif rows then
+      needs_mode("keeps: the SQL table %s with %s, which the export does not have", name, rows)
+    end
+  end
+  if self.is_whole and self.cluster_timers > 0 then
+    needs_mode(
+      "keeps: the cluster's %s, which will run on the imported state",
+      plural(self.cluster_timers, "pending timer")
+    )
+  end
+end
+
+-- Returns true if the plan replaces a table, which is incomplete until the import has ended.
+function M:replaces() return self.replaced[1] ~= nil or next(self.emptied) ~= nil end
+
+-- Returns a list of lines that say what a finished plan does. The second result is true if the
+-- plan does more than replace the tables of the state that it names, so that the user must choose a
+-- mode.
+function M:describe()
+  local lines, is_ambiguous = {}, false
+  local function note(text, ...) lines[#lines + 1] = text:format(...) end
+  local function needs_mode(...)
+    is_ambiguous = true
+    note(...)
+  end
+  if self.mode == "missing" then
+    describe_additions(self, note)
+  else
+    describe_replacements(self, note, needs_mode)
+  end
+  local writes_modules = self.mode ~= "missing" or self.keys[1]
+  for _, name in ipairs(writes_modules and printer.sorted_keys(self.module_lines) or {}) do
+    needs_mode(
+      "repeats: the jobs and calls that were open in %s, even if they were done since",
+      name_of { name }
+    )
+  end
+  for _, name in ipairs(printer.sorted_keys(self.rows)) do
+    local keep_ms = self.sql_tables[name].keep_ms
+    if keep_ms then
+      note("renews: the rows of %s count as written now, and are kept for %d ms", name, keep_ms)
+    end
+  end
+  if self.dropped_expiries > 0 then
+    note("drops: the expiries, so the imported keys stay until the app deletes them")
+  end
+  if self.expired > 0 then
+    note(
+      "deletes: %s whose expiry has passed, first in line %d. Expiries are in milliseconds since "
+        .. "1970. --without-expiries keeps such keys",
+      plural(self.expired, "key"),
+      self.first_expired
+    )
+  end
+  return lines, is_ambiguous
+end
+
+return M
