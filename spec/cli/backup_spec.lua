@@ -648,7 +648,7 @@ describe("Ctrl-C", function()
 
   local function restore(at, changes)
     local answers = merged({
-      status = {},
+      status = { time_ms = 0, wall_ms = 0 },
       config = { settings = {} },
       begin = { id = 7 },
       chunk = { bytes = 1 },

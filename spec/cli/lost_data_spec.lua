@@ -1,8 +1,10 @@
 -- A bug in an app deletes data through an expiry, a timer and keep_ms, and the operator gets it
 -- back (guide/backup.md). The tests of each group share one real node, and depend on their order.
+local backups = require "moonclave.cli.backups"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
+local previews = require "moonclave.cli.archive.preview"
 local shell = require "support.shell"
 
 -- The first version keeps everything for a millisecond, and the second for a day.
@@ -186,6 +188,44 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
           expect.exit(70, cluster.moonclave(command, argument, "--backup", path "cut.backup"))
         assert_has(text, "lacks the rows of its SQL tables")
       end
+    end
+  )
+
+  cluster.it(
+    "is listed as overdue by a restore, with the code and the repeated work",
+    function()
+      local before = ask("GET", "query/all")
+      local text = must("restore", path "archive", "--to", moment, "--dry-run")
+      assert.matches(
+        "the backup's app %(version 1, %x+%) replaces the running one %(version 2,",
+        text
+      )
+      for _, wanted in ipairs {
+        "overdue:  3 timers of forget will run at once",
+        "overdue:  3 keys in state.orders will expire at once",
+        "overdue:  keep_ms will delete all rows of receipts at once",
+        "repeats:  flows: 1 call of workflows will be made",
+        "repeats:  flows: 1 workflow will go on",
+        "repeats:  jobs: 1 job will be given to workers",
+        "repeats:  cron: 1 schedule will go on",
+      } do
+        assert_has(text, wanted)
+      end
+      text = expect.exit(2, online("restore", path "moment.backup"))
+      assert.matches("overdue:.*add %-%-yes", text)
+      local answer = json.decode(must("restore", path "moment.backup", "--dry-run", "--json"))
+      assert.same({ ["state.orders"] = 3 }, answer.preview.overdue.expiries)
+      assert.same(before, ask("GET", "query/all"))
+    end
+  )
+
+  cluster.it(
+    "is not reported by a restore if nothing is overdue and the code is the same",
+    function()
+      local text = must("restore", path "archive", "--to", "latest", "--dry-run")
+      assert.not_matches("code:", text)
+      assert.not_matches("overdue:", text)
+      assert.not_matches("flows:", text)
     end
   )
 
@@ -389,5 +429,47 @@ describe("an import into a cluster with newer data", function()
     assert.equal("1old 2imported", events())
     run 'ctx.sql.put("events", { n = 2, kind = "", text = "new" })'
     assert.equal("1old 2new", events())
+  end)
+end)
+
+describe("the preview of a restore", function()
+  lazy_setup(function()
+    folder = shell.folder()
+    shell.write(path "app.lua", PLAIN)
+    start(path "app.lua")
+  end)
+  lazy_teardown(stop)
+
+  cluster.it("has only what is due at the cluster's time, and the revoked tokens", function()
+    local function run(code) return ask("POST", "command/run", { code = code }) end
+    local function write(name)
+      return run(([[
+        state[300] = state[300] or {}
+        state[300].NAME = 1
+        expire(state[300], "NAME", ctx.time + 100000)
+        ctx.after(100000, "run", { code = "" })
+        ctx.sql.put("names", { name = "NAME" })
+        return { time = ctx.time, index = ctx.index }]]):gsub("NAME", name))
+    end
+    local first = write "first"
+    cluster.eventually(
+      "time passes",
+      function() return run "return ctx.time" > first.time + 200 end
+    )
+    write "second"
+    ask("POST", "admin/revoke", { name = "intern" })
+    must("backup", path "backup")
+    local reader <close>, about = backups.read({ wait_text = function() end }, path "backup")
+    local status = { time_ms = first.time + 100100, wall_ms = 0 }
+    local lines = previews.lines(previews.make(reader, about, status))
+    assert.same({
+      "tokens:   those of intern are revoked, as in the backup",
+      "overdue:  1 timer of run will run at once",
+      "overdue:  1 key in state[300] will expire at once",
+    }, { table.unpack(lines, 1, 3) })
+    assert.matches(
+      ("rows of names written before .*_index <= %d%%)"):format(first.index),
+      lines[4]
+    )
   end)
 end)

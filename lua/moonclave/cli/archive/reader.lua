@@ -228,8 +228,9 @@ function Reader:origin(without_rows)
   return { cluster = head.cluster, index = meta.index, chain = meta.chain, meta = meta.bytes }
 end
 
--- These two return the app and its state. src/bindings/archive.c describes them.
+-- These three return the app and its state. src/bindings/archive.c describes them.
 function Reader:system() return self.contents:system() end
 function Reader:state(take_piece) return self.contents:state(take_piece) end
+function Reader:scan(root, keys, visit) return self.contents:scan(root, keys, visit) end
 
 return M

@@ -7,6 +7,8 @@ local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local moments = require "moonclave.cli.archive.moments"
+local offline = require "moonclave.cli.archive.offline"
+local previews = require "moonclave.cli.archive.preview"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.archive.reader"
@@ -236,6 +238,17 @@ local function plan_settings(cluster, status, about, from)
   return settings
 end
 
+-- Prints the change of the code, and what the restored state will do at once. Returns the same as a
+-- table. A cluster whose app does not load has no version.
+local function print_preview(cluster, options, about, status)
+  local app = (status.app or {}).loaded and cluster:call "app"
+  local preview = previews.make(options.reader, about, status, app, options.without_rows)
+  for _, line in ipairs(previews.lines(preview)) do
+    cluster:print(line)
+  end
+  return preview
+end
+
 -- Reads a backup, and checks that it can be restored. Returns its reader and its description.
 local function check_file(cluster, path, name, without_rows)
   local reader, about = backups.read(cluster, path, nil, without_rows)
@@ -305,14 +318,7 @@ local function check_archive(options)
     flags.usage "--output cannot be used with --verify"
   end
   if options.verify and not options.to then return end
-  if not options.to then
-    flags.usage("say which moment of the archive %s: --to TIME, INDEX or latest", options[1])
-  end
-  options.moment = moments.parse(options.to)
-    or flags.usage(
-      "--to %s: give an index, latest, or a time such as 2026-12-26T14:30:05Z",
-      options.to
-    )
+  offline.check_moment(options, options[1])
 end
 
 return {
@@ -328,6 +334,10 @@ the backup's.
 FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.
 If anything fails before it, nothing changes. If a node lacks a secret that api.secrets spells out, nothing is sent.
 
+The time does not go back. So timers, expiries and keep_ms that are overdue take effect at once, and workflows, jobs and
+schedules act on the outside world again, in any cluster. The command lists them before it asks. To look at a backup or
+to get a part of it back, use `export --backup` and `sql --backup`: see `moonclave help backup/getting-lost-data-back`.
+
 DIR is an archive of `moonclave backup --follow`. --to INDEX is the state after that entry, and --to TIME the state just
 before that time. A time is in UTC, unless it has an offset. `moonclave inspect log DIR` finds an entry.
 
@@ -342,9 +352,10 @@ Exit code 70: a file is damaged.
   arguments = { "FILE" },
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
+    { "dry-run", "only print what the restore would replace, and what is overdue" },
     { "force", "even if a node lacks disk space, or a secret of the backup's app" },
     { "json", "print the answer as JSON; needs --yes" },
-    { "to", "the moment of the archive: a time, an index, or latest", value = "MOMENT" },
+    offline.TO,
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
     files.VIA,
     {
@@ -369,6 +380,7 @@ Exit code 70: a file is damaged.
   check = function(options)
     local path = options[1]
     if options.abort and path then flags.usage "--abort takes no FILE" end
+    if options.abort and options.dry_run then flags.usage "--abort has no dry run" end
     if options.abort then return end
     if not path then flags.usage("FILE is missing: %s restore FILE", arg[0]) end
     if options.via or program.folder(path) then return check_archive(options) end
@@ -422,17 +434,21 @@ Exit code 70: a file is damaged.
       options.settings or status.cluster == about.cluster and "cluster" or "backup"
     )
     job.settings = next(settings.taken) and settings.taken
-    if not options.yes then cluster:confirm "this replaces all data of the cluster" end
+    local preview = print_preview(cluster, options, about, status)
     if not options.force then
       check_secrets(cluster, options.reader:system())
       check_space(cluster, about, job.without_rows)
     end
+    local answer =
+      { from_index = about.index, items = about.items, settings = settings, preview = preview }
+    if options.dry_run then return answer, "dry run: nothing has changed" end
+    if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
-    local index = restore(job, cluster, path, options.reader).index
-    return { from_index = about.index, index = index, items = about.items, settings = settings },
+    answer.index = restore(job, cluster, path, options.reader).index
+    return answer,
       ("restored at index %d: %s, as of index %d of the backup"):format(
-        index,
+        answer.index,
         backups.items(about),
         about.index
       )

@@ -1,0 +1,220 @@
+-- Says what a restore changes besides the data, and what the restored state does as soon as it
+-- runs. The replicated time does not go back, so everything that has become due since the backup
+-- happens at once. Work that was open in the backup is done again.
+local core = require "moonclave.simcore"
+local files = require "moonclave.cli.archive.files"
+local fsm = require "moonclave.fsm"
+local offline = require "moonclave.cli.archive.offline"
+local printer = require "moonclave.cli.printer"
+
+local M = {}
+
+-- The positions of the parts of the system root (src/script/fsm/timers.c).
+local QUEUE, SHIFT, MARKS = 1, 5, 7
+-- A key of the queue has a time and a letter before its path. A stored timer has two times before
+-- the list of its command and its argument.
+local PATH_AT, CALL_AT = 10, 17
+local GROUPS_SHOWN = 10
+
+local function plural(count, noun)
+  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
+end
+
+-- Decodes the first value of some msgpack, which is an integer or a string.
+local function first_key(bytes, at)
+  local first = bytes:byte(at)
+  if first >= 0xa0 and first < 0xc0 then return bytes:sub(at + 1, at + first - 0xa0) end
+  local width = ({ [0xc4] = 1, [0xc5] = 2, [0xc6] = 4, [0xd9] = 1, [0xda] = 2, [0xdb] = 4 })[first]
+  if width then return (string.unpack(">s" .. width, bytes, at + 1)) end
+  local size = first >= 0xcc and first <= 0xd3 and 1 << (first & 3) or 0
+  return core.unpack(bytes:sub(at, at + size))
+end
+
+-- Returns what is due at `now_ms`:
+--   timers     the number of timers, by command
+--   expiries   the number of keys, by the table at the top of the state
+--   rows       { written_before_ms, index, all } for each SQL table with rows beyond its keep_ms
+local function find_overdue(reader, sql_tables, now_ms)
+  local overdue = { timers = fsm.object {}, expiries = fsm.object {}, rows = fsm.object {} }
+  local shift, names = 0, {}
+  reader:scan("timers", {}, function(part, value)
+    if part == SHIFT then shift = value end
+  end)
+  reader:scan("timers", { QUEUE }, function(key, timer)
+    if string.unpack(">i8", key) - shift > now_ms then return true end
+    local counts, name = overdue.timers, timer ~= true and first_key(timer, CALL_AT + 1)
+    if not name then
+      local top = first_key(key, PATH_AT)
+      names[top] = names[top] or printer.path { "state", top }
+      counts, name = overdue.expiries, names[top]
+    end
+    counts[name] = (counts[name] or 0) + 1
+  end)
+  for name, declared in pairs(sql_tables) do
+    reader:scan("timers", { MARKS, name }, function(time_ms, index)
+      local found = overdue.rows[name]
+      if time_ms - shift + declared.keep_ms > now_ms then
+        if found then found.all = false end
+        return true
+      end
+      overdue.rows[name] = { written_before_ms = time_ms - shift, index = index, all = true }
+    end)
+  end
+  return overdue
+end
+
+-- For each bundled module that acts on the outside world: the keys by which its table is
+-- recognised, the key of its open work, and what happens to that work.
+local MODULES = {
+  { { "runs", "lanes" }, "calls", "call", "of workflows will be made, even if made since" },
+  { { "ready", "dead" }, "jobs", "job", "will be given to workers, even if done since" },
+  { { "due" }, "schedules", "schedule", "will go on, and each that is overdue runs at once" },
+}
+local OPEN_WORKFLOWS = { "running", "undoing" }
+
+-- Returns a list of { module, kind, count } for the open work in the tables of modules.
+local function find_open_work(reader)
+  local list = {}
+  local function count(...) return reader:scan("state", { ... }) end
+  reader:scan("state", { "_modules" }, function(name)
+    for _, row in ipairs(MODULES) do
+      local open = count(name, row[2])
+      for _, key in ipairs(row[1]) do
+        open = count(name, key) and open
+      end
+      if open and row[2] == "jobs" then open = open - count(name, "dead") end
+      if open and open > 0 then
+        list[#list + 1] = { module = name, kind = row[3], count = open }
+      end
+    end
+    local workflows = 0
+    for _, status in ipairs(OPEN_WORKFLOWS) do
+      workflows = workflows + (count(name, "lanes") and count(name, "runs", status) or 0)
+    end
+    if workflows > 0 then
+      list[#list + 1] = { module = name, kind = "workflow", count = workflows }
+    end
+  end)
+  return list
+end
+
+local function has_tasks(reader)
+  return (fsm.files(reader:system().bundle)["api.lua"] or ""):find "%f[%w_]tasks%f[^%w_]" ~= nil
+end
+
+-- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
+-- and this answer to the method `app`. Returns { code, overdue, repeats, revoked, tasks }:
+--   code      { before, after }, each with the app's hash and version; nil if the app is the same
+--   overdue   the result of find_overdue
+--   repeats   the result of find_open_work
+--   revoked   the names of the tokens that the backup has revoked
+--   tasks     true if the backup's api.lua mentions tasks
+function M.make(reader, about, status, app, without_rows)
+  local machine, revoked = offline.load_app(reader, about), fsm.array {}
+  local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
+  local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
+  reader:scan("system", { "revoked" }, function(name) table.insert(revoked, name) end)
+  return {
+    code = app and status.app.hash ~= about.app and {
+      before = { hash = status.app.hash, version = app.version },
+      after = { hash = about.app, version = machine:version() },
+    } or nil,
+    overdue = find_overdue(reader, sql_tables, now_ms),
+    repeats = fsm.array(find_open_work(reader)),
+    revoked = revoked,
+    tasks = has_tasks(reader),
+  }
+end
+
+-- Calls show(name, count) for the largest counts. Returns the sum of the others.
+local function each_largest(counts, show)
+  local names, rest = printer.sorted_keys(counts), 0
+  table.sort(
+    names,
+    function(a, b) return counts[a] > counts[b] or counts[a] == counts[b] and a < b end
+  )
+  for i, name in ipairs(names) do
+    if i <= GROUPS_SHOWN then
+      show(name, counts[name])
+    else
+      rest = rest + counts[name]
+    end
+  end
+  return rest
+end
+
+local function describe_overdue(overdue, note)
+  local rest = each_largest(
+    overdue.timers,
+    function(name, count)
+      note("overdue:  %s of %s will run at once", plural(count, "timer"), name)
+    end
+  )
+  if rest > 0 then note("overdue:  %s will run at once", plural(rest, "other timer")) end
+  rest = each_largest(
+    overdue.expiries,
+    function(name, count)
+      note("overdue:  %s in %s will expire at once", plural(count, "key"), name)
+    end
+  )
+  if rest > 0 then note("overdue:  %s will expire at once", plural(rest, "other key")) end
+  for _, name in ipairs(printer.sorted_keys(overdue.rows)) do
+    local rows = overdue.rows[name]
+    note(
+      "overdue:  keep_ms will delete %s at once",
+      rows.all and "all rows of " .. name
+        or ("the rows of %s written before %s (_index <= %d)"):format(
+          name,
+          files.time_text(rows.written_before_ms),
+          rows.index
+        )
+    )
+  end
+end
+
+local CONSEQUENCES = { workflow = "will go on from the backup, and repeat later steps" }
+for _, row in ipairs(MODULES) do
+  CONSEQUENCES[row[3]] = row[4]
+end
+
+-- Returns the lines that describe the result of M.make.
+function M.lines(preview)
+  local lines, code, overdue = {}, preview.code, preview.overdue
+  local function note(text, ...) lines[#lines + 1] = text:format(...) end
+  if code then
+    note(
+      "code:     the backup's app (version %d, %s) replaces the running one (version %d, %s)",
+      code.after.version,
+      code.after.hash,
+      code.before.version,
+      code.before.hash
+    )
+  end
+  if preview.revoked[1] then
+    note(
+      "tokens:   those of %s are revoked, as in the backup",
+      table.concat(preview.revoked, ", ")
+    )
+  end
+  describe_overdue(overdue, note)
+  for _, work in ipairs(preview.repeats) do
+    note(
+      "repeats:  %s: %s %s",
+      work.module,
+      plural(work.count, work.kind),
+      CONSEQUENCES[work.kind]
+    )
+  end
+  if preview.tasks then note "repeats:  the tasks of api.lua will act on the restored state" end
+  if
+    next(overdue.timers)
+    or next(overdue.expiries)
+    or next(overdue.rows)
+    or preview.repeats[1]
+  then
+    note "note:     for a way around this, see `moonclave help backup/getting-lost-data-back`"
+  end
+  return lines
+end
+
+return M
