@@ -180,7 +180,13 @@ describe("a purge", function()
         c:http(name, "POST", "/v1/snapshot", "{}")
         return markers_in(c.nodes[name].data) == ALL
       end)
-      for _, file in ipairs { "tables.damaged", "tables.salvaged-1.db", "divergence-last.json" } do
+      assert(uv.fs_mkdir(c.nodes[name].data .. "/tables.salvaged-x", tonumber("700", 8)))
+      for _, file in ipairs {
+        "tables.damaged",
+        "tables.salvaged-1.db",
+        "tables.salvaged-x/tables.db",
+        "divergence-last.json",
+      } do
         cluster.write_file(c.nodes[name].data .. "/" .. file, "MARKER_ROW_")
       end
     end

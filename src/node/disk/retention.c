@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <fnmatch.h>
+#include <ftw.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
@@ -63,6 +64,13 @@ static bool is_leftover(const char *name)
     return fnmatch("divergence-*", name, 0) == 0 || fnmatch("tables.salvaged*", name, 0) == 0;
 }
 
+/* A salvage that was killed leaves a whole folder. */
+static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position)
+{
+    (void)status, (void)type, (void)position;
+    return remove(path);
+}
+
 /* The file `purged` is not synced, because without it the next process only repeats the purge. */
 bool purge_finish(const char *folder, raft_index index)
 {
@@ -71,7 +79,10 @@ bool purge_finish(const char *folder, raft_index index)
     const int at = dirfd(files);
     bool deleted = true;
     for (const struct dirent *found; (found = readdir(files)) != NULL;) {
-        if (is_leftover(found->d_name) && unlinkat(at, found->d_name, 0) != 0) deleted = false;
+        char path[PATH_MAX];
+        snprintf(path, sizeof path, "%s/%s", folder, found->d_name);
+        if (is_leftover(found->d_name) && nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS) != 0)
+            deleted = false;
     }
     deleted = deleted && fsync(at) == 0;
     int file = deleted ? openat(at, "purged", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600) : -1;
