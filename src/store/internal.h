@@ -91,7 +91,8 @@ struct store {
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
     bool generation_known;            /* watermark.generation is the WAL's */
-    uint32_t frames;                  /* in the WAL, as SQLite's hook said after the last commit */
+    bool lacks_wal;  /* at open: the last run was killed, and its WAL is missing or empty */
+    uint32_t frames; /* in the WAL, as SQLite's hook said after the last commit */
     uint32_t checkpoint_pages;
 
     struct buffer scratch; /* the bytes of one row to be written */

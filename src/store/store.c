@@ -30,8 +30,8 @@ static enum error_code reject_missing(const char *name, const char *what, struct
                      name, what);
 }
 
-/* A clean stop empties the WAL without a sync. It is synced now, or else its old content could
- * return after a power loss during this run. */
+/* A clean stop, or another program, empties the WAL without a sync. It is synced now, or else its
+ * old content could return after a power loss during this run. */
 static enum error_code sync_empty_wal(struct store *store, struct error *error)
 {
     struct store_file wal;
@@ -63,8 +63,10 @@ static enum error_code scan_wal(struct store *store, struct error *error)
     return code;
 }
 
-/* After an acknowledged write, database and WAL must exist: SQLite would silently start over
- * without one of them. */
+/* After an acknowledged write the database must exist: SQLite would silently start over without it.
+ * The WAL of a killed node may be missing, because any program that opens the database with SQLite
+ * makes a checkpoint and deletes the WAL. check_watermark then decides whether the database has
+ * everything. */
 static enum error_code check_before_sqlite(struct store *store, struct error *error)
 {
     enum error_code code = store_watermark_open(&store->watermark_file, store->vfs,
@@ -78,14 +80,13 @@ static enum error_code check_before_sqlite(struct store *store, struct error *er
     if (code) return code;
     if (!database && (wal || store->watermark.frames || store->watermark.stopped))
         return reject_missing(store->names.database, "the database is missing or empty", error);
-    if (!wal && store->watermark.frames && !store->watermark.stopped)
-        return reject_missing(store->names.wal, "the WAL is missing or empty", error);
+    store->lacks_wal = !wal && store->watermark.frames && !store->watermark.stopped;
     if (!database) {
         /* a new folder: the watermark comes first, so that a database without one has lost it */
         store->watermark = (struct store_watermark){0};
         return store_watermark_save(&store->watermark_file, &store->watermark, error);
     }
-    if (!wal && store->watermark.stopped) return sync_empty_wal(store, error);
+    if (store->lacks_wal || (!wal && store->watermark.stopped)) return sync_empty_wal(store, error);
     return wal ? scan_wal(store, error) : ERROR_OK;
 }
 
@@ -212,6 +213,8 @@ enum error_code store_open(const struct store_options *options, struct store **o
         *out = store;
         return ERROR_OK;
     }
+    if (code == ERROR_CORRUPT && store->lacks_wal)
+        reject_missing(store->names.wal, "the WAL is missing or empty", &failure);
     bool unadvised =
         /* SQLite's own messages about damage do not say what to do. */
         store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD);

@@ -238,3 +238,41 @@ describe("a transaction that another program keeps open on the SQL file", functi
     end
   )
 end)
+
+describe("the database of a node's log", function()
+  cluster.it(
+    "is kept after sqlite3 has read it while the node was killed or stopped",
+    function()
+      local c <close> = started()
+      local data = c.nodes.n1.data
+      local file, statement = data .. "/moonclave.db", "SELECT count(*) FROM meta"
+      assert.matches(
+        "database is locked",
+        (select(2, cluster.execute("sqlite3", { file, statement })))
+      )
+      for letter, ending in pairs { a = c.kill, b = c.stop } do
+        fill(c, letter)
+        ending(c, "n1")
+        assert.equal(0, select(2, sqlite(file, statement)))
+        assert.is_nil(uv.fs_stat(file .. "-wal"))
+        local code, text = moonclave("repair", "doctor", data, "--alone")
+        assert.equal(0, code, text)
+        c:start()
+        assert.equal(letter, first_letter(c))
+      end
+    end
+  )
+
+  cluster.it("is rejected if the folder of a killed node was copied without the WAL", function()
+    local c <close> = started()
+    local data = c.nodes.n1.data
+    c:kill "n1"
+    assert(os.remove(data .. "/moonclave.db-wal"))
+    local code, text = moonclave("repair", "doctor", data, "--alone")
+    assert.equal(70, code, text)
+    assert.matches("the WAL is missing or empty", text)
+    c:launch "n1"
+    assert.equal(70, cluster.wait(c.nodes.n1.process))
+    assert.matches("moonclave.db%-wal: the WAL is missing or empty", c:log "n1")
+  end)
+end)

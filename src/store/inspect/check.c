@@ -24,6 +24,7 @@ struct check {
     struct raft_log_base before;
     size_t alike;
     const char *file; /* of the last damaged entry */
+    bool is_complete; /* the database has all that the watermark records */
 };
 
 /* ---- reporting ---- */
@@ -111,9 +112,9 @@ static void check_watermark_agrees(struct check *check, const struct store_tail 
     uint64_t fingerprint =
         store_fingerprint(&check->inspection->store->journal, meta->identity.cluster,
                           &meta->hard_state, *tail, &meta->snapshot, meta->base.index);
-    if (tail->index >= watermark->committed &&
-        (watermark->fingerprint == 0 || watermark->fingerprint == fingerprint))
-        return;
+    check->is_complete = tail->index >= watermark->committed &&
+                         (watermark->fingerprint == 0 || watermark->fingerprint == fingerprint);
+    if (check->is_complete) return;
     find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database,
          tail->index, 0, STORE_OLDER ": its log ends here, and it had reached %" PRIu64,
          watermark->fingerprint ? watermark->last : watermark->committed);
@@ -283,10 +284,6 @@ void store_inspect_check(struct store_inspection *inspection,
     if (store->watermark.lost)
         find(&check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
              "the file is missing or damaged");
-    if (inspection->wal.code)
-        find(&check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL,
-             inspection->wal.code, store->names.wal, 0, inspection->wal_damaged_at, "%s",
-             inspection->wal.text);
     if (inspection->readable) {
         check_meta(&check);
         check_log(&check);
@@ -296,5 +293,10 @@ void store_inspect_check(struct store_inspection *inspection,
         find(&check, STORE_PART_DATABASE, inspection->database.code,
              inspection->store->names.database, 0, 0, "%s", inspection->database.text);
     }
+    /* A missing WAL is no loss if another program has copied it into the database. */
+    if (inspection->wal.code && (inspection->has_wal || !check.is_complete))
+        find(&check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL,
+             inspection->wal.code, store->names.wal, 0, inspection->wal_damaged_at, "%s",
+             inspection->wal.text);
     check_snapshot(&check);
 }
