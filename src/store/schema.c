@@ -138,12 +138,14 @@ static enum error_code check_magic(struct store *store, struct error *error)
 }
 
 /* The schema's text is compared exactly: a damaged schema could still parse, and mean something
- * else. */
+ * else. The statistics that another program's ANALYZE adds do no harm. */
 static enum error_code check_schema(struct store *store, struct error *error)
 {
     sqlite3_stmt *statement = NULL;
-    int result = sqlite3_prepare_v2(store->db, "SELECT sql FROM sqlite_schema ORDER BY name", -1,
-                                    &statement, NULL);
+    int result = sqlite3_prepare_v2(
+        store->db,
+        "SELECT sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_stat[14]' ORDER BY name", -1,
+        &statement, NULL);
     if (result != SQLITE_OK)
         return store_fail_sql(store, "its schema cannot be read", result, error);
     size_t count = 0;

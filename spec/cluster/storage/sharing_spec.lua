@@ -176,6 +176,18 @@ describe("the SQL file of a node", function()
     end
   )
 
+  for _, statement in ipairs { "ANALYZE", "PRAGMA journal_mode = DELETE" } do
+    cluster.it("is set aside after " .. statement .. ", and health names the cause", function()
+      local c <close>, file = started()
+      fill(c, "a")
+      c:stop "n1"
+      assert.equal(0, select(2, sqlite(file, statement)))
+      c:start()
+      expect_problem(c, "another program has written it")
+      assert.equal("a", first_letter(c)) -- The log still has the row.
+    end)
+  end
+
   cluster.it("is not changed under a backup by another program's checkpoint", function()
     local c <close>, file = started()
     local held = c.folder .. "/held"
@@ -259,6 +271,23 @@ describe("the database of a node's log", function()
         assert.equal(0, code, text)
         c:start()
         assert.equal(letter, first_letter(c))
+      end
+    end
+  )
+
+  cluster.it(
+    "is kept after sqlite3 has analyzed or vacuumed it, or changed its mode",
+    function()
+      local c <close> = started()
+      local data = c.nodes.n1.data
+      for i, statement in ipairs { "ANALYZE", "VACUUM", "PRAGMA journal_mode = DELETE" } do
+        fill(c, tostring(i))
+        c:stop "n1"
+        assert.equal(0, select(2, sqlite(data .. "/moonclave.db", statement)))
+        local code, text = moonclave("repair", "doctor", data, "--alone")
+        assert.equal(0, code, text)
+        c:start()
+        assert.equal(tostring(i), first_letter(c))
       end
     end
   )
