@@ -83,7 +83,7 @@ local function transaction(c, file, statement)
   })
 end
 
-local function health(c) return c:http("n1", "GET", "/v1/health").body end
+local function health(c) return (c:http("n1", "GET", "/v1/health") or { body = "" }).body end
 
 local function expect_problem(c, pattern)
   cluster.eventually(pattern, function() return health(c):find(pattern), health(c) end)
@@ -176,15 +176,29 @@ describe("the SQL file of a node", function()
     end
   )
 
-  for _, statement in ipairs { "ANALYZE", "PRAGMA journal_mode = DELETE" } do
-    cluster.it("is set aside after " .. statement .. ", and health names the cause", function()
+  for what, statement in pairs {
+    ANALYZE = "ANALYZE",
+    ["a change of its journal mode"] = "PRAGMA journal_mode = DELETE",
+    ["Litestream's first write"] = "CREATE TABLE _litestream_seq (id INTEGER PRIMARY KEY, seq)",
+  } do
+    cluster.it(("is set aside after %s, and salvage saves all rows"):format(what), function()
       local c <close>, file = started()
-      fill(c, "a")
+      local address, backup = c:address "n1", c.folder .. "/backup"
+      fill(c, "a", 100, 500)
+      -- After a restore, the log no longer leads to the rows.
+      assert.equal(0, (moonclave("backup", backup, "--addr", address)))
+      assert.equal(0, (moonclave("restore", backup, "--yes", "--addr", address)))
+      post(c, "/v1/snapshot", {})
       c:stop "n1"
       assert.equal(0, select(2, sqlite(file, statement)))
-      c:start()
+      c:launch "n1"
       expect_problem(c, "another program has written it")
-      assert.equal("a", first_letter(c)) -- The log still has the row.
+      c:stop "n1"
+      local _, text = moonclave("repair", "salvage", c.nodes.n1.data, "--yes")
+      assert.matches("entries: 100 rows saved, none lost", text)
+      assert.not_matches("is not used", text)
+      c:start()
+      assert.equal("a", first_letter(c))
     end)
   end
 

@@ -2,7 +2,8 @@
 -- nothing. SQLite cannot do that: it stops at the first damaged page, and cannot reach the pages
 -- below it. The format is described at https://www.sqlite.org/fileformat2.html.
 --
--- Only pages whose checksum matches are used. An open file has these fields:
+-- Only pages whose checksum matches are used, except for a list of tables that another program has
+-- written. An open file has these fields:
 --   index, hash  its position, or nil if that is unreadable
 --   unfinished   true if it has a part of the write after that position
 --   tables       by name: { root, index_root, columns, types, key_count }
@@ -10,6 +11,7 @@ local archive = require "moonclave.archive"
 
 local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 24, 100
 local WAL_HEAD_BYTES, FRAME_HEAD_BYTES = 32, 24
+local ROLLBACK_MODE = "\1\1" -- the file format versions in the header of a file without a WAL
 local CORRECTIONS_MAX = 100 -- each attempt to correct a page takes about a tenth of a second
 local PAGE_KINDS = {
   [2] = { is_interior = true },
@@ -58,7 +60,9 @@ local function read_intact(self, number)
     read_at(frame and self.wal or self.file, frame or (number - 1) * PAGE_BYTES, PAGE_BYTES)
   if not page or is_intact(page, number) then return page end
   self.attempts = self.attempts + 1
-  self.damaged[number] = self.attempts <= CORRECTIONS_MAX and correct(page, number) or false
+  self.damaged[number] = self.attempts <= CORRECTIONS_MAX and correct(page, number)
+    or self.trusts_all and page
+    or false
   return self.damaged[number] or nil
 end
 
@@ -265,11 +269,12 @@ local function layout_of(root, statement)
   return layout
 end
 
--- Reads the list of tables and the position. Returns the number of commits, if that is readable.
-local function read_schema(self)
-  local indexes, commits = {}, nil
-  self.tables, self.roots, self.damaged, self.index, self.hash = {}, { 1 }, {}, nil, nil
+-- Reads the list of tables. Returns false if a part of it is unreadable.
+local function read_tables(self)
+  local indexes, is_complete = {}, true
+  self.tables, self.roots, self.damaged = {}, { 1 }, {}
   walk(self, 1, function(record)
+    is_complete = is_complete and record ~= nil
     if not record then return end
     local kind, name, _, root, statement = table.unpack(record, 1, 5)
     self.roots[#self.roots + 1] = root
@@ -279,6 +284,27 @@ local function read_schema(self)
   for name, layout in pairs(self.tables) do
     layout.index_root = indexes[name .. ":_index"]
   end
+  return is_complete
+end
+
+-- ANALYZE, Litestream and a change of the journal mode leave all rows intact, but they give the
+-- list of tables a wrong checksum. That list is used if it shows their traces, which damage does
+-- not make.
+local function read_foreign_tables(self)
+  self.trusts_all = true
+  local parsed, is_complete = pcall(read_tables, self)
+  self.trusts_all = false
+  if not (parsed and is_complete) then return false end
+  return self.tables.sqlite_stat1
+    or self.tables._litestream_seq
+    or read_page(self, 1):sub(19, 20) == ROLLBACK_MODE
+end
+
+-- Reads the list of tables and the position. Returns the number of commits, if that is readable.
+local function read_schema(self)
+  local commits
+  self.index, self.hash = nil, nil
+  if not read_tables(self) and not read_foreign_tables(self) then read_tables(self) end
   self.unfinished = self.tables._unfinished ~= nil
   if not self.tables._moonclave then return nil end
   walk(self, self.tables._moonclave.root, function(record)
