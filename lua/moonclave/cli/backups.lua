@@ -165,7 +165,15 @@ function M.fetch(cluster, options)
   if options.begin then options.begin(opened.index) end
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
-    local bytes = read()
+    local received, bytes = pcall(read)
+    if not received and type(bytes) == "table" and bytes.code == "corrupt" then
+      fail(
+        "corrupt",
+        "the node has found damage: %s. Try again, or use another node",
+        bytes.message
+      )
+    end
+    if not received then error(bytes, 0) end
     local valid, code, text = reader:feed(bytes)
     if valid and options.rows and code ~= "" then options.rows(code) end
     if valid and bytes == "" then
@@ -289,8 +297,9 @@ function M.check_tables(name, folder)
   if code == "corrupt" then
     fail(
       code,
-      "%s: the SQL tables were already damaged on the node that has made this backup: %s",
+      "%s: the SQL tables were already damaged on the node that has made this backup (%s): %s",
       name,
+      why:match "tables%.db: (.*)" or why,
       "back up another node, and see `moonclave help guide/operating`"
     )
   end
