@@ -320,10 +320,13 @@ function M.verify(terminal, kept)
   if not skips then findings:add("corrupt", damage) end
   if not kept.cluster then findings:add("corrupt", "the file cluster-ID is missing") end
   if not kept.logs[1] then findings:add("not_found", "the archive has no log file") end
-  if kept.logs[2] and kept.logs[2].index <= kept.snapshots[1].index + 1 then
+  -- The first log file normally begins before the oldest snapshot, but does not end there.
+  local oldest = kept.snapshots[1].index
+  if kept.logs[2] and kept.logs[2].index <= oldest + 1 and kept.logs[1].index < oldest then
     findings:note(
-      "entries from %d on precede the oldest snapshot, and cannot be restored",
-      kept.logs[1].index
+      "the moments %d to %d precede the oldest snapshot, and cannot be restored",
+      kept.logs[1].index,
+      oldest - 1
     )
   end
   local lines = {
