@@ -342,7 +342,7 @@ describe("a cluster's state", function()
       return must(as("admin", "inspect", "replay", "--addr", c:address "n1", ...))
     end
     assert.matches(
-      '$import { { path = { "items", "fig" }, value = 7 } }',
+      '$import { { version = 0 }, { path = { "items", "fig" }, value = 7 } }',
       replay("--from", index),
       1,
       true
@@ -350,7 +350,7 @@ describe("a cluster's state", function()
     must(import('{"export":{"index":12}}\n' .. records(1, 1) .. '{"end":true}\n'))
     assert.matches("$import { fence = 12 }", replay("--from", index), 1, true)
     assert.matches(
-      '"arguments":[{"path":["items","fig"],"value":7}]',
+      '"arguments":[{"version":0},{"path":["items","fig"],"value":7}]',
       replay("--from", index, "--json"),
       1,
       true

@@ -234,7 +234,10 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
     function()
       local file, flows = path "lost.jsonl", export "--table=flows"
       offline("export", file, "--backup", path "archive", "--to", moment)
-      local text = must("import", file, "--mode=missing", "--dry-run")
+      local text = expect.exit(1, online("import", file, "--mode=missing", "--yes"))
+      assert_has(text, "the data of version 1 of the app, the cluster runs version 2")
+      shell.write(file, (shell.read(file):gsub('"version":1', '"version":2', 1)))
+      text = must("import", file, "--mode=missing", "--dry-run")
       assert_has(text, "deletes: 2 keys whose expiry has passed")
       assert.is_nil(ask("GET", "query/all").notes.a)
 
@@ -258,6 +261,31 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
       assert.equal(expiring, ask("GET", "status").timers.expiring)
       assert.equal(flows, export "--table=flows")
       assert_has(must("import", file, "--mode=missing", "--yes"), "imported 0 lines")
+    end
+  )
+
+  cluster.it("is not imported into another version of its module", function()
+    local file, lines = path "jobs.jsonl", must("export", "--table=jobs")
+    shell.write(file, (lines:gsub('"jobs":1', '"jobs":0', 1)))
+    local text = expect.exit(1, online("import", file, "--mode=replace", "--yes"))
+    assert_has(text, "the data of version 0 of the module jobs, the cluster runs version 1")
+  end)
+
+  cluster.it(
+    "is rejected by the nodes if a deploy changes the version during the import",
+    function()
+      local function send(version)
+        local writes = ('{ { version = %d }, { path = { "late" }, value = 1 } }'):format(
+          version
+        )
+        local call = ('call("state/import", { require "moonclave.channel".pack %s })'):format(
+          writes
+        )
+        return cluster.moonclave("repl", c:address "n1", "-e", call)
+      end
+      assert_has(expect.exit(1, send(1)), "a deploy has changed the app's version")
+      assert.not_matches('"late"', must "export")
+      expect.exit(0, send(2))
     end
   )
 

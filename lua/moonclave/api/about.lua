@@ -114,6 +114,15 @@ local function workflows_of(queries)
   return modules[1] and { modules = modules, lines = waiting_lines() }
 end
 
+-- Returns the versions of the app's modules by name, or nil if it has none.
+local function versions_of(modules)
+  local versions = {}
+  for _, module in ipairs(modules and modules.list or {}) do
+    versions[module.name] = module.version
+  end
+  return next(versions) and versions
+end
+
 -- Returns the help for all commands and queries. The help for a SELECT is its statement.
 --   names  { commands = { NAME ... }, queries = { NAME ... } }
 --   types  the argument types that the app declares, by NAME
@@ -129,6 +138,7 @@ return function(names, types, sql, api, version)
     types = types,
     sql = sql,
     version = version,
+    modules = versions_of(names.modules),
     workflows = workflows_of(names.queries),
   }
   if not api and (files["api.lua"] or (names.modules or {}).needs_api) then

@@ -61,9 +61,9 @@ void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
 /* Appends the names, the types, and what the source in `bundle` says about them, as {"about":
  * {"command": {NAME: its comment}, "query": ...}, "arguments": {"command": {NAME: [the fields it
  * reads]}, "query": ...}, "commands": [...], "queries": [...], "sql"?: as fsm_sql, "types": as
- * fsm_types, "version": as fsm_version, "workflows"?: {"modules": [NAME], "lines": {"FILE:LINE":
- * text}}}. Leaves out the names that are internal by `api`, which is from outline_report. Runs no
- * code of the app. */
+ * fsm_types, "modules"?: {NAME: its version}, "version": as fsm_version, "workflows"?: {"modules":
+ * [NAME], "lines": {"FILE:LINE": text}}}. Leaves out the names that are internal by `api`, which is
+ * from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
 /* Returns the commands and queries that dispatch to others chosen by the client, as a msgpack map

@@ -9,6 +9,7 @@
  *   {absent, path}    fails if that key has a value, so that the next writes replace nothing
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
  *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
+ *   {version}         fails unless the app has this version, for whose data the next writes are
  */
 #include "script/fsm/internal.h"
 
@@ -33,8 +34,12 @@ static int import_rows(lua_State *L, bool absent)
 
 static int import_line(lua_State *L)
 {
+    if (lua_getfield(L, LINE, "version") != LUA_TNIL) {
+        if (lua_tointeger(L, -1) == fsm_of(L)->version) return 0;
+        return luaL_error(L, "a deploy has changed the app's version since the import began");
+    }
     bool absent = lua_getfield(L, LINE, "absent") != LUA_TNIL;
-    lua_pop(L, 1);
+    lua_pop(L, 2);
     if (lua_getfield(L, LINE, "path") == LUA_TNIL) return import_rows(L, absent);
     luaL_checktype(L, PATH, LUA_TTABLE);
     bool has_value = lua_getfield(L, LINE, "value") != LUA_TNIL,

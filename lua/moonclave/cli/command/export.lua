@@ -27,18 +27,24 @@ local function select_tables(schema, options)
   return names
 end
 
--- The next two functions call begin(index), and then feed(data) for each piece of the state. They
--- return the names of the SQL tables that are to be exported.
+-- The next two functions call begin(index, the app's version, its modules' versions), and then
+-- feed(data) for each piece of the state. They return the names of the SQL tables to export.
 
 local function read_cluster(cluster, options, tables, begin, feed)
   local node = backups.one_node(cluster)
   if (options[1] or "-") == "-" and tty.isatty(1) then
     node = setmetatable({ wait_text = function() end }, { __index = node })
   end
-  local function current_names()
-    return select_tables((node:call "app".sql or {}).tables or {}, options)
+  local function describe_app()
+    local app = node:call "app"
+    return {
+      names = select_tables((app.sql or {}).tables or {}, options),
+      version = app.version,
+      modules = app.modules,
+    }
   end
-  local names = current_names()
+  local app = describe_app()
+  local names = app.names
   local _ <close> = backups.fetch(node, {
     what = "export",
     consistency = options.consistency,
@@ -46,12 +52,12 @@ local function read_cluster(cluster, options, tables, begin, feed)
     stream = feed,
     tables = names[1] ~= nil,
     rows = function(bytes) tables:feed(bytes) end,
-    begin = begin,
+    begin = function(index) begin(index, app.version, app.modules) end,
   })
-  if table.concat(current_names(), " ") == table.concat(names, " ") then return names end
+  if printer.json(describe_app()) == printer.json(app) then return names end
   fail(
     "conflict",
-    "a deploy has added or dropped SQL tables during the export: repeat the command"
+    "a deploy has changed the SQL tables or a version during the export: repeat the command"
   )
 end
 
@@ -59,7 +65,11 @@ local function read_backup(backup, options, begin, feed)
   local names = select_tables(backup.sql_tables, options)
   if names[1] then backup:check_rows() end
   backup.rows:protect()
-  begin(backup.about.index)
+  local modules = {}
+  for _, module in ipairs((backup.machine:names().modules or {}).list or {}) do
+    modules[module.name] = module.version
+  end
+  begin(backup.about.index, backup.machine:version(), next(modules) and modules)
   feed(writer.before_state(backup.reader:system().fence_offset))
   backup.reader:state(feed)
   return names
@@ -138,8 +148,13 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     cluster = cluster or terminal.alone(options)
     local backup <close> = options.backup and offline.open(cluster, options, path)
     local file <close> = backups.create(path)
-    local function begin(index)
-      first = { index = index, table = options.keys[1] and options.keys }
+    local function begin(index, version, modules)
+      first = {
+        index = index,
+        version = version,
+        modules = modules,
+        table = options.keys[1] and options.keys,
+      }
     end
     local function write(text) -- the first line waits until the table is found
       if text == "" then return end

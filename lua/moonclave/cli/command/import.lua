@@ -119,11 +119,10 @@ local function send(job, batch, first, last)
   end
   local writes = table.concat(batch.writes, "", first, last)
   job.commands = job.commands + 1
-  local _, err = job.client:call(
-    "state/import",
-    { string.pack(">BI4", 0xdd, count) .. writes, { key = job.tag .. job.commands } },
-    { again = true, timeout = job.timeout }
-  )
+  local _, err = job.client:call("state/import", {
+    string.pack(">BI4", 0xdd, 1 + count) .. job.condition .. writes,
+    { key = job.tag .. job.commands },
+  }, { again = true, timeout = job.timeout })
   if not err then
     job.sent = job.sent + #writes
     return job.progress(job.sent)
@@ -247,6 +246,7 @@ This needs the role `admin`.
     local job = {
       client = cluster.client,
       name = name,
+      condition = channel.pack { version = plan.version }, -- the first write of each command
       timeout = options.timeout,
       progress = progress,
       sent = 0,

@@ -15,7 +15,7 @@ local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.export.reader"
 
 local BATCH_BYTES = 65536 -- a batch takes some milliseconds to apply
-local COMMAND_BYTES = 32 -- the overhead of a command, in addition to its writes
+local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes of its lines
 local TABLES_SHOWN, KEYS_SHOWN = 10, 3
 local LOOKUP_VALUES = 400 -- one SELECT looks up about this many values of primary keys
 -- The format of a line in the temporary file: its number, its count of writes, and their bytes.
@@ -51,14 +51,17 @@ local function is_opening(line) return type(line.value) == "table" and next(line
 -- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode and
 -- without_expiries. The caller sets the field `number` to the number of the line that it adds.
 function M.new(cluster, options)
-  local status = cluster:call "status"
+  local status, app = cluster:call "status", cluster:call "app"
   local self = setmetatable({
     keys = options.keys,
     from = options.from,
     mode = options.mode,
     without_expiries = options.without_expiries,
     existing = existing.new(cluster),
-    sql_tables = (cluster:call "app".sql or {}).tables or {},
+    version = app.version,
+    module_versions = app.modules or {},
+    exported = {}, -- the fields of the export's first line
+    sql_tables = (app.sql or {}).tables or {},
     bytes_max = cluster:call "config".settings.entry_bytes_max.value,
     now_ms = math.max(status.time_ms, status.wall_ms),
     cluster_timers = status.timers.pending,
@@ -294,11 +297,34 @@ end
 
 local function add_first_line(self, about)
   if self.is_open then error("an export begins before the previous one has ended", 0) end
+  self.exported = type(about) == "table" and about or {}
   local fence = reader.fence(about)
   if fence then self.fence = math.max(fence, self.fence or 0) end
   local exported = type(about) == "table" and type(about.table) == "table" and about.table
   self.is_open, self.root_depth = true, math.max(#self.keys, exported and #exported or 1)
   self.is_whole = self.is_whole or not exported and not self.keys[1]
+end
+
+-- Raises an error if the export was made at another version of a module, or of the app if `module`
+-- is nil. No migrate converts imported data, so the running code might misread it.
+local function check_version(self, module)
+  local exported, running = self.exported.version, self.version
+  if module then
+    exported = type(self.exported.modules) == "table" and self.exported.modules[module] or nil
+    running = self.module_versions[module]
+  end
+  if exported == nil or exported == running then return end
+  error(
+    (
+      "the export has the data of version %s of %s, the cluster runs version %s, and an import "
+      .. "converts nothing. `moonclave help backup/an-export-of-another-version` says what to do"
+    ):format(
+      printer.line(exported),
+      module and "the module " .. module or "the app",
+      running
+    ),
+    0
+  )
 end
 
 local function check_size(self, writes)
@@ -336,6 +362,7 @@ function M:add(text)
   self.matched = self.matched + 1
   check_size(self, writes)
   if not line.path then
+    check_version(self)
     reader.check_columns(line, self.sql_tables)
     return add_sql_line(self, line, writes)
   end
@@ -344,9 +371,11 @@ function M:add(text)
   if module then self.module_lines[module] = true end
   if line.dropped_expiry then self.dropped_expiries = self.dropped_expiries + 1 end
   if count == 0 then return end
-  if self.mode ~= "missing" then return add_assignment(self, line, writes, count) end
   -- Adding the missing keys of a module would bring back the jobs and calls that it has finished.
-  if module and not self.keys[1] or line.path[1] == MODULES then return end
+  local is_skipped = module and not self.keys[1] or line.path[1] == MODULES
+  if self.mode == "missing" and is_skipped then return end
+  check_version(self, module or nil)
+  if self.mode ~= "missing" then return add_assignment(self, line, writes, count) end
   add_if_missing(self, line, writes, count)
 end
 
