@@ -94,19 +94,36 @@ describe("a workflow's call", function()
         app:answer(call, {})
         app:must("flows.delete", { id = "invoice 7" })
       end
-      app:pass(100)
-      assert.same({}, app.machine:state().flows.rounds)
     end
   )
 
-  it("replaces the abandoned call of an expired workflow that had the same key", function()
+  it("has a new key each week if its workflow always has the same id and input", function()
+    local app, keys = apps.new 'function flows.define.main(flow) flow:call "x" end', {}
+    for _ = 1, 3 do
+      app:start "report"
+      local call = app:take "x"[1]
+      assert.is_nil(keys[call.key])
+      keys[call.key] = true
+      app:answer(call, {})
+      app:pass(7 * 86400000)
+    end
+  end)
+
+  it("replaces an abandoned call with the same key, 10,000 ended workflows later", function()
     local app = apps.new(
-      'function flows.define.main(flow) return flow:call "x" end',
+      [[
+      function flows.define.main(flow, is_brief) return is_brief or flow:call "x" end
+      function fsm.commands.many(_, name, ctx)
+        for _ = 1, 100 do assert(flows.start { id = "w" .. ctx.new_id(), name = name, input = 1 }) end
+      end]],
       "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
     )
     app:start "w"
     local abandoned = app:take "x"[1]
     app:must("flows.cancel", { id = "w", force = true })
+    for _ = 1, 100 do
+      app:must("many", "main")
+    end
     app:pass(100)
     app:start "w"
     local call = app:take "x"[1]

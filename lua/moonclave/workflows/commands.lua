@@ -2,6 +2,7 @@
 -- describes them.
 local calls = require "moonclave.workflows.calls"
 local history = require "moonclave.workflows.history"
+local rounds = require "moonclave.workflows.rounds"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.workflows.values"
 
@@ -58,7 +59,7 @@ function clients.start(world, command)
     status = "running",
     version = world.versions[name] or 1,
     origin = origin,
-    round = (world.state.rounds[origin] or 0) + 1,
+    round = rounds.first(world.state, origin),
     started = world.ctx.time,
     input = input,
   }
@@ -143,8 +144,6 @@ function clients.delete(world, command)
     )
   end
   world.state.runs[run.status][run.id] = nil
-  world.state.rounds[run.origin] = run.round
-  expire(world.state.rounds, run.origin, run.ended + world.options.keep_ms)
   return true
 end
 

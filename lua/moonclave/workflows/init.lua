@@ -48,6 +48,7 @@ local function init()
   local state = {
     runs = {},
     rounds = {},
+    origins = {},
     events = {},
     calls = {},
     lanes = {},

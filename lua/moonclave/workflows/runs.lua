@@ -1,8 +1,6 @@
 -- The life cycle of a workflow: starting, waking on events, compensating, parking, and ending.
 --
 --   state.runs[status][id]         a workflow: one flat record, with its history in `steps`
---   state.rounds[origin]           the last round of a deleted workflow, until keep_ms has passed;
---                                  if it is started again, its calls get new keys
 --   state.busy                     set during a wake-up, whose steps may call the module's commands
 --   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
 --
@@ -13,6 +11,7 @@ local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
+local rounds = require "moonclave.workflows.rounds"
 local values = require "moonclave.workflows.values"
 
 local M = {}
@@ -209,6 +208,7 @@ local function finish(world, run, steps, status)
     M.save(run, steps)
   end
   expire(state.runs[status], run.id, ctx.time + world.options.keep_ms)
+  rounds.remember(state, run)
   if not hook then return run end
   local _, err = ctx.try(hook, M.show(run, steps))
   if not err then return run end
