@@ -41,7 +41,8 @@ static void enlarge_if_reported(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
     if (disk->extra->capacity_bytes > 0) {
-        bool reported = node->host->disk_full || limit_is_near(space_limit(node->host));
+        bool reported = node->host->disk_full || limit_is_near(space_limit(node->host)) ||
+                        host_sql(node->host).needed_bytes > 0;
         if (!reported || sim->world.now_us < disk->full_until_us) return;
         if (sim->phase == PHASE_SAFETY && !chance(sim, STREAM_CAPACITY, OPERATOR_LOOKS)) return;
     }
