@@ -48,6 +48,8 @@ static void handle_own(struct sim *sim, struct sim_event *event)
 static void handle_tables(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
+    if (event->number < 2)
+        rows_job_begins(node, &node->disk.tables.lanes[event->number].queue->job);
     sim_handle(sim, event);
     if (event->number >= 2 || !node->host) return;
     const struct sql_work *work = node->disk.tables.lanes[event->number].queue;

@@ -308,6 +308,7 @@ void divergence_see_node(struct sim_node *node);
 /* ---- rows.c: the SQL tables ---- */
 
 void rows_changed(struct sim_node *node, raft_index index, struct slice changes);
+void rows_job_begins(struct sim_node *node, const struct sql_job *job);
 void rows_written(struct sim_node *node, const struct sql_job *job,
                   const struct sql_report *report);
 void rows_offered(struct sim_node *node);

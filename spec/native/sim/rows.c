@@ -388,8 +388,6 @@ static void check_job(struct sim_node *node, const struct sql_job *job,
     follow_upload(node->disk.extra, job, report);
     if (job->file == SQL_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
         COUNT(sim, sql_queued);
-    /* A node may also delete its file to make space for a copy. */
-    if (job->kind == SQL_DISCARD && fetch->needed_bytes > 0) node->disk.extra->sql_harmed = true;
     if ((job->kind == SQL_DISCARD || report->error.code == ERROR_CORRUPT) &&
         !(job->file == SQL_INCOMING ? extra->sql_copy_flipped : extra->sql_harmed))
         violate(sim, node, "rows_sound",
@@ -419,6 +417,13 @@ static void check_job(struct sim_node *node, const struct sql_job *job,
     if (job->kind == SQL_ADOPT)
         node->disk.extra->sql_harmed =
             file.position.hash != history_at(sim, file.position.index)->host_state;
+}
+
+/* A node may also delete its file to make space for a copy, and may crash during that job. */
+void rows_job_begins(struct sim_node *node, const struct sql_job *job)
+{
+    if (job->kind == SQL_DISCARD && node->host->sql->fetch.needed_bytes > 0)
+        node->disk.extra->sql_harmed = true;
 }
 
 void rows_written(struct sim_node *node, const struct sql_job *job, const struct sql_report *report)
