@@ -166,12 +166,8 @@ function M.fetch(cluster, options)
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
     local received, bytes = pcall(read)
-    if not received and type(bytes) == "table" and bytes.code == "corrupt" then
-      fail(
-        "corrupt",
-        "the node has found damage: %s. Try again, or use another node",
-        bytes.message
-      )
+    if not received and type(bytes) == "table" and bytes.code == "internal" then
+      fail("corrupt", "the node cannot read its data (%s): use another node", bytes.message)
     end
     if not received then error(bytes, 0) end
     local valid, code, text = reader:feed(bytes)
