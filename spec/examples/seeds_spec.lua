@@ -8,7 +8,7 @@ local MODULES = { locks = "locks", queue = "queue", quota = "limiter", scheduler
 local MISTAKES = {
   { "locks", "never expires", "expire(state.leases, name, lease.ends)", "", "model" },
   { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },
-  { "locks", "repeats tokens", "token = state.token,", "token = 1,", "model" },
+  { "locks", "repeats tokens", "token = ctx.new_id(),", "token = 1,", "model" },
   {
     "bank",
     "ignores a failed credit",
