@@ -137,6 +137,15 @@ describe("the health rules", function()
     assert.matches("^tables_space%? n1: .* give it more disk space$", problems(status))
   end)
 
+  it("name the space that a copy needs only if the free space is known", function()
+    local status = healthy()
+    status.tables, status.tables_file.needed_bytes = "lacking", 60 << 20
+    status.disk_free_bytes = nil
+    assert.matches("lacks rows of the SQL tables", problems(status))
+    status.disk_free_bytes = 40 << 20
+    assert.matches("needs 61 MiB of free disk space .* has 40", problems(status))
+  end)
+
   it("report a server that has another release of Lua than the leader", function()
     local status = healthy()
     status.configuration[2].lua = "5.4.4"

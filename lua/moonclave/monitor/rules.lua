@@ -231,7 +231,7 @@ return {
   { "tables", "node", "disables", function(s)
     if s.tables_copy then
       return copy_progress(s.tables_copy)
-    elseif s.tables_file.needed_bytes > (s.disk_free_bytes or 0) then
+    elseif s.disk_free_bytes and s.tables_file.needed_bytes > s.disk_free_bytes then
       return ("needs %d MiB of free disk space for a copy of the SQL tables, and has %d: free some "
         .. "space, or enlarge the disk. It deletes its outdated or damaged file by itself, but "
         .. "only when two other members have the rows: start any that are down"):format(
