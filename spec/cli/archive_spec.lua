@@ -403,6 +403,7 @@ describe("a node whose archiver has stopped", function()
     c:kill "n1"
     shim.set(c, "n1", { free_mib = 400 })
     c:start "n1"
+    set_free_space(400)
     compact()
     set_free_space(190)
     compact()

@@ -55,7 +55,7 @@ local function leave_free(c, name, size_mib, free_mib)
   cluster.eventually("the node has measured its disk", function()
     local other <close> = assert(io.open(path .. "/other", "a"))
     other:write(("o"):rep(math.max(0, (size_mib - free_mib) * MIB - used_bytes(path)))):flush()
-    return number(c, name, "disk_free_bytes") <= (free_mib + 1) * MIB
+    return (number(c, name, "disk_free_bytes") or math.huge) <= (free_mib + 1) * MIB
   end)
   return path .. "/other"
 end

@@ -46,8 +46,10 @@ describe("a flipped bit in the SQL file of a node #extra", function()
       end)
     end
     local function rows_in(path)
-      local _, text =
-        cluster.execute("sqlite3", { "-readonly", path, "PRAGMA integrity_check", SELECT })
+      local _, text = cluster.execute(
+        "sqlite3",
+        { "-readonly", path, ".timeout 20000", "PRAGMA integrity_check", SELECT }
+      )
       return text
     end
     -- A stale SELECT is answered from the node's own file or not at all.
@@ -134,11 +136,11 @@ describe("a flipped bit in the SQL file of a node #extra", function()
       await_sound "n2"
       if times_set_aside() > before then
         counts.found = counts.found + 1
-        local _, health = cluster.moonclave("health", "--addr", c:address "n1")
-        assert.matches(
-          "n1 has set a file of the SQL tables aside: .*tables.db: page %d+",
-          health
-        )
+        cluster.eventually("health names the page", function()
+          local _, text = cluster.moonclave("health", "--addr", c:address "n1")
+          return text:find "n1 has set a file of the SQL tables aside: .*tables.db: page %d+",
+            text
+        end)
       end
     end
 

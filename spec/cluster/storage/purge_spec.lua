@@ -274,9 +274,9 @@ describe("a purge", function()
     end
     local archiver = follow()
     finally(function() uv.kill(archiver.pid, "sigkill") end)
-    cluster.eventually("the archiver has reported", function()
-      command "ignore"
-      return c:status "n1":find '"archive":{[^}]*"index":[1-9]'
+    cluster.eventually("the archive has a snapshot and a log file", function()
+      local code, text = cluster.moonclave("restore", "--verify", archive)
+      return code == 0, text
     end)
     cluster.signal(archiver, "sigkill")
     cluster.wait(archiver)

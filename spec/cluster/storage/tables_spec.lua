@@ -293,10 +293,10 @@ describe("the SQL tables of a cluster", function()
     local indexed = 'indexes = { { "text" } }, key ='
     assert.matches("dry run: nothing was sent", deploy("key =", indexed, "--dry-run"))
     shim.set(alone, "n1", { free_mib = 1 })
-    cluster.eventually(
-      "the node has measured its disk",
-      function() return tonumber(alone:status "n1":match '"disk_free_bytes":(%d+)') <= 1 << 20 end
-    )
+    cluster.eventually("the node has measured its disk", function()
+      local free_bytes = alone:status "n1":match '"disk_free_bytes":(%d+)'
+      return free_bytes and tonumber(free_bytes) <= 1 << 20
+    end)
     assert.matches(
       "nothing was sent: .* about 4.%d MB of free disk space, but n1 has",
       deploy("key =", indexed)
