@@ -358,6 +358,44 @@ describe("repair salvage", function()
   end)
 end)
 
+describe("repair salvage after a restore", function()
+  -- Restores the file, writes row 200, and stops the node. Returns its rows.
+  local function restored(c, backup)
+    retry("restore", backup, "--yes", "--addr", c:address "n1")
+    write(c, "new", 200, 200)
+    local rows = rows_of(c, "n1")
+    c:stop "n1"
+    return rows
+  end
+  -- With the default settings, the node keeps its whole log.
+  local function backed_up(word)
+    local c = new_cluster(1)
+    c.flags = {}
+    c:start()
+    write(c, word, 1, ROWS)
+    retry("backup", c.folder .. "/a.backup", "--addr", c:address "n1")
+    return c, c.folder .. "/a.backup"
+  end
+
+  cluster.it("takes rows from the restored backup, although the log continues it", function()
+    local c <close>, backup = backed_up "old"
+    local data = c.nodes.n1.data
+    write(c, "undone", 1, ROWS)
+    local rows = restored(c, backup)
+    damage(c, "n1", leaf_with(100))
+    assert.matches(
+      "600 rows saved, none lost",
+      run("repair", "salvage", data, "--from", backup)
+    )
+
+    assert(os.remove(data .. "/tables.db"))
+    local text = run("repair", "salvage", data, "--from", backup, "--outdated", "--yes")
+    assert.matches("600 rows saved", text)
+    c:start()
+    assert.same(rows, rows_of(c, "n1"))
+  end)
+end)
+
 describe("a cluster whose nodes have different damaged pages", function()
   cluster.it("loses no row #extra", function()
     local c <close> = new_cluster(3)

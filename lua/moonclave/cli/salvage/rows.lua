@@ -155,6 +155,7 @@ local function add_file(job, file)
     add_table(job, file, name, declared)
   end
   flush(job)
+  job.added[#job.added + 1] = file
 end
 
 -- Adds the rows of the newest file that the log does not continue, for the tables in `names`.
@@ -171,6 +172,17 @@ local function add_outdated(job, names)
     end
   end
   flush(job)
+end
+
+-- A restore has replaced the rows by those of a backup, which are not in the log. The log therefore
+-- no longer continues the files that were added before it, but one of them may be that backup.
+local function begin_after_restore(job, plan)
+  for _, file in ipairs(job.added) do
+    if not file.precedes_restore then table.insert(plan.old_files, 1, file) end
+    file.precedes_restore = true
+  end
+  begin(job)
+  add_outdated(job, plan.outdated)
 end
 
 -- ---- the result ----
@@ -203,7 +215,8 @@ end
 --   sources, base, index   what is replayed, from which state, and up to which index
 --   files                  open databases with `name` and `at`, sorted by that: the index at which
 --                          their rows are added. If they have a `hash`, it must be the state's
---   old_files              open databases with `name` that the log does not continue, newest first
+--   old_files              open databases with `name` that the log does not continue, newest first.
+--                          Those of `files` that precede a restore are inserted
 --   outdated               the set of the tables that begin with the rows of an old file
 --   note(text)             is called for a file that cannot be used
 -- Returns the replica at that index, and for each table { name, rows, lost, incomplete, outdated },
@@ -217,10 +230,17 @@ function M.build(plan, scratch)
     path = scratch .. "/tables.db",
     batch = {},
     batch_bytes = 0,
+    added = {},
   }
   local index = plan.base.index
   local function replay(to)
-    plan.sources:replay(job.replica, index, to, scratch, function() begin(job) end)
+    plan.sources:replay(
+      job.replica,
+      index,
+      to,
+      scratch,
+      function() begin_after_restore(job, plan) end
+    )
     index = to
   end
   begin(job)
