@@ -394,6 +394,30 @@ describe("repair salvage after a restore", function()
     c:start()
     assert.same(rows, rows_of(c, "n1"))
   end)
+
+  cluster.it(
+    "uses a backup of another cluster only if the rows have come from there",
+    function()
+      local _ <close>, backup = backed_up "old"
+      local c <close> = new_cluster(1)
+      c:start()
+      local data, rows = c.nodes.n1.data, restored(c, backup)
+      damage(c, "n1", leaf_with(100))
+
+      -- This cluster has written other values with the same keys, usually also at the same index.
+      local _ <close>, unrelated = backed_up "other"
+      local text =
+        expect.exit(1, moonclave("repair", "salvage", data, "--from", unrelated, "--yes"))
+      assert.matches("is of cluster %x+, and not of", text)
+
+      assert.matches(
+        "600 rows saved, none lost",
+        run("repair", "salvage", data, "--from", backup)
+      )
+      c:start()
+      assert.same(rows, rows_of(c, "n1"))
+    end
+  )
 end)
 
 describe("a cluster whose nodes have different damaged pages", function()

@@ -16,6 +16,7 @@ local printer = require "moonclave.cli.printer"
 
 local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/host/sql/rows.h
 local BATCH_BYTES = 8 << 20
+local COMPARED_MAX = 10000 -- rows of each table
 
 local M = {}
 
@@ -183,6 +184,29 @@ local function begin_after_restore(job, plan)
   end
   begin(job)
   add_outdated(job, plan.outdated)
+end
+
+-- ---- backups of other clusters ----
+
+-- Returns true if two open databases have rows from the same writes. Unrelated clusters may also
+-- write a key at the same index, so each compared row that both have must have the same values.
+function M.share_history(one, other)
+  local shared, differs = false, false
+  for name, layout in pairs(one.tables) do
+    local declared, sample, count = {}, {}, 0
+    declared.key = table.move(layout.columns, 1, layout.key_count or 0, 1, {})
+    one:rows(name, function(row)
+      if not (row and row._index) or count == COMPARED_MAX then return end
+      sample[identity(declared, row)], count = row, count + 1
+    end)
+    other:rows(name, function(row)
+      local same = row and sample[identity(declared, row)]
+      for column, value in pairs(same or {}) do
+        shared, differs = true, differs or row[column] ~= nil and row[column] ~= value
+      end
+    end)
+  end
+  return shared and not differs
 end
 
 -- ---- the result ----

@@ -6,6 +6,7 @@
 --   bases     a list of { index, load }, sorted by index. load(replica) gives a replica that state
 --   runs      a list of { path, first, last }: consecutive intact entries of a folder's log
 --   files     a list of the files of SQL tables, each { name, path }
+--   foreign   a list of the SQL tables of other clusters' backups, each { name, path, cluster }
 --   skips     the SKIP entries of all logs, by index
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
@@ -83,15 +84,18 @@ local function add_folder(self, path)
 end
 
 local function add_backup(self, terminal, path, scratch)
-  local tables_path = ("%s/backup-%d.db"):format(scratch, #self.files)
+  local tables_path = ("%s/backup-%d.db"):format(scratch, #self.files + #self.foreign)
   local tables <close> = storages.create(tables_path)
   local function keep(rows) storages.written(tables_path, tables:write(rows)) end
   local _ <close>, about = backups.read(terminal, path, keep, true)
   storages.written(tables_path, tables:flush())
-  check_cluster(self, path, about.cluster)
-  if (about.tables or 0) > 0 then
-    table.insert(self.files, { name = path, path = tables_path })
+  local has_rows = (about.tables or 0) > 0
+  if has_rows and self.cluster and about.cluster ~= self.cluster then
+    table.insert(self.foreign, { name = path, path = tables_path, cluster = about.cluster })
+    return
   end
+  check_cluster(self, path, about.cluster)
+  if has_rows then table.insert(self.files, { name = path, path = tables_path }) end
   table.insert(self.bases, {
     index = about.index,
     load = function(replica)
@@ -123,7 +127,8 @@ end
 -- Reads data folders and backup files. The first path is a folder. The SQL tables of backups are
 -- written to the folder `scratch`.
 function M.read(terminal, paths, scratch)
-  local self = setmetatable({ folders = {}, runs = {}, files = {}, skips = {} }, M)
+  local self =
+    setmetatable({ folders = {}, runs = {}, files = {}, foreign = {}, skips = {} }, M)
   self.bases = { { index = 0, load = function() end } }
   for i, path in ipairs(paths) do
     if i == 1 or program.folder(path) then

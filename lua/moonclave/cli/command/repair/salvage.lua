@@ -33,13 +33,36 @@ local function place_file(plan, file, name)
   table.insert(file.at and file.at >= plan.base.index and plan.files or plan.old_files, file)
 end
 
+-- A restore into a new cluster and `repair recover` both bring rows from a cluster with another id.
+-- The log does not continue a backup of that cluster, but such rows are still the same.
+local function place_foreign(plan, source, own_files)
+  local file = databases.open(source.path)
+  for _, own in ipairs(file and own_files or {}) do
+    if rows.share_history(own, file) then
+      file.name = source.name
+      return table.insert(plan.old_files, file)
+    end
+  end
+  fail(
+    "id_mismatch",
+    "%s is of cluster %s, and not of %s, and no intact row shows that the tables have come from "
+      .. "there: leave it out. If they have, add its rows afterwards with `export --backup` and "
+      .. "`import --mode missing`",
+    source.name,
+    source.cluster,
+    plan.sources.cluster
+  )
+end
+
 local function make_plan(sources, notes)
   local plan = { sources = sources, files = {}, old_files = {}, outdated = {} }
   function plan.note(text) notes[text] = true end
   plan.reach, plan.base = sources:reach()
+  local opened = {}
   for _, source in ipairs(sources.files) do
     local file, why = databases.open(source.path)
     if file then
+      opened[#opened + 1] = file
       place_file(plan, file, source.name)
     else
       plan.note(("%s is not used: %s"):format(source.name, why))
@@ -50,6 +73,9 @@ local function make_plan(sources, notes)
     plan.old_files,
     function(a, b) return (a.at or plan.reach) > (b.at or plan.reach) end
   )
+  for _, source in ipairs(sources.foreign) do
+    place_foreign(plan, source, opened)
+  end
   return plan
 end
 
