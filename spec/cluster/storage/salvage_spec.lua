@@ -450,6 +450,26 @@ describe("a cluster whose nodes have different damaged pages", function()
   end)
 end)
 
+describe("repair salvage --force", function()
+  cluster.it("does not give up rows that a running member still has #extra", function()
+    local c <close> = new_cluster(2)
+    fill(c)
+    local data = c.nodes.n1.data
+    c:stop "n1"
+    damage(c, "n1", leaf_with(100))
+    local text = cluster.eventually("n2 answers in time", function()
+      -- Without --yes and without input, the command changes nothing.
+      local _, text = moonclave("repair", "salvage", data, "--force")
+      return text:find "nothing was changed" and text, text
+    end)
+    assert.matches("n2 is running, and has its SQL tables", text)
+
+    c:stop "n2"
+    text = run("repair", "salvage", data, "--force", "--yes")
+    assert.matches("move tables%.%* out of the folders of n2", text)
+  end)
+end)
+
 describe("a node that has the only intact SQL tables, and a damaged log", function()
   cluster.it("is not given up by the advice of doctor #extra", function()
     local c <close> = new_cluster(3)

@@ -6,6 +6,7 @@ local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
+local moonclave = require "moonclave"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local rows = require "moonclave.cli.salvage.rows"
@@ -14,6 +15,7 @@ local storages = require "moonclave.cli.archive.storage"
 local terminals = require "moonclave.cli.shell.terminal"
 local view = require "moonclave.cli.shell.folder"
 
+local ANSWER_S = 2.0
 local KEYS_SHOWN = 20 -- of the lost rows of one table
 
 -- ---- the plan (see salvage/rows.lua) ----
@@ -213,6 +215,29 @@ local function absent_members(sources)
   return absent
 end
 
+-- A member that keeps intact tables would serve rows that this node lacks, and nothing would report
+-- that. So even --force does not pass a member that is known to have them.
+local function check_running(sources)
+  for _, server in ipairs(sources.folders[1].servers) do
+    local client <close> = server.address
+      and moonclave.connect {
+        addresses = { server.address },
+        timeout = ANSWER_S,
+        session = false,
+      }
+    local status = client
+      and client:call("status", nil, { address = server.address, timeout = ANSWER_S })
+    if status and status.cluster == sources.cluster and status.tables == "ok" then
+      fail(
+        "conflict",
+        "nothing was changed: %s is running, and has its SQL tables. Start this node, which then "
+          .. "fetches a copy",
+        status.id
+      )
+    end
+  end
+end
+
 -- Renames the old files to tables.salvaged-N.*, and puts the new file in their place. Returns that
 -- prefix.
 local function install(path, scratch)
@@ -245,6 +270,15 @@ local function replace_tables(plan, tables, options, terminal, scratch)
       "nothing was changed: %s may have the lost rows. Stop each, and give its folder, or a copy, "
         .. "with --from. To go on without them, move tables.* out of their folders and add --force",
       table.concat(absent, ", ")
+    )
+  end
+  if has_loss(tables) and absent[1] then
+    check_running(plan.sources)
+    terminal:print(
+      (
+        "warning: move tables.* out of the folders of %s before any node starts, or the nodes may "
+        .. "have different rows. `repair doctor --rows` compares them"
+      ):format(table.concat(absent, ", "))
     )
   end
   if has_loss(tables) then terminal:confirm "the cluster continues without the lost rows" end
