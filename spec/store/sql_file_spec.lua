@@ -106,7 +106,7 @@ describe("the file of the SQL tables", function()
 
   it("is found damaged by an inspection whichever page has a flipped bit", function()
     for number = 1, #sound // PAGE do
-      for _, at in ipairs { 200, PAGE - 24, PAGE - 16, PAGE - 1 } do
+      for _, at in ipairs { 200, PAGE - 32, PAGE - 24, PAGE - 16, PAGE - 1 } do
         cluster.write_file(path, sound)
         pages.flip(path, ((number - 1) * PAGE + at) * 8 + number % 8)
         assert_damage(
@@ -227,6 +227,28 @@ describe("the file of the SQL tables", function()
     assert.equal("1000", shell("sqlite3 %s/tables.db 'SELECT count(*) FROM t'", other))
     assert.same({}, pages.damaged(cluster.read_file(other .. "/tables.db")))
     assert.equal(1000, sql_file.inspect(other))
+  end)
+
+  -- Rows of many sizes arrive in random order, so that SQLite often moves cells between pages.
+  it("has no remains of deleted rows after sqlite3 has made the checkpoint", function()
+    local writer <close> = opened()
+    local inserts, deletes = {}, {}
+    for i = 1, 3000 do
+      local n, word = 1000 + i * 7919 % 3001, i % 2 == 0 and "deleted" or "in use"
+      inserts[i] = channel.pack { 1, "t", 1, i, n, word:rep(1 + i % 13) }
+      if i % 2 == 0 then deletes[#deletes + 1] = channel.pack { 2, "t", n, n } end
+    end
+    assert(writer:run("write", { index = 3, bytes = table.concat(inserts) }))
+    assert(writer:run("write", { index = 4, bytes = table.concat(deletes) }))
+    copy_to_other()
+    assert.equal(
+      "0",
+      shell("sqlite3 %s/tables.db 'SELECT count(*) FROM t WHERE text GLOB \"d*\"'", other)
+    )
+    local bytes = cluster.read_file(other .. "/tables.db")
+    assert.equal(0, select(2, bytes:gsub("deleted", "")))
+    assert.same({}, pages.damaged(bytes))
+    assert.equal(ROWS + 1500, sql_file.inspect(other))
   end)
 
   it("drops a last commit that a power cut has torn only in a page's trailer", function()

@@ -17,10 +17,13 @@ end
 local function sealed(page, number)
   local body = page:sub(1, SEALED_BYTES)
   body = body .. ("<i8"):pack(archive.checksum(body, number))
-  local a, b, c, d = ("=I4I4I4I4"):unpack(body, SEALED_BYTES - 7)
-  local first = a + c + (a + b)
-  local second = (a + b) + d + first
-  return body .. ("=I4I4"):pack(-(first + second) & 0xffffffff, -second & 0xffffffff)
+  local words, first, second = { ("=I4I4I4I4I4I4"):unpack(body, SEALED_BYTES - 15) }, 0, 0
+  for i = 1, 5, 2 do
+    first = first + words[i] + second
+    second = second + words[i + 1] + first
+  end
+  local filler = { words[1] - first - second, words[2] - second - words[1] }
+  return body .. ("=I4I4"):pack(filler[1] & 0xffffffff, filler[2] & 0xffffffff)
 end
 
 --- Returns the numbers of the pages in these bytes whose checksums are wrong.

@@ -167,7 +167,7 @@ return {
   {
     "trailer_breaks_wal",
     "a page's trailer changes the checksum of its WAL frame, so recovery drops synced commits",
-    "{-(first + second), `-second`}",
+    "balance.second - `sum.second` - balance.first",
     "ON ? 0 : ...",
     killed_by = "keeps its commits and checksums when sqlite3",
   },

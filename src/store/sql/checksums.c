@@ -2,6 +2,7 @@
  * The checksums of the pages of the SQL tables. SQLite lets a file reserve bytes at the end of each
  * page, and ignores them, so any program can still read the file. They hold a trailer:
  *
+ *   8 bytes   the balance: what the trailer adds to SQLite's checksum of a WAL frame
  *   8 bytes   the stamp: the number of the commit that has written the page, or 0
  *   8 bytes   the hash of all bytes before it, seeded with the page's number
  *   8 bytes   the filler
@@ -13,9 +14,10 @@
  * The WAL. A page gets its trailer when it is written to the WAL, because another program may make
  * the checkpoint that copies it to the database file. By then SQLite has computed its own checksum
  * of the WAL frame, and recovery drops a frame that does not match it. That checksum is linear
- * (section 4.2 of SQLite's file format), and the filler is chosen so that the trailer adds the same
- * to it as zeros do. One trailer can therefore replace another. The filler has the byte order of
- * the machine, as SQLite's checksum has.
+ * (section 4.2 of SQLite's file format), so the trailer can make up for all changes to the page:
+ * the balance is the checksum of SQLite's page minus that of the changed page without a trailer,
+ * and the filler is chosen so that the trailer adds exactly the balance. Both have the byte order
+ * of the machine, as SQLite's checksum has.
  *
  * Recovery. SQLite takes a damaged frame for the torn end of the WAL, and drops it with all later
  * commits. That is harmless, since the log or another node has their rows, unless a checkpoint has
@@ -24,8 +26,9 @@
  *
  * Deleted rows. With secure_delete, SQLite zeroes deleted cells and free pages. But when it moves
  * cells between the pages of a b-tree, it leaves copies in the unallocated middle of a page, and
- * does not erase those later. That region is zeroed whenever a page is written to the database
- * file. So the file, and every copy and backup of it, has only the rows that exist.
+ * does not erase those later. That region is zeroed whenever a page is written to the WAL. So the
+ * database file, and every copy and backup of it, has only the rows that exist, whichever program
+ * has made the checkpoints.
  */
 #include "store/sql/checksums.h"
 
@@ -39,7 +42,8 @@
 #define FILE_HEADER_BYTES  100
 #define FRAME_HEADER_BYTES 24         /* it begins with the number of the frame's page */
 #define LOCK_PAGE_OFFSET   0x40000000 /* SQLite never reads or writes the page at this offset */
-#define INTERIOR_PAGE      2          /* the first byte of an index b-tree page */
+#define STAMP_FROM_END     24
+#define INTERIOR_PAGE      2 /* the first byte of an index b-tree page */
 #define LEAF_PAGE          10
 
 /* The addition to an open database or WAL. It follows the file of the VFS below, whose pMethods
@@ -47,7 +51,7 @@
 struct checked {
     sqlite3_io_methods methods; /* those of `plain`, except for xRead and xWrite */
     const sqlite3_io_methods *plain;
-    const struct sql_vfs *vfs;
+    struct sql_vfs *vfs;
     bool is_wal;
 };
 
@@ -61,18 +65,33 @@ static const struct checked *checked_of(const sqlite3_file *file)
 
 /* ---- a page ---- */
 
+struct sum {
+    uint32_t first, second;
+};
+
+/* Returns what these bytes add to SQLite's checksum of a frame that ends with them. */
+static struct sum sum_of(const void *bytes, int size)
+{
+    struct sum sum = {0}, words;
+    for (int at = 0; at < size; at += 8) {
+        memcpy(&words, (const uint8_t *)bytes + at, 8);
+        sum.first += words.first + sum.second;
+        sum.second += words.second + sum.first;
+    }
+    return sum;
+}
+
 /* Computes the 16 bytes that must follow the page's stamp. */
 static void compute_seal(const uint8_t *page, int size, uint32_t number, uint8_t *seal)
 {
-    uint32_t words[4], first = 0, second = 0;
+    struct sum trailer[3]; /* it begins with the balance */
     put_u64(seal, hash_seeded(page, (size_t)size - 16, number));
-    memcpy(words, page + size - SQL_TRAILER_BYTES, 8);
-    memcpy(words + 2, seal, 8);
-    for (int i = 0; i < 4; i += 2) {
-        first += words[i] + second;
-        second += words[i + 1] + first;
-    }
-    memcpy(seal + 8, (uint32_t[]){-(first + second), -second}, 8);
+    memcpy(trailer, page + size - SQL_TRAILER_BYTES, 16);
+    memcpy(trailer + 2, seal, 8);
+    const struct sum balance = trailer[0], sum = sum_of(trailer, sizeof trailer),
+                     filler = {balance.first - sum.first - sum.second,
+                               balance.second - sum.second - balance.first};
+    memcpy(seal + 8, &filler, 8);
 }
 
 static bool is_sound(const uint8_t *page, int size, uint32_t number)
@@ -86,13 +105,13 @@ static bool is_sound(const uint8_t *page, int size, uint32_t number)
  * of an app's tables are WITHOUT ROWID, so they have no other b-tree pages.
  *
  * An overflow or freelist page begins with a page number, whose first byte could pass for a page
- * type in a very large file. Pages of that type are then left alone. The margin allows for the
- * pages that are still only in the WAL. */
-static void scrub(uint8_t *page, int size, int64_t file_pages)
+ * type in a very large file. Pages of that type are then left alone, and `moonclave purge` reports
+ * that. The margin allows for new pages that are still only in SQLite's cache. */
+static void scrub(uint8_t *page, int size, uint32_t file_pages)
 {
     const int type = page[0], end = page[5] << 8 | page[6];
     const int start = (type == INTERIOR_PAGE ? 12 : 8) + 2 * (page[3] << 8 | page[4]);
-    if ((type == INTERIOR_PAGE || type == LEAF_PAGE) && file_pages >> 24 < type - 1 &&
+    if ((type == INTERIOR_PAGE || type == LEAF_PAGE) && (int)(file_pages >> 24) < type - 1 &&
         start < end && end <= size - SQL_TRAILER_BYTES)
         memset(page + start, 0, (size_t)(end - start));
 }
@@ -177,7 +196,23 @@ static int read_wal(sqlite3_file *file, void *out, int size, sqlite3_int64 at)
     return result;
 }
 
-/* A checkpoint keeps the stamp that the page has in the WAL. */
+/* Scrubs and stamps `page`, a copy of what SQLite writes to the WAL. Returns its balance. */
+static struct sum change_for_wal(struct sql_vfs *vfs, const void *original, uint8_t *page,
+                                 uint32_t number)
+{
+    const int size = vfs->page_bytes;
+    if (vfs->pages > 0) {
+        if (number > vfs->pages) vfs->pages = number;
+        scrub(page, size, vfs->pages);
+    }
+    memset(page + size - SQL_TRAILER_BYTES, 0, SQL_TRAILER_BYTES);
+    const struct sum before = sum_of(original, size), after = sum_of(page, size);
+    put_u64(page + size - STAMP_FROM_END, vfs->stamp);
+    return (struct sum){before.first - after.first, before.second - after.second};
+}
+
+/* A checkpoint keeps the stamp that the page has in the WAL. It clears the balance, which is a
+ * hash of deleted data. */
 static int checked_write(sqlite3_file *file, const void *bytes, int size, sqlite3_int64 at)
 {
     const struct checked *own = checked_of(file);
@@ -186,15 +221,12 @@ static int checked_write(sqlite3_file *file, const void *bytes, int size, sqlite
     if (own->is_wal && size <= STORE_WAL_HEADER_SIZE)
         return own->plain->xWrite(file, bytes, size, at);
     assert(size == own->vfs->page_bytes);
-    sqlite3_int64 file_bytes = 0;
-    int result = page_number(file, at, &number);
-    if (result == SQLITE_OK && !own->is_wal) result = own->plain->xFileSize(file, &file_bytes);
+    const int result = page_number(file, at, &number);
     if (result != SQLITE_OK) return result;
     memcpy(page, bytes, (size_t)size);
-    if (own->is_wal)
-        put_u64(page + size - SQL_TRAILER_BYTES, own->vfs->stamp);
-    else
-        scrub(page, size, file_bytes / size);
+    struct sum balance = {0};
+    if (own->is_wal) balance = change_for_wal(own->vfs, bytes, page, number);
+    memcpy(page + size - SQL_TRAILER_BYTES, &balance, 8);
     compute_seal(page, size, number, page + size - 16);
     return own->plain->xWrite(file, page, size, at);
 }
@@ -202,7 +234,7 @@ static int checked_write(sqlite3_file *file, const void *bytes, int size, sqlite
 static int checked_open(sqlite3_vfs *base, const char *name, sqlite3_file *file, int flags,
                         int *out_flags)
 {
-    const struct sql_vfs *vfs = (struct sql_vfs *)base;
+    struct sql_vfs *vfs = (struct sql_vfs *)base;
     const int result = vfs->below->xOpen(vfs->below, name, file, flags, out_flags);
     if (result != SQLITE_OK || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL))) return result;
     struct checked *own = (void *)((char *)file + vfs->below->szOsFile);
@@ -267,7 +299,7 @@ int sql_verify_wal(sqlite3 *db, uint64_t stamp)
         result = page_number(wal, at, &number);
         const int64_t end = (int64_t)number * own->vfs->page_bytes;
         if (result == SQLITE_OK && end > 0 && end <= size)
-            result = own->plain->xRead(file, found, 8, end - SQL_TRAILER_BYTES);
+            result = own->plain->xRead(file, found, 8, end - STAMP_FROM_END);
         if (get_u64(found) > stamp)
             result = report_damage(number, "", "is newer than the WAL: one of them is damaged");
     }

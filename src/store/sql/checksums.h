@@ -11,13 +11,16 @@
 #include <stdint.h>
 
 #define SQL_PAGE_BYTES    4096
-#define SQL_TRAILER_BYTES 24 /* to be reserved in each page when a file is created */
+#define SQL_TRAILER_BYTES 32 /* to be reserved in each page when a file is created */
 
 struct sql_vfs {
     sqlite3_vfs base; /* connections are opened with base.zName */
     sqlite3_vfs *below;
     int page_bytes;
     uint64_t stamp; /* the number of the commit whose pages are being written; 0: unknown */
+    /* the number of pages in the database during that commit; 0: unknown, so the remains of deleted
+     * rows are not removed from the pages */
+    uint32_t pages;
     char name[32];
 };
 

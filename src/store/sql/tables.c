@@ -378,10 +378,11 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
                                          ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
                                          : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
     tables->checked.stamp = select_number(writer->db, "SELECT commits + 1 FROM _moonclave");
+    tables->checked.pages = (uint32_t)select_number(writer->db, "PRAGMA page_count");
     if (result == SQLITE_OK) result = change_in_steps(tables, job->position, changes);
     if (result == SQLITE_OK) result = write_position(writer->db, job->position);
     if (result == SQLITE_OK) result = execute(writer->db, "COMMIT");
-    tables->checked.stamp = 0;
+    tables->checked.stamp = tables->checked.pages = 0;
     return result;
 }
 
@@ -732,7 +733,6 @@ static enum error_code reopen(struct store_sql *tables, const struct sql_job *jo
     return code;
 }
 
-/* Pages in SQLite's cache have not been scrubbed, and would carry deleted rows into the new WAL. */
 static enum error_code purge(struct store_sql *tables, struct error *error)
 {
     assert(tables->copy == 0);
@@ -741,7 +741,6 @@ static enum error_code purge(struct store_sql *tables, struct error *error)
     int result = may ? checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, INSIST_WAIT_MS) : SQLITE_BUSY;
     if (result == SQLITE_BUSY) return ERROR_UNAVAILABLE;
     if (result != SQLITE_OK) return failure(tables->names[SQL_OWN], NULL, result, error);
-    sqlite3_db_release_memory(tables->writer.db);
     return delete_database(tables, SQL_ASIDE, true, error);
 }
 

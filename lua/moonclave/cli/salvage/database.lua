@@ -9,7 +9,7 @@
 --   tables       by name: { root, index_root, columns, types, key_count }
 local archive = require "moonclave.archive"
 
-local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 24, 100
+local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 32, 100
 local WAL_HEAD_BYTES, FRAME_HEAD_BYTES = 32, 24
 local ROLLBACK_MODE = "\1\1" -- the file format versions in the header of a file without a WAL
 local CORRECTIONS_MAX = 100 -- each attempt to correct a page takes about a tenth of a second
@@ -38,8 +38,8 @@ end
 
 -- src/store/sql/checksums.c describes the stamp and the hash that follow the usable bytes.
 local function is_intact(page, number)
-  return archive.checksum(page:sub(1, USABLE_BYTES + 8), number)
-    == ("<i8"):unpack(page, USABLE_BYTES + 9)
+  return archive.checksum(page:sub(1, USABLE_BYTES + 16), number)
+    == ("<i8"):unpack(page, USABLE_BYTES + 17)
 end
 
 -- Returns the original page if exactly one of its bits has flipped, and otherwise nil.
@@ -69,7 +69,7 @@ end
 -- Returns a page, or nil if it is damaged, missing, or of a commit that the WAL has lost.
 local function read_page(self, number)
   local page = read_intact(self, number)
-  local stamp = page and ("<i8"):unpack(page, USABLE_BYTES + 1)
+  local stamp = page and ("<i8"):unpack(page, USABLE_BYTES + 9)
   return page and stamp <= self.stamp_max and page or nil
 end
 
