@@ -84,6 +84,7 @@ describe("the health rules", function()
       policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
+      purge_index = 0, purged_index = 0,
       archive = { expected = false, age_ms = 100000, gap = 0 },
       tables_file = { bytes = 0, needed_bytes = 0, wal_bytes = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
@@ -124,6 +125,21 @@ describe("the health rules", function()
     assert.equal("snapshot n2: is fetching the SQL tables: 3.0 of 8.0 MiB", problems(status))
     peer.snapshot_transfer.received_bytes = 100
     assert.equal("snapshot n2: gets a snapshot: 100 of 1350 bytes", problems(status))
+  end)
+
+  it("note a purge, and what it waits for, until the node has finished it", function()
+    local status = healthy()
+    status.purge_index, status.purged_index = 20, 10
+    status.snapshot.index, status.first_index = 15, 5
+    assert.equal(
+      "purge? n1: has not finished the purge at index 20: it has not finished a snapshot",
+      problems(status)
+    )
+    status.snapshot.index, status.first_index = 20, 21
+    status.archive = { expected = true, index = 19, age_ms = 0, gap = 0 }
+    assert.matches("^purge%? n1: .* keeps its log for the archiver", problems(status))
+    status.purged_index = 20
+    assert.equal("", problems(status))
   end)
 
   it("warn of a disk without space for a second copy of the SQL tables", function()

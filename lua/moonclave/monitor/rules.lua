@@ -20,6 +20,8 @@
 --   check     function(status, element) returns the text of the problem, or a false value. The text
 --             is shown after the id of the server, so it begins with a verb.
 
+local purge = require "moonclave.monitor.purge"
+
 local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
 local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node logs a warning
 local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
@@ -281,6 +283,12 @@ return {
   { "archive_gap", "cluster", "note", function(s)
     return when(s.archive.gap > 0, "the archive has a gap from entry %d to its next snapshot: "
       .. "`moonclave restore --verify` lists the moments that it can restore", s.archive.gap)
+  end },
+
+  -- ---- erasure ----
+  { "purge", "node", "note", function(s)
+    local obstacle = s.purge_index > 0 and purge.obstacle(s, s.purge_index)
+    return when(obstacle, "has not finished the purge at index %d: %s", s.purge_index, obstacle)
   end },
 
   -- ---- delays ----

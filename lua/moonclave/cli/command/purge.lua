@@ -1,6 +1,7 @@
 -- The nodes do the work by themselves (src/host/replica/purge.c). This command starts it, and
 -- follows their status.
 local channel = require "moonclave.channel"
+local progress = require "moonclave.monitor.purge"
 
 local ANSWER_S, POLL_S = 2.0, 0.1
 
@@ -17,24 +18,8 @@ local function begin(cluster)
   return index
 end
 
--- Returns what a node that has not finished is waiting for, as far as its status shows that.
-local function obstacle(status, index)
-  if status.purge_index < index then
-    return ("it has applied the log only up to index %d"):format(status.applied_index)
-  elseif status.snapshot.index < index then
-    return status.snapshot.lacks_space and "its disk has no space for a snapshot"
-      or "it has not finished a snapshot"
-  elseif status.first_index <= index then
-    return "it keeps its log for a follower that is behind"
-  elseif status.archive.expected and status.archive.index < index then
-    return "it keeps its log for the archiver: start that, or run `moonclave backup --unfollow`"
-  end
-  return "it is rewriting its files, or a backup, a copy for another node or a long SQL read still "
-    .. "uses them"
-end
-
--- Returns a report { id, state, reason } for each member. The state is "purged", "pending" or
--- "down".
+-- Returns a report { id, state, reason } for each member. The state is "purged", "partial",
+-- "pending" or "down".
 local function ask(cluster, members, index)
   local addresses, nodes = {}, {}
   for i, member in ipairs(members) do
@@ -47,10 +32,10 @@ local function ask(cluster, members, index)
       nodes[i] = { id = id, state = state, reason = "no answer: " .. answer.err.message }
     elseif status.id ~= id then
       nodes[i] = { id = id, state = "down", reason = status.id .. " answers at its address" }
-    elseif status.purge_index >= index and status.purged_index == status.purge_index then
-      nodes[i] = { id = id, state = "purged" }
     else
-      nodes[i] = { id = id, state = "pending", reason = obstacle(status, index) }
+      local obstacle, remains = progress.obstacle(status, index), progress.remains(status)
+      local state = obstacle and "pending" or remains and "partial" or "purged"
+      nodes[i] = { id = id, state = state, reason = obstacle or remains }
     end
   end
   return nodes
@@ -114,6 +99,7 @@ Backups and archives that were made earlier are not changed. See `moonclave help
     local complete = #ids_in(nodes, "purged") == #nodes
     lines[#lines + 1] = complete
         and ("No node has data that was deleted before index %d."):format(index)
+      or ids_in(nodes, "partial")[1] and "The purge is NOT complete."
       or "The purge is NOT complete. Each node finishes it by itself when it can: run this command "
         .. "again to confirm that."
     lines[#lines + 1] = NOT_REACHED

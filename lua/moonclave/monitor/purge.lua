@@ -1,0 +1,33 @@
+-- Reads the progress of a purge (src/host/replica/purge.c) from a node's status, for `moonclave
+-- purge` and the health rules.
+local M = {}
+
+-- From this size on, src/store/sql/checksums.c no longer scrubs all pages.
+local SCRUBBED_BYTES = 64 << 30
+
+--- Returns what the node is waiting for, as far as its status shows that, or nil if it has finished
+-- the purge at `index` and every later one.
+function M.obstacle(status, index)
+  if status.purge_index < index then
+    return ("it has applied the log only up to index %d"):format(status.applied_index)
+  elseif status.purged_index == status.purge_index then
+    return nil
+  elseif status.snapshot.index < index then
+    return status.snapshot.lacks_space and "its disk has no space for a snapshot"
+      or "it has not finished a snapshot"
+  elseif status.first_index <= index then
+    return "it keeps its log for a follower that is behind"
+  elseif status.archive.expected and status.archive.index < index then
+    return "it keeps its log for the archiver: start that, or run `moonclave backup --unfollow`"
+  end
+  return "it is rewriting its files, or a backup, a restore, a copy for another node or a long "
+    .. "SQL read still uses them"
+end
+
+--- Returns why the node may have deleted data although it has finished a purge, or nil.
+function M.remains(status)
+  if status.tables_file.bytes < SCRUBBED_BYTES then return nil end
+  return "its tables.db has 64 GiB or more, so some pages may keep parts of deleted rows"
+end
+
+return M
