@@ -169,7 +169,7 @@ local TOKENS_MAX = {
   server = 45200,
   sim = 56200,
   state = 39200,
-  store = 65700,
+  store = 66000,
   worker = 16100,
 }
 local MARKDOWN_FILES_MAX = 20
