@@ -271,6 +271,15 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
     assert_has(text, "the data of version 0 of the module jobs, the cluster runs version 1")
   end)
 
+  cluster.it("is not replaced by a whole export that lacks one of the app's modules", function()
+    local file, before = path "partial.jsonl", export()
+    shell.write(file, (shell.read(path "now"):gsub('{"path":%["jobs"[^\n]*\n', "")))
+    local text =
+      expect.exit(1, online("import", file, "--mode=replace", "--without-timers", "--yes"))
+    assert_has(text, "the export lacks state.jobs")
+    assert.equal(before, export())
+  end)
+
   cluster.it(
     "is rejected by the nodes if a deploy changes the version during the import",
     function()

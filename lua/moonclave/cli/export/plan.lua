@@ -379,12 +379,20 @@ function M:add(text)
   add_if_missing(self, line, writes, count)
 end
 
--- Ends the plan after the last line.
+-- Ends the plan after the last line. Raises an error if it would delete the table of a module.
 function M:finish()
   check_rows(self)
   self.later_keys = {}
   for _, key in ipairs(self.is_whole and self.mode ~= "missing" and self.existing:keys {} or {}) do
     if not self.top_keys[key] then
+      if self.modules[key] then
+        fail(
+          "conflict",
+          "the export lacks %s, without which that module of the app cannot run: import single "
+            .. "tables with --table, or use --mode missing. Nothing was imported",
+          name_of { key }
+        )
+      end
       table.insert(self.later_keys, key)
       -- An expiry that has passed deletes the key.
       self.matched = self.matched + 1
