@@ -107,8 +107,9 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
   local function wait_for_archive()
     local index = ask("GET", "status").applied_index
     cluster.eventually("the archive has entry " .. index, function()
-      local code, text = cluster.moonclave("restore", path "archive", "--to", index, "--verify")
-      return code == 0, text
+      local code, text =
+        cluster.moonclave("restore", path "archive", "--to=latest", "--verify", "--json")
+      return code == 0 and json.decode(text).index >= index, text
     end)
   end
 
