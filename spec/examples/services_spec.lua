@@ -158,16 +158,35 @@ describe("the queue example", function()
     end
   )
 
-  it("discards a dead letter, and no other job", function()
+  it("discards a dead letter", function()
     local c <close> = sim.cluster { app = "examples/queue" }
     local id = c:propose("queue.push", { attempts = 1 })
-    assert.equal("not_found", refusal(c:propose("queue.discard", { id = id })))
+    assert.equal("not_found", refusal(c:propose("queue.discard", { id = id + 1 })))
     assert.equal(
       "dead",
       c:propose("queue.fail", { id = id, attempt = c:propose("queue.take", {}).attempt })
     )
     assert(c:propose("queue.discard", { id = id }))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
+  end)
+
+  it("discards a job that is taken, ready or delayed, together with its timer", function()
+    local c <close> = sim.cluster { app = "examples/queue" }
+    local ids = {}
+    for i, delay_ms in ipairs { 0, 0, 60000 } do
+      ids[i] = c:propose("queue.push", { body = "personal", delay_ms = delay_ms })
+    end
+    local taken = c:propose("queue.take", {})
+    for _, id in ipairs(ids) do
+      assert(c:propose("queue.discard", { id = id }))
+    end
+    assert.equal(
+      "not_taken",
+      refusal(c:propose("queue.ack", { id = taken.id, attempt = taken.attempt }))
+    )
+    assert.same({ pushed = 3, ready = 0, dead = 0, done = 3 }, c:query("queue.counts", {}))
+    assert.same({}, c:state(c:leader()).queue.jobs)
+    assert.equal(0, c:status(c:leader()).timers.pending)
   end)
 
   it("takes and acknowledges the first job of a backlog within a small budget", function()

@@ -54,13 +54,6 @@ local function finish(state, command, ctx)
   return job
 end
 
-local function take_dead(state, id)
-  if not state.dead[id] then
-    error { code = "not_found", message = "there is no such dead letter" }
-  end
-  state.dead[id] = nil
-end
-
 -- Adds a job, and returns its id. No other job gets that id, even after a restore.
 function M.commands.push(state, command, ctx)
   local id, job =
@@ -103,15 +96,21 @@ end
 
 -- Gives a dead letter one more attempt.
 function M.commands.revive(state, command, ctx)
-  take_dead(state, command.id)
+  if not state.dead[command.id] then
+    error { code = "not_found", message = "there is no such dead letter" }
+  end
+  state.dead[command.id] = nil
   enqueue(state, command.id, state.jobs[command.id], 0, ctx)
   return true
 end
 
--- Deletes a dead letter. It then counts as done.
-function M.commands.discard(state, command)
-  take_dead(state, command.id)
-  state.jobs[command.id], state.done = nil, state.done + 1
+-- Deletes a job, whatever its status. It then counts as done.
+function M.commands.discard(state, command, ctx)
+  local id = command.id
+  local job = state.jobs[id] or error { code = "not_found", message = "there is no such job" }
+  if job.timer then ctx.cancel(job.timer) end
+  state.jobs[id], state.ready[id], state.dead[id] = nil, nil, nil
+  state.done = state.done + 1
   return true
 end
 

@@ -38,6 +38,10 @@ return function()
 
   local function dead_letter() return { id = dead[1] and dead[1].id or 1 } end
 
+  local function any_job(random)
+    return random:boolean(0.5) and dead_letter() or { id = report(random).id + random(0, 3) }
+  end
+
   return {
     commands = {
       push = function(random)
@@ -52,7 +56,7 @@ return function()
       ack = report,
       fail = report,
       revive = dead_letter,
-      discard = dead_letter,
+      discard = any_job,
     },
     queries = { counts = function() return {} end, dead = function() return {} end },
     weights = {
