@@ -226,9 +226,17 @@ function M.read(cluster, path, take_rows, without_rows)
       return data, rows, text
     end
     local code, text
-    about, code, text = reader:finish(without_rows)
+    about, code, text = reader:finish(without_rows or reader:ends_before_rows())
     return about, code, text
   end)
+  if reader:ends_before_rows() and not without_rows then
+    fail(
+      "corrupt",
+      "%s: its state is intact, but it ends before the rows of its SQL tables. If it was made with "
+        .. "--without-rows, give that flag here too",
+      path
+    )
+  end
   return reader, about
 end
 
@@ -245,8 +253,12 @@ local function changed_settings(settings)
 end
 
 -- Reads a backup file as M.read does, and describes it as a table and as text.
-function M.describe(cluster, path, take_rows)
-  local reader <close>, about = M.read(cluster, path, take_rows)
+function M.describe(cluster, path, take_rows, without_rows)
+  local reader <close>, about = M.read(cluster, path, take_rows, without_rows)
+  local kind = "a complete backup"
+  if about.tables and not reader:has_rows() then
+    kind, about.tables = "a backup without the rows of its SQL tables", nil
+  end
   local app, files, members = reader:system(), 0, {}
   for _ in pairs((fsm.files(app.bundle))) do
     files = files + 1
@@ -262,7 +274,7 @@ function M.describe(cluster, path, take_rows)
   about.history = past and history.decode(past):range(about.index)
   return about,
     table.concat({
-      path .. ": a complete backup, all checksums and hashes match",
+      ("%s: %s, all checksums and hashes match"):format(path, kind),
       ("index     %d, term %d, %s"):format(
         about.index,
         about.term,
@@ -303,16 +315,16 @@ function M.check_tables(name, folder)
 end
 
 -- Implements `--verify`. With `tables_path`, also writes the SQL tables there, even if they are
--- damaged.
-function M.verify(cluster, path, tables_path)
+-- damaged. With `without_rows`, the file need not have them.
+function M.verify(cluster, path, tables_path, without_rows)
   local tables <close> = tables_path and M.create(tables_path)
   local copy <close> = temporary_rows.new(tables_path or "-")
   local about, text = M.describe(cluster, path, function(bytes)
     copy:feed(bytes)
     if tables then tables:write(bytes) end
-  end)
+  end, without_rows)
   if tables and not about.tables then
-    fail("not_found", "%s: its app has no SQL tables", path)
+    fail("not_found", "%s: %s has no SQL tables", path, without_rows and "it" or "its app")
   end
   if not about.tables then return about, text end
   local sound, err = pcall(M.check_tables, path, copy.folder)

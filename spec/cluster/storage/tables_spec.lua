@@ -229,7 +229,7 @@ describe("the SQL tables of a cluster", function()
     assert.equal(0, (moonclave("backup", "--verify", path)))
     cluster.write_file(path, whole:sub(1, whole:find("mcB1", 2, true) - 1))
     assert.matches(
-      "it ends before the rows of its SQL tables",
+      "ends before the rows of its SQL tables",
       select(2, moonclave("restore", path, "--yes"))
     )
     cluster.write_file(path, assert(c:http("n2", "GET", "/v1/backup")).body)

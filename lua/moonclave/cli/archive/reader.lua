@@ -174,15 +174,20 @@ local function check_history(self)
   )
 end
 
+local function bytes_fed(self) return self.position + #self.input - self.at + 1 end
+
+-- Returns true if the bytes so far are a whole snapshot, and nothing of the SQL tables that should
+-- follow it. `backup --without-rows` writes such files.
+function Reader:ends_before_rows()
+  return self.section == "tables" and bytes_fed(self) == self.section_start
+end
+
 -- Returns an error message if the file must not end here, or nil.
 local function check_end(self, without_rows)
   if self.section == "history" then return check_history(self) end
   if self.section == "tables" and without_rows then return nil end
-  local size = self.position + #self.input - self.at + 1
+  local size = bytes_fed(self)
   if size == 0 then return "it is empty" end
-  if size == self.section_start then
-    return "it ends before the rows of its SQL tables: `restore --without-rows` restores the rest"
-  end
   return ("at byte %d: it ends in the middle of its %s"):format(size, self.part)
 end
 

@@ -126,7 +126,7 @@ Exit code 70: the file is damaged.
       )
     end
     if options.verify then
-      return backups.verify(terminal.alone(options), path, options.tables)
+      return backups.verify(terminal.alone(options), path, options.tables, options.without_rows)
     end
     if options.tables then
       flags.usage "--tables goes with --verify: a backup always has the SQL tables"
@@ -171,6 +171,9 @@ Exit code 70: the file is damaged.
       backups.items(about),
       backups.bytes(size)
     ) .. (past and "; history: " .. about.history or "")
+    if options.without_rows and about.tables then
+      text = text .. ", without the rows of the SQL tables"
+    end
     if path ~= "-" then return about, text end
     io.stderr:write(text, "\n") -- stdout is the file
   end,

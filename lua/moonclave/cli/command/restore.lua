@@ -391,7 +391,9 @@ Exit code 70: a file is damaged.
         options.to and "to" or "output"
       )
     end
-    if options.verify then return backups.verify(terminal.alone(options), path) end
+    if options.verify then
+      return backups.verify(terminal.alone(options), path, nil, options.without_rows)
+    end
     if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
     options.reader, options.about =
       check_file(terminal.alone(options), path, path, options.without_rows)

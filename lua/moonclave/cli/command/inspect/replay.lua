@@ -75,7 +75,12 @@ end
 local function read_backup(path, first, last)
   local reader <close>, pieces, about = readers.new(), {}, nil
   backups.each_piece({ wait_text = function() end }, "reading", path, function(bytes)
-    local result, code, text = reader[bytes and "feed" or "finish"](reader, bytes)
+    local result, code, text
+    if bytes then
+      result, code, text = reader:feed(bytes)
+    else
+      result, code, text = reader:finish(true) -- A replay needs no rows.
+    end
     if not bytes then
       about = result
     elseif result ~= "" then
@@ -145,7 +150,8 @@ end
 -- Returns the history in a backup, and the backup's index and state hash. A query needs no entries,
 -- so with `for_query` the history is nil if the backup has none.
 local function read_history(path, for_query)
-  local reader <close>, about = backups.read({ wait_text = function() end }, path)
+  local reader <close>, about =
+    backups.read({ wait_text = function() end }, path, nil, for_query)
   if for_query and not reader.history then return nil, about end
   local bytes = reader.history
     or fail(
