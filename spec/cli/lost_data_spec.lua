@@ -207,6 +207,12 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
     assert_has(offline("inspect", "replay", file, "--query", "all"), "d = { cents = 7 }")
   end)
 
+  cluster.it("has a log in which a deploy names both apps by their hashes", function()
+    local text = offline("inspect", "log", path "archive", "--type=deploy")
+    local files = "{ api.lua %(%d+ bytes%), fsm.lua %(%d+ bytes%), %d+ files in lua_modules }"
+    assert.matches(files .. ", replaces = app " .. ("%x"):rep(16) .. "\n", text)
+  end)
+
   cluster.it(
     "is listed as overdue by a restore, with the code and the repeated work",
     function()

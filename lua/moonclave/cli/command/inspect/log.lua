@@ -45,10 +45,18 @@ local function json_of(entry)
   return printer.json(entry)
 end
 
+-- The files of libraries and modules are only counted. The JSON form has them all.
 local function text_of_app(app)
-  local paths = printer.sorted_keys(app.files)
-  for i, path in ipairs(paths) do
-    paths[i] = ("%s (%d bytes)"):format(path, #app.files[path])
+  local paths, counted = {}, 0
+  for _, path in ipairs(printer.sorted_keys(app.files)) do
+    if not path:find "^lua_modules/" then
+      paths[#paths + 1] = ("%s (%d bytes)"):format(path, #app.files[path])
+    else
+      counted = counted + 1
+    end
+  end
+  if counted > 0 then
+    paths[#paths + 1] = ("%d file%s in lua_modules"):format(counted, counted == 1 and "" or "s")
   end
   return ("app %s { %s }"):format(app.hash, table.concat(paths, ", "))
 end
@@ -84,6 +92,7 @@ local function text_of_payload(entry, all)
     parts[i] = ("%s = %s"):format(
       key,
       key == "bundle" and app and text_of_app(app)
+        or key == "replaces" and math.type(payload[key]) and ("app %016x"):format(payload[key])
         or printer.line(payload[key], all or key == "settings")
     )
   end
