@@ -531,4 +531,13 @@ describe("the preview of a restore", function()
       lines[4]
     )
   end)
+
+  cluster.it("says that erased data comes back if the backup is older than a purge", function()
+    must("backup", path "before")
+    assert.not_matches("erased:", must("restore", path "before", "--dry-run"))
+    must "purge"
+    must("backup", path "after")
+    assert_has(must("restore", path "before", "--dry-run"), "erased:   the backup is older")
+    assert.not_matches("erased:", must("restore", path "after", "--dry-run"))
+  end)
 end)

@@ -103,8 +103,10 @@ local function has_tasks(reader)
 end
 
 -- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
--- and this answer to the method `app`. Returns { code, overdue, repeats, revoked, tasks }:
+-- and this answer to the method `app`. Returns { code, erased, overdue, repeats, revoked,
+-- tasks }:
 --   code      { before, after }, each with the app's hash and version; nil if the app is the same
+--   erased    true if the backup is of this cluster, and older than its last purge
 --   overdue   the result of find_overdue
 --   repeats   the result of find_open_work
 --   revoked   the names of the tokens that the backup has revoked
@@ -119,6 +121,7 @@ function M.make(reader, about, status, app, without_rows)
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
     } or nil,
+    erased = status.cluster == about.cluster and status.purge_index > about.index,
     overdue = find_overdue(reader, sql_tables, now_ms),
     repeats = fsm.array(find_open_work(reader)),
     revoked = revoked,
@@ -195,6 +198,9 @@ function M.lines(preview)
       "tokens:   those of %s are revoked, as in the backup",
       table.concat(preview.revoked, ", ")
     )
+  end
+  if preview.erased then
+    note "erased:   the backup is older than a purge, so erased data comes back: erase it again"
   end
   describe_overdue(overdue, note)
   for _, work in ipairs(preview.repeats) do
