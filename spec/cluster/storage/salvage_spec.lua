@@ -173,7 +173,7 @@ describe("a single node with a damaged page in its SQL tables", function()
     assert.is_true(damaged == cluster.read_file(data .. "/tables.damaged"))
 
     assert.matches("lost: {.*add %-%-yes", expect.exit(2, follow_doctor(c, "n1")))
-    expect.exit(0, follow_doctor(c, "n1", "--yes"))
+    assert.matches("until the next purge", expect.exit(0, follow_doctor(c, "n1", "--yes")))
     assert.is_true(damaged == cluster.read_file(data .. "/tables.salvaged-1.damaged"))
     assert.is_true(remove_lost(rows, data .. "/tables.salvaged-1.lost") > 0)
     for n = 1, ROWS do

@@ -287,7 +287,8 @@ local function replace_tables(plan, tables, options, terminal, scratch)
     ("%s has new SQL tables. Start this node and the others, which fetch a copy from it"):format(
       path
     ),
-    ("the old files are kept as %s.*: delete them when you are satisfied"):format(prefix),
+    ("the old files are kept as %s.* until the next purge"):format(prefix),
+    "a purge may be pending: if you need these files, copy them before you start the node",
     write_lost(tables, prefix .. ".lost"),
   }
 end
