@@ -201,6 +201,10 @@ describe("a single node that loses its SQL tables before its first snapshot", fu
       return (c:status "n1" or ""):find '"tables":"lacking"'
     end)
     run("backup", backup, "--without-rows", "--addr", c:address "n1")
+    cluster.eventually("a purge says that it has not begun", function()
+      local text = expect.exit(1, moonclave("purge", "--timeout=1", "--addr", c:address "n1"))
+      return text:find "NOT complete.*health", text
+    end)
     c:stop "n1"
     assert.matches(
       "start the node",

@@ -1,6 +1,7 @@
 -- The nodes do the work by themselves (src/host/replica/purge.c). This command starts it, and
 -- follows their status.
 local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
 local progress = require "moonclave.monitor.purge"
 
 local ANSWER_S, POLL_S = 2.0, 0.1
@@ -11,11 +12,18 @@ still have the deleted data: see `moonclave help guide/erasure`.]]
 
 -- Each entry erases a slice of the stored replies. The index of the last one identifies the purge.
 local function begin(cluster)
-  local index
-  repeat
-    index = cluster:admin("purge").index
-  until index > 0
-  return index
+  while true do
+    local done, result = pcall(cluster.admin, cluster, "purge")
+    if done and result.index > 0 then return result.index end
+    if not done and result.code ~= "timeout" then error(result, 0) end
+    if not done then
+      fail(
+        "timeout",
+        "the purge is NOT complete: the cluster has not applied the request in time, and may still "
+          .. "do so. See `moonclave health`, and run this command again"
+      )
+    end
+  end
 end
 
 -- Returns a report { id, state, reason } for each member. The state is "purged", "partial",
