@@ -254,7 +254,8 @@ return {
       and "is building an index, deleting many rows or has a slow disk: SELECTs wait meanwhile"
   end },
   { "tables_damage", "node", "note", function(s)
-    return when(s.tables_damage, "has set a file of the SQL tables aside: %s", s.tables_damage)
+    return when(s.tables_damage, "%s set a file of the SQL tables aside: %s",
+      s.tables == "lacking" and "has" or "has all rows again; it had", s.tables_damage)
   end },
   { "tables_space", "node", "degrades", function(s)
     return #s.configuration < 3 and lacks_space_for_copy(s)

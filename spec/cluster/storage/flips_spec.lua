@@ -138,7 +138,7 @@ describe("a flipped bit in the SQL file of a node #extra", function()
         counts.found = counts.found + 1
         cluster.eventually("health names the page", function()
           local _, text = cluster.moonclave("health", "--addr", c:address "n1")
-          return text:find "n1 has set a file of the SQL tables aside: .*tables.db: page %d+",
+          return text:find "n1 has all rows again; it had set .* aside: .*tables.db: page %d+",
             text
         end)
       end
