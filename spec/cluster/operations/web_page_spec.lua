@@ -306,6 +306,28 @@ describe("the dashboard #extra", function()
     end
   )
 
+  cluster.it("deletes an ended workflow through its link", function()
+    with_cluster(1, function(c, token)
+      c:leader()
+      assert.equal(200, c:http("n1", "POST", "/v1/command/flows.cancel", '{"id":"a01"}').status)
+      local page <close> =
+        browser.open(c.folder, ("http://127.0.0.1:%d/#/workflows"):format(c.nodes.n1.http_port))
+      page:sees("#login", "needs a token")
+      page:type(token "write")
+      page:press "Enter"
+      page:sees("#runs", "^a01 cancelled")
+      page:choose "a01"
+      page:sees("#run", "Delete")
+      page:choose "Delete"
+      page:sees("#call", '"id":"a01"')
+      page:choose "Run"
+      page:sees("#result", "^true$")
+      page:choose "Workflows"
+      page:sees("#statuses", "^all 59 ")
+      assert.same({}, page.errors)
+    end, require "support.flows_app")
+  end)
+
   cluster.it("adds, demotes and promotes a node", function()
     local c <close> = cluster.started { nodes = 1 }
     c.nodes.nobody = { port = cluster.free_port(c.claims) }
