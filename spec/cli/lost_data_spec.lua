@@ -207,6 +207,13 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
     assert_has(offline("inspect", "replay", file, "--query", "all"), "d = { cents = 7 }")
   end)
 
+  cluster.it(
+    "has a log that can be searched for purges",
+    function()
+      assert.not_matches("deploy", offline("inspect", "log", path "archive", "--type=purge"))
+    end
+  )
+
   cluster.it("has a log in which a deploy names both apps by their hashes", function()
     local text = offline("inspect", "log", path "archive", "--type=deploy")
     local files = "{ api.lua %(%d+ bytes%), fsm.lua %(%d+ bytes%), %d+ files in lua_modules }"
