@@ -50,6 +50,28 @@ describe("a workflow", function()
     )
   end)
 
+  it("is not left behind by the guide's command that erases a person", function()
+    local guide <close> = assert(io.open "lua/moonclave/guide/erasure.md")
+    local app = apps.new([[
+      function flows.define.main(flow) flow:call "x" end
+      local orders = { columns = { person = "string", n = "integer" }, key = { "person", "n" } }
+      fsm.sql = { tables = { orders = orders } }
+      function fsm.commands.join(state) state.people = { ann = { signup = "w" } } end
+    ]] .. guide:read "a":match "```lua\n(.-)```")
+    app:must("join", {})
+    app:start "w"
+    local call = app:take "x"[1]
+    local function refusal()
+      return (select(2, app:command("forget", { id = "ann" })) or {}).message
+    end
+    assert.matches("cancel it first", refusal() or "none")
+    app:must("flows.cancel", { id = "w" })
+    assert.matches("is being cancelled: try again when it has ended", refusal())
+    app:answer(call, { result = 1 })
+    assert.is_true(app:must("forget", { id = "ann" }))
+    assert.equal("not_found", app:refusal("flows.delete", { id = "w" }))
+  end)
+
   it("can be deleted once it has ended, which frees its id", function()
     local app = apps.new(
       [[function flows.define.main(flow, input) flow:call("x", input) end]],

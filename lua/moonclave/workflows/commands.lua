@@ -135,7 +135,13 @@ end
 -- The reply has nothing of the workflow, because it may be stored for retries.
 function clients.delete(world, command)
   local run = runs.get(world.state, command.id)
-  if not run.ended then
+  if not run.ended and run.cancel and run.status ~= "parked" then
+    refuse(
+      "conflict",
+      "the workflow %s is being cancelled: try again when it has ended",
+      run.id
+    )
+  elseif not run.ended then
     refuse(
       "conflict",
       "the workflow %s has not ended (%s): cancel it first",
