@@ -6,19 +6,23 @@
  *       Returns the XXH3 hash of the bytes. The default seed is 0.
  *   check_format(level) -> true
  *       Fails unless this program reads backups of that format level.
- *   meta(bytes, without_tables) -> { bytes, chain, has_tables, index, size, state_hash, term }
+ *   meta(bytes, without_tables, size) -> { bytes, chain, has_tables, index, size, state_hash,
+ *                                          term }
  *       Decodes a snapshot's meta (raft/snapshot_meta.h). With `without_tables`, the result and its
- *       `bytes` describe the same snapshot without SQL tables.
+ *       `bytes` describe the same snapshot without SQL tables. With `size`, they have that size.
  *   check_log(bytes, index, chain) -> { size, index, chain, unusual, problem, foreign }
  *       Checks entries (raft/entry.h) that should follow the entry with this index and chain, or
  *       with any chain if that is nil. Returns the size of the valid part, the index and chain of
  *       its last entry, and a list of its SKIP, REWIND and RESTORE entries. If more bytes follow,
  *       `problem` is a text, and `foreign` is true if they are a valid entry of another history.
- *   check_tables(folder) -> true Checks the tables.db in a folder, as a node does before it
- *   restores the file. select(folder, select) -> rows Runs a SELECT (host/sql/select.h) on the
- *   tables.db in a folder. from_json(text) -> bytes, value Parses JSON as a node does
- *   (protocol/http/json.h). The bytes are its msgpack. to_json(bytes, at, size) -> text, after
- *   Converts the msgpack value at a position, if it has at most that size.
+ *   check_tables(folder) -> true
+ *       Checks the tables.db in a folder, as a node does before it restores the file.
+ *   select(folder, select) -> rows
+ *       Runs a SELECT (host/sql/select.h) on the tables.db in a folder.
+ *   from_json(text) -> bytes, value
+ *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack.
+ *   to_json(bytes, at, size) -> text, after
+ *       Converts the msgpack value at a position, if it has at most that size.
  *
  *   contents(meta) -> contents
  *       Begins to decode the snapshot with this encoded meta. Its state stays in memory until
@@ -227,10 +231,10 @@ static int decode_meta(lua_State *L)
     if (raft_snapshot_meta_decode(check_slice(L, 1), &meta, &error) != ERROR_OK)
         return push_failure(L, &error);
     meta.has_sql_tables &= !lua_toboolean(L, 2);
+    if (lua_isinteger(L, 3)) meta.size = (uint64_t)lua_tointeger(L, 3);
     raft_snapshot_meta_encode(&meta, &encoded);
     lua_newtable(L);
-    push_buffer(L, &encoded);
-    lua_setfield(L, -2, "bytes");
+    set_buffer(L, "bytes", &encoded);
     set_u64(L, "chain", meta.chain);
     set_boolean(L, "has_tables", meta.has_sql_tables);
     set_u64(L, "index", meta.index);

@@ -297,8 +297,7 @@ static bool take_entry(void *context, raft_index index, const struct raft_entry 
         if (reading->with_bytes) {
             struct buffer bytes = {0};
             raft_entry_encode(entry, &bytes);
-            push_buffer(L, &bytes);
-            lua_setfield(L, -2, "bytes");
+            set_buffer(L, "bytes", &bytes);
         }
     } else {
         lua_createtable(L, 0, 2);

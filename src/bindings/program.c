@@ -191,6 +191,14 @@ static int open_private(lua_State *L)
     return push_file(L, open(luaL_checkstring(L, 1), O_WRONLY | O_CREAT | O_CLOEXEC | mode, 0600));
 }
 
+/* Returns the stream of an argument, which must be an open file of Lua's `io` library. */
+static FILE *check_file(lua_State *L, int argument)
+{
+    const luaL_Stream *stream = luaL_checkudata(L, argument, LUA_FILEHANDLE);
+    luaL_argcheck(L, stream->closef != NULL, argument, "the file is closed");
+    return stream->f;
+}
+
 static int sync_file(lua_State *L)
 {
     FILE *file = check_file(L, 1);

@@ -28,17 +28,20 @@
  *       must also be before that replicated time. Writes their rows to the tables.db in the folder.
  *       `stopped`: an entry is beyond these limits. `restored`: the entry at `index` has restored a
  *       backup with SQL tables, whose rows are not in the log.
- *   replica:schema() -> bytes         Returns the schema of the SQL tables (host/sql/rows.h), or
- * "". replica:write_rows(folder, changes) Makes these changes (host/sql/rows.h) in the tables.db in
- * the folder, and gives that file the replica's position. replica:write_backup(file, cluster,
- * tables) -> true Writes the state as a backup of that cluster, an integer. `tables` is the path of
- * the tables.db; if that file is empty, the backup ends before its rows. Fails as the functions of
- *       `io` do.
+ *   replica:schema() -> bytes
+ *       Returns the schema of the SQL tables (host/sql/rows.h), or "".
+ *   replica:write_rows(folder, changes)
+ *       Makes these changes (host/sql/rows.h) in the tables.db in the folder, and gives that file
+ *       the replica's position.
+ *   replica:snapshot() -> { app, bytes, format_level, meta, time_ms }
+ *       Takes a snapshot of the state. `app` is the hash of the bundle, and `meta` is encoded
+ *       (raft/snapshot_meta.h).
  *
  * Errors are raised as { code, message }.
  */
 #include "host/internal.h"
 
+#include "base/format.h"
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "raft/entry.h"
@@ -48,10 +51,7 @@
 #include "script/tree.h"
 #include "script/values.h"
 #include "state/state.h"
-#include "store/snapshot/backup.h"
 #include "store/sql/tables.h"
-
-#include <sys/stat.h>
 
 #define REPLICA "moonclave.replica"
 
@@ -381,39 +381,11 @@ static int get_schema(lua_State *L)
     return push_slice(L, schema);
 }
 
-/* Writes the contents of `data` with a header and checksums, and closes `data`, which may be null.
- * Returns false and sets errno if that fails. */
-static bool write_part(FILE *file, struct backup_head *head, FILE *data)
-{
-    struct backup_writer writer;
-    struct buffer out = {0};
-    uint8_t block[BACKUP_BLOCK];
-    bool written = data != NULL;
-    backup_write_begin(&writer, head, &out);
-    while (written && writer.offset < writer.size) {
-        size_t size =
-            writer.size - writer.offset < sizeof block ? writer.size - writer.offset : sizeof block;
-        written = fread(block, size, 1, data) == 1;
-        backup_write(&writer, slice_of(block, size), &out);
-        written = written && fwrite(out.data, out.size, 1, file) == 1;
-        buffer_clear(&out);
-    }
-    buffer_deinit(&out);
-    if (data != NULL) fclose(data);
-    return written;
-}
-
-static int write_backup(lua_State *L)
+static int take_snapshot(lua_State *L)
 {
     const struct replica *replica = check_replica(L);
     struct host *host = replica->host;
-    FILE *file = check_file(L, 2);
-    const char *tables = luaL_checkstring(L, 4);
-    struct backup_head head = {.cluster = (uint64_t)luaL_checkinteger(L, 3),
-                               .time_ms = system_now_ms(host->system),
-                               .app_hash = host->system->app_hash};
-    struct buffer state = {0};
-    struct stat rows;
+    struct buffer state = {0}, meta = {0};
     host->snapshots->meta =
         (struct raft_snapshot_meta){.index = host->applied,
                                     .term = host->applied_term,
@@ -424,14 +396,15 @@ static int write_backup(lua_State *L)
     snapshot_begin_parts(host);
     for (bool more = true; more;)
         more = snapshot_encode(host, &state);
-    head.meta = host->snapshots->meta;
-    head.meta.size = state.size;
-    bool written = write_part(file, &head, fmemopen(state.data, state.size, "rb"));
-    buffer_deinit(&state);
-    if (!written || !head.meta.has_sql_tables) return luaL_fileresult(L, written, NULL);
-    if (stat(tables, &rows) != 0) return luaL_fileresult(L, false, tables);
-    head.meta.size = (uint64_t)rows.st_size;
-    return luaL_fileresult(L, write_part(file, &head, fopen(tables, "rb")), NULL);
+    host->snapshots->meta.size = state.size;
+    raft_snapshot_meta_encode(&host->snapshots->meta, &meta);
+    lua_newtable(L);
+    set_buffer(L, "bytes", &state);
+    set_buffer(L, "meta", &meta);
+    set_u64(L, "app", host->system->app_hash);
+    set_u64(L, "format_level", FORMAT_LEVEL);
+    set_u64(L, "time_ms", system_now_ms(host->system));
+    return 1;
 }
 
 /* ---- reading the replica's state ---- */
@@ -482,7 +455,7 @@ int luaopen_moonclave_replica(lua_State *L)
         {"get", get},
         {"hash", hash},
         {"advance", advance},
-        {"write_backup", write_backup},
+        {"snapshot", take_snapshot},
         {"schema", get_schema},
         {"write_rows", write_changes},
         {"__gc", free_replica},

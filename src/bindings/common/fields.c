@@ -23,13 +23,6 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values)
     return object;
 }
 
-FILE *check_file(lua_State *L, int argument)
-{
-    const luaL_Stream *stream = luaL_checkudata(L, argument, LUA_FILEHANDLE);
-    luaL_argcheck(L, stream->closef != NULL, argument, "the file is closed");
-    return stream->f;
-}
-
 struct slice check_slice(lua_State *L, int argument)
 {
     luaL_checkstring(L, argument);
@@ -171,6 +164,12 @@ void set_boolean(lua_State *L, const char *name, bool value)
 void set_slice(lua_State *L, const char *name, struct slice value)
 {
     push_slice(L, value);
+    lua_setfield(L, -2, name);
+}
+
+void set_buffer(lua_State *L, const char *name, struct buffer *value)
+{
+    push_buffer(L, value);
     lua_setfield(L, -2, name);
 }
 

@@ -21,8 +21,6 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values);
 
 /* Returns the bytes of a string argument. They are valid while the string is on the stack. */
 struct slice check_slice(lua_State *L, int argument);
-/* Returns the stream of an argument, which must be an open file of Lua's `io` library. */
-FILE *check_file(lua_State *L, int argument);
 
 /* ---- results; a function that returns an int returns the number of values that it has pushed
  * ---- */
@@ -62,6 +60,7 @@ void field_copy_text(lua_State *L, int table, const char *name, char *out, size_
 void set_u64(lua_State *L, const char *name, uint64_t value);
 void set_boolean(lua_State *L, const char *name, bool value);
 void set_slice(lua_State *L, const char *name, struct slice value);
+void set_buffer(lua_State *L, const char *name, struct buffer *value); /* Frees the buffer. */
 void set_text(lua_State *L, const char *name, const char *value);
 void set_hex(lua_State *L, const char *name, uint64_t value);
 void set_data(lua_State *L, const char *name, struct slice bytes);

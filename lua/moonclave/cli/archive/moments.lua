@@ -9,6 +9,7 @@ local readers = require "moonclave.cli.archive.reader"
 local replicas = require "moonclave.replica"
 local storages = require "moonclave.cli.archive.storage"
 local temporary_rows = require "moonclave.cli.export.rows"
+local writer = require "moonclave.cli.archive.writer"
 
 local M = {}
 
@@ -196,9 +197,7 @@ function M.make_backup(terminal, kept, to, folder, verifies)
       later and (". The next snapshot is at %s"):format(text_of(later)) or ""
     )
   end
-  local file <close> = storages.create(path)
-  storages.written(path, base.replica:write_backup(file, base.cluster, tables))
-  storages.written(path, file:flush())
+  writer.write(path, base.replica, base.cluster, tables)
   if verifies and has_bytes(tables) then backups.check_tables(kept.storage.place, folder) end
   os.remove(tables)
   base.replica = nil

@@ -17,6 +17,15 @@ local META_BYTES_MAX = 16 << 20 -- limits how much a damaged header can make the
 
 local M = {}
 
+-- What writer.lua needs to know about the format.
+M.FORMAT = {
+  head = HEAD,
+  head_magic = HEAD_MAGIC,
+  trailer = TRAILER,
+  trailer_magic = TRAILER_MAGIC,
+  block_bytes = BLOCK_BYTES,
+}
+
 -- A reader has:
 --   input, at       the bytes that were fed but not yet parsed begin at position `at` of `input`
 --   position        how many bytes of the file are parsed

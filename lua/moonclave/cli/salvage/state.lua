@@ -5,7 +5,7 @@ local channel = require "moonclave.channel"
 local clusters = require "moonclave.cli.cluster"
 local history = require "moonclave.cli.history"
 local replicas = require "moonclave.replica"
-local storages = require "moonclave.cli.archive.storage"
+local writer = require "moonclave.cli.archive.writer"
 
 local ANSWER_S, PIECE_S, POLL_S = 3.0, 60.0, 0.2
 local ROWS_SCHEMA = "\x92\x00" -- the beginning of that change (src/host/sql/rows.h)
@@ -78,8 +78,6 @@ return function(node, consistency, timeout, scratch)
     index = replica:advance(rest, LAST, LAST, LAST, scratch).index
   end
   local path = scratch .. "/backup"
-  local file <close> = storages.create(path)
-  storages.written(path, replica:write_backup(file, tonumber(status.cluster, 16), "/dev/null"))
-  storages.written(path, file:flush())
+  writer.write(path, replica, tonumber(status.cluster, 16))
   return path, index
 end

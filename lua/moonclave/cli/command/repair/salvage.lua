@@ -14,6 +14,7 @@ local sources_of = require "moonclave.cli.salvage.sources"
 local storages = require "moonclave.cli.archive.storage"
 local terminals = require "moonclave.cli.shell.terminal"
 local view = require "moonclave.cli.shell.folder"
+local writer = require "moonclave.cli.archive.writer"
 
 local ANSWER_S = 2.0
 local KEYS_SHOWN = 20 -- of the lost rows of one table
@@ -171,12 +172,12 @@ end
 
 local function write_backup(plan, replica, tables, path, scratch)
   local file <close>, draft = backups.create(path), scratch .. "/backup"
-  do
-    local out <close> = storages.create(draft)
-    local cluster = tonumber(plan.sources.cluster or "0", 16)
-    storages.written(draft, replica:write_backup(out, cluster, scratch .. "/tables.db"))
-    storages.written(draft, out:flush())
-  end
+  writer.write(
+    draft,
+    replica,
+    tonumber(plan.sources.cluster or "0", 16),
+    scratch .. "/tables.db"
+  )
   for bytes in io.lines(draft, 1 << 20) do
     file:write(bytes)
   end
