@@ -37,11 +37,10 @@
  *       says why the app does not load, or is nil.
  *   contents:state(take) -> hash
  *       Calls take(bytes) for each piece of the app's state, for a machine to restore.
- *   contents:scan(root, keys, take) -> count
- *       Returns the size of the table at a path, or nothing if there is none. Unless `take` is nil,
- *       calls take(key, value) in the order of the keys, until that returns true. The value of a
- *       nested table is nil. `root` is "state", "timers" (script/fsm/timers.c) or "system"
- *       (host/replica/system.h).
+ *   contents:roots() -> state, system, timers
+ *       Returns pointers for machine:scan (fsm.c), which are valid until contents:close(). They
+ *       point to the app's state, the host's tree (host/replica/system.h), and the table with the
+ *       timers (script/fsm/timers.c). The last is missing if there is no such table.
  */
 #include "base/format.h"
 #include "base/hash.h"
@@ -53,7 +52,6 @@
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "script/bundle.h"
-#include "script/tree.h"
 #include "store/sql/reader.h"
 #include "store/sql/tables.h"
 
@@ -198,29 +196,15 @@ static int read_state(lua_State *L)
     return push_u64(L, hash);
 }
 
-static int scan(lua_State *L)
+static int get_roots(lua_State *L)
 {
-    static const char *const names[] = {"state", "timers", "system", NULL};
     const struct trees *trees = check_trees(L);
-    const struct state_table *roots[] = {state_root(trees->state), state_system_root(trees->state),
-                                         state_root(trees->system.tree)};
-    const struct state_table *table = roots[luaL_checkoption(L, 2, NULL, names)];
-    struct state_cursor cursor;
-    struct state_key key;
-    struct state_value value;
-    bool stops = lua_isnoneornil(L, 4);
-    for (lua_Integer i = 1; table && lua_geti(L, 3, i) != LUA_TNIL; i++, lua_pop(L, 1))
-        table = tree_to_key(L, -1, &key) ? state_get_table(table, key) : NULL;
-    if (!table) return 0;
-    state_scan(&cursor, table, NULL);
-    while (!stops && state_scan_next(&cursor, &key, &value)) {
-        lua_pushvalue(L, 4);
-        tree_push_key(L, key);
-        lua_call(L, 1 + tree_push_plain(L, value), 1);
-        stops = lua_toboolean(L, -1);
-        lua_pop(L, 1);
-    }
-    return push_u64(L, state_count(table));
+    struct state_table *timers = state_system_root(trees->state);
+    lua_pushlightuserdata(L, state_root(trees->state));
+    lua_pushlightuserdata(L, state_root(trees->system.tree));
+    if (timers == NULL) return 2;
+    lua_pushlightuserdata(L, timers);
+    return 3;
 }
 
 static int decode_meta(lua_State *L)
@@ -339,8 +323,9 @@ static int to_json(lua_State *L)
 int luaopen_moonclave_archive(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"feed", feed}, {"finish", finish},        {"system", get_system},   {"state", read_state},
-        {"scan", scan}, {"close", close_contents}, {"__gc", close_contents}, {NULL, NULL},
+        {"feed", feed},           {"finish", finish},   {"system", get_system},
+        {"state", read_state},    {"roots", get_roots}, {"close", close_contents},
+        {"__gc", close_contents}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"contents", new_contents},     {"meta", decode_meta},

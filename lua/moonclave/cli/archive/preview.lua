@@ -30,18 +30,34 @@ local function first_key(bytes, at)
   return core.unpack(bytes:sub(at, at + size))
 end
 
+-- Returns the value at a path below a table, which is a pointer for machine:scan or nil. For a
+-- nested table, returns such a pointer and its number of keys.
+local function find(machine, parent, key, ...)
+  if not parent then return nil, nil end
+  for name, value, count in machine:scan(parent) do
+    if name == key then
+      if not ... then return value, count end
+      return find(machine, count and value, ...)
+    end
+  end
+  return nil, nil
+end
+
+-- Returns an iterator over the table at a path, which yields nothing if there is no such table.
+local function entries(machine, ...)
+  local found, count = find(machine, ...)
+  return count and machine:scan(found) or function() end
+end
+
 -- Returns what is due at `now_ms`:
 --   timers     the number of timers, by command
 --   expiries   the number of keys, by the table at the top of the state
 --   rows       { written_before_ms, index, all } for each SQL table with rows beyond its keep_ms
-local function find_overdue(reader, sql_tables, now_ms)
+local function find_overdue(machine, timers, sql_tables, now_ms)
   local overdue = { timers = fsm.object {}, expiries = fsm.object {}, rows = fsm.object {} }
-  local shift, names = 0, {}
-  reader:scan("timers", {}, function(part, value)
-    if part == SHIFT then shift = value end
-  end)
-  reader:scan("timers", { QUEUE }, function(key, timer)
-    if string.unpack(">i8", key) - shift > now_ms then return true end
+  local shift, names = find(machine, timers, SHIFT) or 0, {}
+  for key, timer in entries(machine, timers, QUEUE) do
+    if string.unpack(">i8", key) - shift > now_ms then break end
     local counts, name = overdue.timers, timer ~= true and first_key(timer, CALL_AT + 1)
     if not name then
       local top = first_key(key, PATH_AT)
@@ -49,16 +65,16 @@ local function find_overdue(reader, sql_tables, now_ms)
       counts, name = overdue.expiries, names[top]
     end
     counts[name] = (counts[name] or 0) + 1
-  end)
+  end
   for name, declared in pairs(sql_tables) do
-    reader:scan("timers", { MARKS, name }, function(time_ms, index)
+    for time_ms, index in entries(machine, timers, MARKS, name) do
       local found = overdue.rows[name]
       if time_ms - shift + declared.keep_ms > now_ms then
         if found then found.all = false end
-        return true
+        break
       end
       overdue.rows[name] = { written_before_ms = time_ms - shift, index = index, all = true }
-    end)
+    end
   end
   return overdue
 end
@@ -73,28 +89,29 @@ local MODULES = {
 local OPEN_WORKFLOWS = { "running", "undoing" }
 
 -- Returns a list of { module, kind, count } for the open work in the tables of modules.
-local function find_open_work(reader)
+local function find_open_work(machine, state)
   local list = {}
-  local function count(...) return reader:scan("state", { ... }) end
-  reader:scan("state", { "_modules" }, function(name)
+  for name in entries(machine, state, "_modules") do
+    local module, is_table = find(machine, state, name)
+    local function count(...) return (select(2, find(machine, is_table and module, ...))) end
     for _, row in ipairs(MODULES) do
-      local open = count(name, row[2])
+      local open = count(row[2])
       for _, key in ipairs(row[1]) do
-        open = count(name, key) and open
+        open = count(key) and open
       end
-      if open and row[2] == "jobs" then open = open - count(name, "dead") end
+      if open and row[2] == "jobs" then open = open - count "dead" end
       if open and open > 0 then
         list[#list + 1] = { module = name, kind = row[3], count = open }
       end
     end
     local workflows = 0
     for _, status in ipairs(OPEN_WORKFLOWS) do
-      workflows = workflows + (count(name, "lanes") and count(name, "runs", status) or 0)
+      workflows = workflows + (count "lanes" and count("runs", status) or 0)
     end
     if workflows > 0 then
       list[#list + 1] = { module = name, kind = "workflow", count = workflows }
     end
-  end)
+  end
   return list
 end
 
@@ -115,15 +132,18 @@ function M.make(reader, about, status, app, without_rows)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
-  reader:scan("system", { "revoked" }, function(name) table.insert(revoked, name) end)
+  local state, system, timers = reader:roots()
+  for name in entries(machine, system, "revoked") do
+    table.insert(revoked, name)
+  end
   return {
     code = app and status.app.hash ~= about.app and {
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
-    overdue = find_overdue(reader, sql_tables, now_ms),
-    repeats = fsm.array(find_open_work(reader)),
+    overdue = find_overdue(machine, timers, sql_tables, now_ms),
+    repeats = fsm.array(find_open_work(machine, state)),
     revoked = revoked,
     tasks = has_tasks(reader),
   }

@@ -245,6 +245,6 @@ end
 -- These three return the app and its state. src/bindings/archive.c describes them.
 function Reader:system() return self.contents:system() end
 function Reader:state(take_piece) return self.contents:state(take_piece) end
-function Reader:scan(root, keys, visit) return self.contents:scan(root, keys, visit) end
+function Reader:roots() return self.contents:roots() end
 
 return M
