@@ -21,7 +21,6 @@
 
 #include <assert.h>
 #include <errno.h>
-#include <ftw.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <pwd.h>
@@ -80,21 +79,13 @@ static bool has_set_aside(const char *folder)
     return find_aside(folder, &aside) && access(aside.to, F_OK) == 0;
 }
 
-static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position)
-{
-    (void)status, (void)type;
-    return position->level > 0 ? remove(path) : 0;
-}
-
 /* Renames the data folder to FOLDER.removed in one step, and creates an empty data folder. An
  * earlier FOLDER.removed is deleted first, because otherwise a node that is removed repeatedly
  * would fill its disk. */
 static enum error_code set_aside(const char *folder, struct error *error)
 {
     struct aside aside;
-    bool has_room =
-        find_aside(folder, &aside) &&
-        (nftw(aside.to, remove_entry, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0 || errno == ENOENT);
+    bool has_room = find_aside(folder, &aside) && store_empty_folder(aside.to);
     if (!has_room || rename(aside.from, aside.to) != 0 || mkdir(aside.from, 0700) != 0)
         return error_set(error, ERROR_IO,
                          "%s cannot be set aside: %s. Move its files away; if it is a mount point, "

@@ -10,7 +10,9 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <libgen.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
@@ -57,6 +59,17 @@ bool store_sync_parent(const char *path)
     memory_free(copy);
     errno = reason;
     return synced;
+}
+
+static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position)
+{
+    (void)status, (void)type;
+    return position->level > 0 ? remove(path) : 0;
+}
+
+bool store_empty_folder(const char *path)
+{
+    return nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0 || errno == ENOENT;
 }
 
 /* Makes a folder, durably: its name is stored in its parent, which is synced. */

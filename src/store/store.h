@@ -169,6 +169,9 @@ enum error_code store_copy_folder(const char *folder, char **path, struct error 
 /* Makes a file's name durable by syncing its folder, if that folder may be read. Returns false with
  * errno set. */
 bool store_sync_parent(const char *path);
+/* Deletes everything inside a folder, without following links or entering other file systems. Does
+ * nothing if `path` is missing or is not a folder. Returns false and sets errno if it fails. */
+bool store_empty_folder(const char *path);
 
 /* Counters since open, for specs and metrics. */
 struct store_counters {

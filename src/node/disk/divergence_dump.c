@@ -37,14 +37,6 @@ static const char *path_in(char path[PATH_MAX], const char *folder, const char *
     return path;
 }
 
-static bool sync_path(const char *path, int flags)
-{
-    int file = open(path, flags | O_CLOEXEC, 0600);
-    bool synced = file >= 0 && fsync(file) == 0;
-    if (file >= 0) close(file);
-    return synced;
-}
-
 bool marker_exists(const struct node *node, const char *name)
 {
     char path[PATH_MAX];
@@ -54,8 +46,12 @@ bool marker_exists(const struct node *node, const char *name)
 bool marker_create(const struct node *node, const char *name)
 {
     char path[PATH_MAX];
-    return sync_path(path_in(path, node->options->data, name, ""), O_WRONLY | O_CREAT) &&
-           sync_path(node->options->data, O_RDONLY);
+    int file =
+        open(path_in(path, node->options->data, name, ""), O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (file < 0) return false;
+    bool synced = fsync(file) == 0;
+    close(file);
+    return synced && store_sync_parent(path);
 }
 
 void marker_delete(const struct node *node, const char *name)
@@ -131,14 +127,13 @@ void divergence_dump_wait(struct node *node)
 void divergence_dump_begin(void *context, const struct host_divergence_dump *given)
 {
     struct node *node = context;
-    char path[PATH_MAX];
     struct error error;
     struct backup_head head = {given->cluster, given->time_ms, given->app_hash, 0, given->meta};
     divergence_dump_wait(node);
     struct divergence_dump *dump = memory_zero(1, sizeof *dump);
     dump->folder = node->options->data;
-    bool first = access(path_in(path, dump->folder, "divergence-first", ".backup"), F_OK) != 0;
-    dump->name = first ? "divergence-first" : "divergence-last";
+    dump->name =
+        marker_exists(node, "divergence-first.backup") ? "divergence-last" : "divergence-first";
     dump->state = *given->state;
     *given->state = (struct buffer){0};
     backup_write_begin(&dump->writer, &head, &dump->out);

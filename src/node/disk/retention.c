@@ -1,10 +1,11 @@
 /* Decides which snapshots and entries are kept as the history. See retention.h. */
 #include "node/disk/retention.h"
 
+#include "store/store.h"
+
 #include <dirent.h>
 #include <fcntl.h>
 #include <fnmatch.h>
-#include <ftw.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
@@ -64,34 +65,27 @@ static bool is_leftover(const char *name)
     return fnmatch("divergence-*", name, 0) == 0 || fnmatch("tables.salvaged*", name, 0) == 0;
 }
 
-/* A salvage that was killed leaves a whole folder. */
-static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *position)
-{
-    (void)status, (void)type, (void)position;
-    return remove(path);
-}
-
-/* The file `purged` is not synced, because without it the next process only repeats the purge. */
+/* A salvage that was killed leaves a whole folder. The file `purged` is not synced, because without
+ * it the next process only repeats the purge. */
 bool purge_finish(const char *folder, raft_index index)
 {
+    char path[PATH_MAX];
     DIR *files = opendir(folder);
     if (files == NULL) return false;
-    const int at = dirfd(files);
     bool deleted = true;
     for (const struct dirent *found; (found = readdir(files)) != NULL;) {
-        char path[PATH_MAX];
         snprintf(path, sizeof path, "%s/%s", folder, found->d_name);
-        if (is_leftover(found->d_name) && nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS) != 0)
-            deleted = false;
+        if (is_leftover(found->d_name)) deleted &= store_empty_folder(path) && remove(path) == 0;
     }
-    deleted = deleted && fsync(at) == 0;
-    int file = deleted ? openat(at, "purged", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600) : -1;
+    closedir(files);
+    snprintf(path, sizeof path, "%s/purged", folder);
+    if (!deleted || !store_sync_parent(path)) return false;
+    int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (file >= 0) {
         dprintf(file, "%" PRIu64 "\n", index);
         close(file);
     }
-    closedir(files);
-    return deleted;
+    return true;
 }
 
 raft_index purge_finished(const char *folder)

@@ -20,14 +20,9 @@ static enum error_code failed(const char *what, const char *name, struct error *
     return error_set(error, code, "%s: %s: %s", name, what, strerror(errno));
 }
 
-/* Deletes a copy, which contains no folders. */
 static void remove_copy(const char *path)
 {
-    DIR *files = opendir(path);
-    struct dirent *entry;
-    while (files != NULL && (entry = readdir(files)) != NULL)
-        (void)unlinkat(dirfd(files), entry->d_name, 0);
-    if (files != NULL) closedir(files);
+    (void)store_empty_folder(path);
     (void)rmdir(path);
 }
 
