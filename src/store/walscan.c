@@ -11,13 +11,9 @@
 #define MAGIC_LITTLE 0x377f0682U
 #define WAL_VERSION  3007000U
 
-struct sum {
-    uint32_t a, b;
-};
-
 /* The previous frame's checksums, stored and computed: the next frame may continue either. */
 struct link {
-    struct sum stored, computed;
+    struct wal_sum stored, computed;
     bool commit;
 };
 
@@ -39,7 +35,8 @@ static uint32_t word_at(const uint8_t *at, bool big_endian)
     return big_endian ? get_u32_big(at) : get_u32(at);
 }
 
-static struct sum sum_forward(bool big_endian, struct sum sum, const uint8_t *bytes, size_t size)
+struct wal_sum wal_sum_forward(bool big_endian, struct wal_sum sum, const uint8_t *bytes,
+                               size_t size)
 {
     for (size_t i = 0; i < size; i += 8) {
         sum.a += word_at(bytes + i, big_endian) + sum.b;
@@ -48,14 +45,15 @@ static struct sum sum_forward(bool big_endian, struct sum sum, const uint8_t *by
     return sum;
 }
 
-static struct sum frame_sum(const struct scanner *scanner, struct sum seed)
+static struct wal_sum frame_sum(const struct scanner *scanner, struct wal_sum seed)
 {
-    struct sum sum = sum_forward(scanner->big_endian, seed, scanner->frame, 8);
-    return sum_forward(scanner->big_endian, sum, scanner->frame + FRAME_HEADER_SIZE,
-                       scanner->scan->page_size);
+    struct wal_sum sum = wal_sum_forward(scanner->big_endian, seed, scanner->frame, 8);
+    return wal_sum_forward(scanner->big_endian, sum, scanner->frame + FRAME_HEADER_SIZE,
+                           scanner->scan->page_size);
 }
 
-static struct sum sum_backward(bool big_endian, struct sum sum, const uint8_t *bytes, size_t size)
+static struct wal_sum sum_backward(bool big_endian, struct wal_sum sum, const uint8_t *bytes,
+                                   size_t size)
 {
     for (size_t i = size; i > 0; i -= 8) {
         sum.b -= word_at(bytes + i - 4, big_endian) + sum.a;
@@ -65,21 +63,21 @@ static struct sum sum_backward(bool big_endian, struct sum sum, const uint8_t *b
 }
 
 /* The seed with which the frame was written, if the frame and its stored checksum are undamaged. */
-static struct sum frame_seed(const struct scanner *scanner, struct sum end)
+static struct wal_sum frame_seed(const struct scanner *scanner, struct wal_sum end)
 {
-    struct sum sum = sum_backward(scanner->big_endian, end, scanner->frame + FRAME_HEADER_SIZE,
-                                  scanner->scan->page_size);
+    struct wal_sum sum = sum_backward(scanner->big_endian, end, scanner->frame + FRAME_HEADER_SIZE,
+                                      scanner->scan->page_size);
     return sum_backward(scanner->big_endian, sum, scanner->frame, 8);
 }
 
-static bool sum_equal(struct sum x, struct sum y)
+static bool sum_equal(struct wal_sum x, struct wal_sum y)
 {
     return x.a == y.a && x.b == y.b;
 }
 
-static struct sum stored_sum(const uint8_t *at)
+static struct wal_sum stored_sum(const uint8_t *at)
 {
-    return (struct sum){get_u32_big(at), get_u32_big(at + 4)};
+    return (struct wal_sum){get_u32_big(at), get_u32_big(at + 4)};
 }
 
 /* ---- frames ---- */
@@ -94,7 +92,7 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
 {
     const uint8_t *frame = scanner->frame;
     const struct link before = scanner->before;
-    struct sum stored = stored_sum(frame + 16);
+    struct wal_sum stored = stored_sum(frame + 16);
     struct link link = {stored, frame_sum(scanner, before.stored), get_u32_big(frame + 4) != 0};
     const uint32_t *salt = scanner->scan->generation.salt;
     bool ours = get_u32_big(frame + 8) == salt[0] && get_u32_big(frame + 12) == salt[1];
@@ -232,7 +230,8 @@ bool store_wal_header(const uint8_t *header, struct store_wal_generation *genera
 {
     if ((get_u32_big(header) & ~1U) != MAGIC_LITTLE || get_u32_big(header + 4) != WAL_VERSION)
         return false;
-    struct sum sum = sum_forward(get_u32_big(header) & 1, (struct sum){0, 0}, header, 24);
+    struct wal_sum sum =
+        wal_sum_forward(get_u32_big(header) & 1, (struct wal_sum){0, 0}, header, 24);
     if (!sum_equal(sum, stored_sum(header + 24))) return false;
     *page_size = get_u32_big(header + 8);
     if (*page_size < 512 || *page_size > 65536 || (*page_size & (*page_size - 1))) return false;

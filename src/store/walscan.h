@@ -75,4 +75,13 @@ bool store_wal_header(const uint8_t *header, struct store_wal_generation *genera
 #define STORE_STRAY_WAL \
     "the file was not here when the node stopped, and the database is complete without it"
 
+/* The two words of SQLite's checksum of a WAL. */
+struct wal_sum {
+    uint32_t a, b;
+};
+
+/* Continues a checksum over these bytes, whose size is a multiple of 8. */
+struct wal_sum wal_sum_forward(bool big_endian, struct wal_sum sum, const uint8_t *bytes,
+                               size_t size);
+
 #endif

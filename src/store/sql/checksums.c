@@ -65,32 +65,22 @@ static const struct checked *checked_of(const sqlite3_file *file)
 
 /* ---- a page ---- */
 
-struct sum {
-    uint32_t first, second;
-};
-
 /* Returns what these bytes add to SQLite's checksum of a frame that ends with them. */
-static struct sum sum_of(const void *bytes, int size)
+static struct wal_sum sum_of(const void *bytes, int size)
 {
-    struct sum sum = {0}, words;
-    for (int at = 0; at < size; at += 8) {
-        memcpy(&words, (const uint8_t *)bytes + at, 8);
-        sum.first += words.first + sum.second;
-        sum.second += words.second + sum.first;
-    }
-    return sum;
+    return wal_sum_forward(__BYTE_ORDER__ == __ORDER_BIG_ENDIAN__, (struct wal_sum){0}, bytes,
+                           (size_t)size);
 }
 
 /* Computes the 16 bytes that must follow the page's stamp. */
 static void compute_seal(const uint8_t *page, int size, uint32_t number, uint8_t *seal)
 {
-    struct sum trailer[3]; /* it begins with the balance */
+    struct wal_sum trailer[3]; /* it begins with the balance */
     put_u64(seal, hash_seeded(page, (size_t)size - 16, number));
     memcpy(trailer, page + size - SQL_TRAILER_BYTES, 16);
     memcpy(trailer + 2, seal, 8);
-    const struct sum balance = trailer[0], sum = sum_of(trailer, sizeof trailer),
-                     filler = {balance.first - sum.first - sum.second,
-                               balance.second - sum.second - balance.first};
+    const struct wal_sum balance = trailer[0], sum = sum_of(trailer, sizeof trailer),
+                         filler = {balance.a - sum.a - sum.b, balance.b - sum.b - balance.a};
     memcpy(seal + 8, &filler, 8);
 }
 
@@ -197,8 +187,8 @@ static int read_wal(sqlite3_file *file, void *out, int size, sqlite3_int64 at)
 }
 
 /* Scrubs and stamps `page`, a copy of what SQLite writes to the WAL. Returns its balance. */
-static struct sum change_for_wal(struct sql_vfs *vfs, const void *original, uint8_t *page,
-                                 uint32_t number)
+static struct wal_sum change_for_wal(struct sql_vfs *vfs, const void *original, uint8_t *page,
+                                     uint32_t number)
 {
     const int size = vfs->page_bytes;
     if (vfs->pages > 0) {
@@ -206,9 +196,9 @@ static struct sum change_for_wal(struct sql_vfs *vfs, const void *original, uint
         scrub(page, size, vfs->pages);
     }
     memset(page + size - SQL_TRAILER_BYTES, 0, SQL_TRAILER_BYTES);
-    const struct sum before = sum_of(original, size), after = sum_of(page, size);
+    const struct wal_sum before = sum_of(original, size), after = sum_of(page, size);
     put_u64(page + size - STAMP_FROM_END, vfs->stamp);
-    return (struct sum){before.first - after.first, before.second - after.second};
+    return (struct wal_sum){before.a - after.a, before.b - after.b};
 }
 
 /* A checkpoint keeps the stamp that the page has in the WAL. It clears the balance, which is a
@@ -224,7 +214,7 @@ static int checked_write(sqlite3_file *file, const void *bytes, int size, sqlite
     const int result = page_number(file, at, &number);
     if (result != SQLITE_OK) return result;
     memcpy(page, bytes, (size_t)size);
-    struct sum balance = {0};
+    struct wal_sum balance = {0};
     if (own->is_wal) balance = change_for_wal(own->vfs, bytes, page, number);
     memcpy(page + size - SQL_TRAILER_BYTES, &balance, 8);
     compute_seal(page, size, number, page + size - 16);
