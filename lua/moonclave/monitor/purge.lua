@@ -12,6 +12,8 @@ function M.obstacle(status, index)
     return ("it has applied the log only up to index %d"):format(status.applied_index)
   elseif status.purged_index == status.purge_index then
     return nil
+  elseif (status.snapshot.staged or 0) > 0 then
+    return "a restore is in progress: wait for it, or run `moonclave restore --abort`"
   elseif status.snapshot.index < index then
     return status.snapshot.lacks_space and "its disk has no space for a snapshot"
       or "it has not finished a snapshot"

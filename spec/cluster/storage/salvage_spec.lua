@@ -151,6 +151,10 @@ describe("a single node with a damaged page in its SQL tables", function()
     wait_until_lacking(c, "n1")
     assert.matches("repair salvage", select(2, moonclave("health", "--addr", address)))
     assert.matches("repair salvage", c:log "n1")
+    assert.matches(
+      "has not begun: n1 lacks rows",
+      expect.exit(1, moonclave("purge", "--addr", address))
+    )
 
     local backup = c.folder .. "/state.backup"
     assert.matches(

@@ -10,6 +10,20 @@ local NOT_REACHED = [[
 Older backups, archives and exports, the nodes' log output, and the folders of removed nodes may
 still have the deleted data: see `moonclave help guide/erasure`.]]
 
+-- A node that lacks rows applies nothing. The entry would stay in its log, and would delete the
+-- files that `repair salvage` has kept as soon as the node starts again.
+local function check_leader(cluster)
+  local status = cluster:ask_leader("status", true)
+  if status.tables ~= "lacking" then return end
+  fail(
+    "unavailable",
+    "the purge is NOT complete, and has not begun: %s lacks rows of the SQL tables. `%s health` "
+      .. "says what to do first",
+    status.id,
+    arg[0]
+  )
+end
+
 -- Each entry erases a slice of the stored replies. The index of the last one identifies the purge.
 local function begin(cluster)
   while true do
@@ -95,6 +109,7 @@ Backups and archives that were made earlier are not changed. See `moonclave help
   connects = true,
   run = function(_, cluster)
     local members = cluster:members()
+    check_leader(cluster)
     local index = begin(cluster)
     local nodes, lines = await(cluster, members, index), {}
     for i, node in ipairs(nodes) do
