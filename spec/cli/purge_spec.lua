@@ -12,6 +12,7 @@ local function run(bytes)
   end
   local _, text, code = purge.run({}, {
     admin = returning { index = 7 },
+    ask_leader = returning(status),
     members = returning(members),
     left = returning(1),
     where = returning(),
