@@ -314,17 +314,10 @@ struct host_sql {
      * when a read begins and when it ends */
     bool readable;
     bool lacking; /* the node applies nothing until it has a copy of the file */
-    bool full;    /* the last write has found the disk full */
-    bool locked;  /* it has found the file locked by another program */
-    bool delayed; /* a long write, such as building an index, keeps the file behind the state */
     /* a read that begins now sees the rows of all entries up to here; 0: not readable */
     raft_index reached;
     uint64_t generation;   /* changes when the file is replaced */
     uint64_t needed_bytes; /* the free space for a copy that does not fit on the disk; 0: none */
-    uint64_t file_bytes, wal_bytes;
-    const char *wal_reader; /* what keeps a long WAL from being emptied: copy, program or select */
-    uint64_t copied_bytes, copy_bytes; /* of the copy that is being fetched; 0: none */
-    const char *damage; /* why a file was last set aside since the start; empty: none was */
 };
 #define SQL_LOST_ADVICE \
     "If none does, start the members that are down. If no member has the rows, keep all files, " \

@@ -3,6 +3,7 @@
  * The health rules and the metrics in lua/moonclave/monitor read these keys by name.
  */
 #include "host/internal.h"
+#include "host/sql/sql.h"
 
 const struct raft *host_raft(const struct host *host)
 {
@@ -293,22 +294,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
     mp_put_hex(&map, "state_hash", host_applied(host).state_hash);
     mp_put_boolean(&map, "stopping", host->stop.stage != STOP_NONE);
-    const struct host_sql tables = host_sql(host);
-    mp_put_text(&map, "tables",
-                tables.lacking    ? "lacking"
-                : tables.full     ? "full"
-                : tables.locked   ? "locked"
-                : tables.delayed  ? "delayed"
-                : tables.declared ? "ok"
-                                  : "none");
-    if (tables.copy_bytes > 0)
-        put_transfer(&map, "tables_copy", tables.copied_bytes, tables.copy_bytes);
-    if (tables.damage[0] != 0) mp_put_text(&map, "tables_damage", tables.damage);
-    struct mp_map file = mp_put_map(&map, "tables_file");
-    mp_put_u64(&file, "bytes", tables.file_bytes);
-    mp_put_u64(&file, "needed_bytes", tables.needed_bytes);
-    mp_put_u64(&file, "wal_bytes", tables.wal_bytes);
-    mp_put_text(&file, "wal_reader", tables.wal_reader);
+    sql_write_status(host, &map);
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_ms", system_now_ms(host->system));

@@ -48,6 +48,8 @@ bool sql_sync(struct host *host, raft_index index);
 /* Returns true if no file of the SQL tables has a row that was deleted before host->purging.
  * Otherwise it starts the work, unless a copy or a queue is still in use: call it again later. */
 bool sql_purge(struct host *host);
+/* Adds the keys that begin with "tables" to the node's status. */
+void sql_write_status(const struct host *host, struct mp_map *status);
 /* Returns whether the file can be frozen now at the applied index. */
 bool sql_may_back_up(const struct host *host);
 /* Returns true if the last attempt to freeze the file has failed, and then schedules another. */

@@ -586,21 +586,39 @@ struct host_sql host_sql(const struct host *host)
         .declared = host->has_sql,
         .readable = readable,
         .lacking = host->lacks_rows,
-        .full = host->sql_full,
-        .locked = tables->locked,
         .needed_bytes = tables->fetch.needed_bytes,
-        .file_bytes = tables->file_bytes,
-        .wal_bytes = tables->wal.bytes,
-        .wal_reader = tables->frozen.size > 0 ? "copy"
-                      : tables->wal.is_held   ? "program"
-                                              : "select",
-        .delayed = write_is_long(host) || tables->queue.size > 0,
         .reached = !readable            ? 0
                    : tables->first != 0 ? tables->first - 1
                                         : host->applied,
         .generation = tables->generation,
-        .damage = tables->damage.text,
-        .copied_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.offset : 0,
-        .copy_bytes = tables->fetch.stage != FETCH_NONE ? tables->fetch.size : 0,
     };
+}
+
+/* "delayed" means that a long write, such as building an index, keeps the file behind the state.
+ * `wal_reader` says what would keep a long WAL from being emptied. */
+void sql_write_status(const struct host *host, struct mp_map *status)
+{
+    const struct sql *tables = host->sql;
+    const struct fetch *fetch = &tables->fetch;
+    mp_put_text(status, "tables",
+                host->lacks_rows                                ? "lacking"
+                : host->sql_full                                ? "full"
+                : tables->locked                                ? "locked"
+                : write_is_long(host) || tables->queue.size > 0 ? "delayed"
+                : host->has_sql                                 ? "ok"
+                                                                : "none");
+    if (fetch->stage != FETCH_NONE && fetch->size > 0) {
+        struct mp_map copy = mp_put_map(status, "tables_copy");
+        mp_put_u64(&copy, "bytes", fetch->size);
+        mp_put_u64(&copy, "received_bytes", fetch->offset);
+    }
+    if (tables->damage.code != ERROR_OK) mp_put_text(status, "tables_damage", tables->damage.text);
+    struct mp_map file = mp_put_map(status, "tables_file");
+    mp_put_u64(&file, "bytes", tables->file_bytes);
+    mp_put_u64(&file, "needed_bytes", fetch->needed_bytes);
+    mp_put_u64(&file, "wal_bytes", tables->wal.bytes);
+    mp_put_text(&file, "wal_reader",
+                tables->frozen.size > 0 ? "copy"
+                : tables->wal.is_held   ? "program"
+                                        : "select");
 }
