@@ -147,7 +147,7 @@ return {
   {
     "copy_unverified",
     "a copy of the SQL tables is adopted after SQLite's own check alone",
-    "connect(tables, which, &db); if (`result == SQLITE_OK`) result = sql_verify_pages",
+    'check_file(db, `true`, "PRAGMA quick_check(1)")',
     "!ON && ...",
     killed_by = "is not accepted as a copy if a page is damaged",
   },

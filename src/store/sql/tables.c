@@ -36,7 +36,6 @@
  * log. */
 #define SYNC_BYTES      (8u << 20)
 #define PROGRESS_STEPS  100000
-#define PAGE_BYTES      SQL_PAGE_BYTES
 #define SCAN_PAGES      256 /* that one SQL_SCAN job verifies */
 #define ROW_PAGES       8   /* that changing one row may write, with its indexes */
 #define LARGE_ROW_PAGES 256 /* the same for a row of 1 MiB */
@@ -278,7 +277,7 @@ static int64_t step_pages(struct store_sql *tables)
     struct store_file file = own_file(tables);
     uint64_t size, free_bytes = free_space(tables);
     if (free_bytes == UINT64_MAX || store_file_size(&file, &size, NULL) != ERROR_OK) return 0;
-    return free_bytes / 2 > size ? 0 : STEP_PAGES_MIN + (int64_t)(free_bytes / 4 / PAGE_BYTES);
+    return free_bytes / 2 > size ? 0 : STEP_PAGES_MIN + (int64_t)(free_bytes / 4 / SQL_PAGE_BYTES);
 }
 
 static int pages_written(sqlite3 *db, bool resets)
@@ -392,7 +391,7 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
  * attempt. */
 static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *report)
 {
-    uint64_t size = select_number(tables->writer.db, "PRAGMA page_count") * PAGE_BYTES;
+    uint64_t size = select_number(tables->writer.db, "PRAGMA page_count") * SQL_PAGE_BYTES;
     if (tables->copy != 0 && size <= tables->copy_size + free_space(tables) / 2) return ERROR_OK;
     report->thawed = tables->copy != 0;
     thaw(tables);
@@ -410,7 +409,7 @@ static enum error_code after_commit(struct store_sql *tables, const struct sql_j
                                     struct sql_report *report)
 {
     if ((tables->copy != 0 || job->kind == SQL_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
-        (uint64_t)tables->wal_pages * PAGE_BYTES > free_space(tables) / 2)
+        (uint64_t)tables->wal_pages * SQL_PAGE_BYTES > free_space(tables) / 2)
         return reclaim_wal(tables, report);
     int due = (job->kind == SQL_THAW ? 0 : tables->tried_pages) +
               (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
@@ -653,11 +652,19 @@ static enum error_code receive(struct store_sql *tables, const struct sql_job *j
     return code;
 }
 
-static int note_damage(void *damaged, int count, char **values, char **names)
+static int stop_at_damage(void *context, int count, char **values, char **names)
 {
-    (void)count, (void)names;
-    if (values[0] == NULL || strcmp(values[0], "ok") != 0) *(bool *)damaged = true;
-    return 0;
+    (void)context, (void)count, (void)names;
+    return values[0] == NULL || strcmp(values[0], "ok") != 0;
+}
+
+/* Runs a pragma that checks the file's structure. With `all_pages`, first verifies the checksum of
+ * every page, which requires that the file has no WAL. */
+static int check_file(sqlite3 *db, bool all_pages, const char *pragma)
+{
+    int result = all_pages ? sql_verify_pages(db, &(int64_t){0}, INT64_MAX) : SQLITE_OK;
+    if (result == SQLITE_OK) result = sqlite3_exec(db, pragma, stop_at_damage, NULL, NULL);
+    return result == SQLITE_ABORT ? SQLITE_CORRUPT : result;
 }
 
 static enum error_code check_received(struct store_sql *tables, enum sql_file which,
@@ -665,18 +672,14 @@ static enum error_code check_received(struct store_sql *tables, enum sql_file wh
 {
     struct store_file file;
     sqlite3 *db = NULL;
-    bool damaged = false;
     enum error_code code = store_file_open(&file, tables->vfs, tables->names[which],
                                            STORE_CREATE | STORE_PLAIN_FILE, &report->error);
     if (code == ERROR_OK) code = store_file_sync(&file, &report->error);
     store_file_close(&file);
     if (code != ERROR_OK) return code;
     int result = connect(tables, which, &db);
-    if (result == SQLITE_OK) result = sql_verify_pages(db, &(int64_t){0}, INT64_MAX);
-    if (result == SQLITE_OK)
-        result = sqlite3_exec(db, "PRAGMA quick_check(1)", note_damage, &damaged, NULL);
-    if (result == SQLITE_OK)
-        result = damaged ? SQLITE_CORRUPT : sql_read_position(db, &report->position, NULL);
+    if (result == SQLITE_OK) result = check_file(db, true, "PRAGMA quick_check(1)");
+    if (result == SQLITE_OK) result = sql_read_position(db, &report->position, NULL);
     code = failure(tables->names[which], db, result, &report->error);
     sqlite3_close(db);
     return code;
@@ -780,7 +783,8 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
             select_number(tables->writer.db, "PRAGMA freelist_count") * page_bytes;
     }
     if (job->kind <= SQL_THAW)
-        report->wal = (struct sql_wal){(uint64_t)tables->wal_pages * PAGE_BYTES, tables->blocked};
+        report->wal =
+            (struct sql_wal){(uint64_t)tables->wal_pages * SQL_PAGE_BYTES, tables->blocked};
     report->error.code = code;
     if (code == ERROR_IO) tables->failed = true;
 }
@@ -790,7 +794,7 @@ struct store_sql *store_sql_new(const struct store_sql_options *options)
     struct store_sql *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
     tables->vfs = store_vfs(options->vfs);
-    sql_vfs_init(&tables->checked, tables->vfs, options->vfs != NULL ? 512 : PAGE_BYTES);
+    sql_vfs_init(&tables->checked, tables->vfs, options->vfs != NULL ? 512 : SQL_PAGE_BYTES);
     for (int i = 0; i < SQL_FILES; i++)
         tables->names[i] = store_name_in(options->folder, file_names[i]);
     return tables;
@@ -833,17 +837,15 @@ enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
 {
     const char *name = store_name_in(folder, SQL_FILE);
     sqlite3 *db = NULL;
-    bool damaged = false;
     struct sql_vfs checked;
-    sql_vfs_init(&checked, store_overlay(), PAGE_BYTES);
+    sql_vfs_init(&checked, store_overlay(), SQL_PAGE_BYTES);
     int result = sqlite3_open_v2(name, &db, SQLITE_OPEN_READWRITE, checked.name);
     if (result == SQLITE_OK) sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     if (result == SQLITE_OK) result = execute(db, "PRAGMA locking_mode = EXCLUSIVE");
-    if (result == SQLITE_OK && access(sqlite3_filename_wal(name), F_OK) != 0)
-        result = sql_verify_pages(db, &(int64_t){0}, INT64_MAX);
     if (result == SQLITE_OK)
-        result = sqlite3_exec(db, "PRAGMA integrity_check(1)", note_damage, &damaged, NULL);
-    if (result == SQLITE_OK) result = damaged ? SQLITE_CORRUPT : store_sql_digest(db, digest);
+        result = check_file(db, access(sqlite3_filename_wal(name), F_OK) != 0,
+                            "PRAGMA integrity_check(1)");
+    if (result == SQLITE_OK) result = store_sql_digest(db, digest);
     if (result == SQLITE_OK) result = verify_wal(db);
     enum error_code code = failure(SQL_FILE, db, result, error);
     sqlite3_close(db);
