@@ -33,8 +33,7 @@
  *                             Returns all damage as a list of { part, code, file, index, offset,
  *                             text }. Calls progress(done, total) meanwhile, unless that is nil.
  *   folder:recover() -> table Copies the files, makes the node the only member of a new cluster,
- *   and closes the folder.
- *                             Returns { copy, cluster, index, term }
+ *                             and closes the folder. Returns { copy, cluster, index, term }
  *   folder:close()
  *
  * common/trees.h describes a server. Hashes and clusters are 16 hexadecimal digits, as in a node's

@@ -70,8 +70,7 @@ static void wait_for_copy(struct host *host, struct waiter *waiter)
 }
 
 /* Without a leader a linearizable backup waits, like a query. While the SQL tables cannot be
- * frozen,
- * a backup takes no snapshot, because it could not use it. */
+ * frozen, a backup takes no snapshot, because it could not use it. */
 void snapshot_route(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE;

@@ -9,8 +9,7 @@
  *
  * Meanwhile the node sends {hold, offset, size, tables} to the leader. The leader then keeps
  * offering the same snapshot, and keeps the log after it. Otherwise each newer snapshot would need
- * a
- * newer copy. The leader's status shows the offset and the size as the progress of the copy.
+ * a newer copy. The leader's status shows the offset and the size as the progress of the copy.
  *
  * Small disks. A copy normally arrives beside the node's old file. If it does not fit, the old file
  * is deleted first, but only after two other members have each begun to send a copy. One is not

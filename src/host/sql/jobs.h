@@ -74,8 +74,7 @@ struct sql_wal {
 
 /* DISK_FULL and UNAVAILABLE mean that the job had no effect, and may be repeated. The cause of
  * UNAVAILABLE is another program's lock. After those errors, only a WRITE leaves the file open.
- * CORRUPT means that the job's file is damaged or
- * missing. Any other error stops the node. */
+ * CORRUPT means that the job's file is damaged or missing. Any other error stops the node. */
 struct sql_report {
     struct error error;
     struct sql_position position;

@@ -13,8 +13,8 @@
  * Wrong files. After a start, the file may be ahead of the state, and is not read. When the state
  * reaches the file's position, the hashes must be equal. A file that is damaged or of another
  * history is set aside. It may be the only remaining copy of some rows, so it is deleted only when
- * a copy is verified. A node whose file lacks rows applies nothing, forwards queries and gives
- * up leadership, but still stores entries and votes.
+ * the node has all rows again, or needs its space (copies.c). A node whose file lacks rows applies
+ * nothing, forwards queries and gives up leadership, but still stores entries and votes.
  *
  * Damage. The store verifies each page that it reads for a write, a SELECT, a copy or a backup. A
  * scan also verifies a megabyte in each election timeout, so that pages which nobody reads do not

@@ -9,7 +9,7 @@
  *   {absent, path}    fails if that key has a value, so that the next writes replace nothing
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
  *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
- *   {version}         fails unless the app has this version, for whose data the next writes are
+ *   {version}         fails unless the app has this version, which the next writes assume
  */
 #include "script/fsm/internal.h"
 

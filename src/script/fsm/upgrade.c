@@ -167,7 +167,7 @@ static int run_rollback(lua_State *L)
     return replace_state(L, 1);
 }
 
-/* The call's arguments are the fsm_names of the next app, which has its modules' versions. */
+/* The call's arguments are the fsm_names of the next app, which include its modules' versions. */
 static int run_module_rollbacks(lua_State *L)
 {
     const struct fsm_call *call = lua_touserdata(L, 1);
@@ -203,7 +203,7 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
                      reason);
 }
 
-/* Has the running VM undo the versions of the app, and then of its modules, that are higher than
+/* Makes the running VM undo the versions of the app, and then of its modules, that are higher than
  * those of `next`. */
 static enum error_code roll_back(struct fsm *fsm, const struct fsm *next, struct error *error)
 {

@@ -3,7 +3,7 @@
  * page, and ignores them, so any program can still read the file. They hold a trailer:
  *
  *   8 bytes   the balance: what the trailer adds to SQLite's checksum of a WAL frame
- *   8 bytes   the stamp: the number of the commit that has written the page, or 0
+ *   8 bytes   the stamp: the number of the commit that wrote the page, or 0
  *   8 bytes   the hash of all bytes before it, seeded with the page's number
  *   8 bytes   the filler
  *

@@ -15,7 +15,7 @@
  * - tables.queue has changes that wait for a long write to end. The next process deletes it,
  *   because the log has these changes too.
  * - tables.damaged, with -wal, is a file that was set aside. It is never overwritten, and stays
- *   until the node has all rows again.
+ *   until the node has all rows again, or needs its space for a copy (host/sql/copies.c).
  * - tables.salvaged-* are the files that `moonclave repair salvage` has replaced.
  */
 #ifndef MOONCLAVE_STORE_SQL_TABLES_H
