@@ -264,10 +264,9 @@ static int machine_changes(lua_State *L)
  * code, text */
 static int machine_check_select(lua_State *L)
 {
-    struct slice schema = {0}, sql = check_slice(L, 2);
+    struct slice schema = fsm_schema(check_machine(L, 1)->fsm), sql = check_slice(L, 2);
     struct buffer out = {0};
     struct error error;
-    (void)mp_map_get(fsm_sql(check_machine(L, 1)->fsm), "tables", &schema);
     enum error_code code = sql_check_select(schema, sql, &out, &error);
     push_buffer(L, &out);
     return code == ERROR_OK ? push_data(L, check_slice(L, -1)) : push_failure(L, &error);
@@ -285,13 +284,6 @@ static int machine_logged(lua_State *L)
 static int machine_traceback(lua_State *L)
 {
     return push_slice(L, fsm_traceback(check_machine(L, 1)->fsm));
-}
-
-/* machine:expiries(): the number of keys that will expire */
-static int machine_expiries(lua_State *L)
-{
-    struct machine_object *self = check_machine(L, 1);
-    return push_u64(L, self->machine.pending(self->fsm).expiries);
 }
 
 /* machine:snapshot_begin(): the hash. snapshot_step(work): bytes, more. snapshot_end() */
@@ -403,7 +395,6 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"logged", machine_logged},
         {"traceback", machine_traceback},
         {"scan", machine_scan},
-        {"expiries", machine_expiries},
         {"snapshot_begin", machine_snapshot_begin},
         {"snapshot_step", machine_snapshot_step},
         {"snapshot_end", machine_snapshot_end},

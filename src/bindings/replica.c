@@ -115,7 +115,7 @@ static void ignore_job(void *context, const struct host_snapshot_job *job)
 
 static int new_replica(lua_State *L)
 {
-    struct replica *replica = lua_newuserdatauv(L, sizeof *replica, 0);
+    struct replica *replica = new_object(L, REPLICA, sizeof *replica, 0);
     const struct host_options options = {.identity = {.id = "replay", .incarnation = 1},
                                          .address = ""};
     const struct host_ports ports = {.context = replica,
@@ -128,10 +128,9 @@ static int new_replica(lua_State *L)
     struct settings settings;
     struct machine machine;
     settings_init(&settings);
-    *replica = (struct replica){.fsm = fsm_new(&settings, on_logged, &replica->logged)};
+    replica->fsm = fsm_new(&settings, on_logged, &replica->logged);
     fsm_machine(replica->fsm, &machine);
     replica->host = host_new(&options, &settings, &ports, &machine);
-    luaL_setmetatable(L, REPLICA);
     return 1;
 }
 
@@ -245,9 +244,7 @@ static int apply(lua_State *L)
     state_observe(fsm_state(replica->fsm), &observer);
     replica->loaded = false;
     buffer_clear(&replica->logged);
-    struct slice schema = {0};
-    (void)mp_map_get(fsm_sql(replica->fsm), "tables", &schema);
-    value_push_bytes(L, schema);
+    value_push_bytes(L, fsm_schema(replica->fsm));
     uint64_t began_us = processor_us(NULL);
     enum error_code code = apply_whole(host, &entry);
     uint64_t took_us = processor_us(NULL) - began_us;
@@ -376,9 +373,7 @@ static int write_changes(lua_State *L)
 
 static int get_schema(lua_State *L)
 {
-    struct slice schema = slice_text("");
-    (void)mp_map_get(fsm_sql(check_replica(L)->fsm), "tables", &schema);
-    return push_slice(L, schema);
+    return push_slice(L, fsm_schema(check_replica(L)->fsm));
 }
 
 static int take_snapshot(lua_State *L)

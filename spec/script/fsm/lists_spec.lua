@@ -235,6 +235,9 @@ describe("random commands on lists of records", function()
     end
     machine:advance { time = 2000 }
     twin:advance { time = 2000 }
-    assert.same({ 0, machine:hash() }, { machine:expiries(), twin:hash() })
+    assert.same(
+      { 0, machine:hash() },
+      { require("moonclave.cli.deploy.changes").expiries(machine), twin:hash() }
+    )
   end)
 end)

@@ -54,7 +54,8 @@ struct slice fsm_types(const struct fsm *fsm);
 /* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of host/sql/rows.h}, or
  * nothing if the app has none. */
 struct slice fsm_sql(const struct fsm *fsm);
-int64_t fsm_version(const struct fsm *fsm); /* Returns the `version` of the app, or 0. */
+struct slice fsm_schema(const struct fsm *fsm); /* Returns its "tables", or nothing. */
+int64_t fsm_version(const struct fsm *fsm);     /* Returns the `version` of the app, or 0. */
 /* Visits each command and query, with its calls since the app was loaded. */
 void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
 

@@ -150,7 +150,7 @@ static void add_table(struct fsm *fsm, struct slice name, struct slice declared)
     buffer_append(&fsm->tables, &table, sizeof table);
 }
 
-static struct slice schema_of(const struct fsm *fsm)
+struct slice fsm_schema(const struct fsm *fsm)
 {
     struct slice schema;
     return mp_map_get(fsm_sql(fsm), "tables", &schema) ? schema : (struct slice){0};
@@ -165,7 +165,7 @@ void fsm_take_sql(lua_State *L, int module)
     fsm_encode_plain(L, lua_gettop(L), &fsm->sql);
     if (!fsm_convert("moonclave/schema.lua", "declare", &fsm->sql, &name))
         luaL_error(L, "%s", value_push_text(L, name));
-    struct mp_reader tables = mp_reader_of(schema_of(fsm));
+    struct mp_reader tables = mp_reader_of(fsm_schema(fsm));
     mp_read_map(&tables, &count);
     while (mp_read_string(&tables, &name) && mp_skip(&tables, &declared))
         add_table(fsm, name, declared);
@@ -245,12 +245,12 @@ void rows_end(struct fsm *fsm, bool commits)
 
 static void write_schema(struct buffer *out, struct fsm *fsm)
 {
-    mp_write_raw(out, table_count(fsm) > 0 ? schema_of(fsm) : slice_text("\x80"));
+    mp_write_raw(out, table_count(fsm) > 0 ? fsm_schema(fsm) : slice_text("\x80"));
 }
 
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next)
 {
-    return !slice_equal(schema_of(fsm), schema_of(next));
+    return !slice_equal(fsm_schema(fsm), fsm_schema(next));
 }
 
 enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct error *error)

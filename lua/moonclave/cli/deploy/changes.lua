@@ -9,6 +9,7 @@ local M = {}
 
 local RECORD_MAX, RECORD_DEPTH = 8, 2
 local SHOWN_MAX = 10
+local EXPIRIES = 3 -- the position of that part of the system root (src/script/fsm/timers.c)
 local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
 
 -- A *side* is the position of the walk in one table. Its `count` is nil unless the value at that
@@ -116,6 +117,16 @@ function compare_tables(found, path, old, new)
   path[depth] = nil
 end
 
+---Returns the number of keys in a machine's state that will expire.
+function M.expiries(machine)
+  local root = machine:system_root()
+  if not root then return 0 end
+  for position, _, count in machine:scan(root) do
+    if position == EXPIRIES then return count end
+  end
+  return 0
+end
+
 ---Compares the states of two machines. The result has these fields:
 ---  added, removed, changed          numbers of items
 ---  expiries_before, expiries_after  the expiries of the old and the new machine
@@ -131,8 +142,8 @@ function M.between(old, new)
     changed = 0,
     first = {},
     more = false,
-    expiries_before = old:expiries(),
-    expiries_after = new:expiries(),
+    expiries_before = M.expiries(old),
+    expiries_after = M.expiries(new),
   }
   compare_tables(found, {}, begin(old), begin(new))
   return found
