@@ -286,6 +286,10 @@ describe("a purge", function()
       assert.are_not.equal(0, code, text)
       return text:find "n1: pending: it keeps its log for the archiver", text
     end)
+    cluster.eventually("health names the archiver", function()
+      local _, text = run "health"
+      return text:find "has not finished the purge at index %d+: [^\n]*for the archiver", text
+    end)
     archiver = follow()
     assert.equal(0, purge().code)
     expect_none(c.nodes.n1.data)
