@@ -34,7 +34,7 @@ local MISTAKES = {
     "indexed",
   },
   { "queue", "leaves a taken job ready", "state.ready[id] = nil", "", "one_place" },
-  { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "accounted" },
+  { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "one_place" },
   { "quota", "allows one more", "used >= limit", "used > limit", "limited" },
   {
     "scheduler",
