@@ -10,8 +10,9 @@
  *                                                      the last}
  *   t:flush()  ends an event loop iteration; so do t:collect and t:append
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
- *   t:measure()  as when space is short; needs the option history=true; reported as
- *                {what="measured", free= bytes}
+ *   t:measure([purge])  as for the purge at that index, or else as when space is short; needs the
+ *                       option history=true; reported as {what="measured", free= bytes, purged=}
+ *   t:hold(index)  keeps the entries after that index, as for an archiver
  *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in
  *                         order:
  *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=,
@@ -247,15 +248,23 @@ static int snapshot(lua_State *L)
 static void measured(void *context, uint64_t free_bytes, raft_index purged)
 {
     struct threads *t = context;
-    (void)purged;
     begin_report(t, "measured", ERROR_OK, &(struct error){0});
     set_u64(t->L, "free", free_bytes);
+    set_u64(t->L, "purged", purged);
     end_report(t);
 }
 
 static int measure(lua_State *L)
 {
-    snapshot_thread_measure(check(L)->files, &(struct host_release){.spare = true}, measured);
+    const struct host_release release = {.spare = lua_isnone(L, 2),
+                                         .purge = (raft_index)luaL_optinteger(L, 2, 0)};
+    snapshot_thread_measure(check(L)->files, &release, measured);
+    return 0;
+}
+
+static int hold(lua_State *L)
+{
+    snapshot_thread_hold(check(L)->files, (raft_index)luaL_checkinteger(L, 2), 3600000);
     return 0;
 }
 
@@ -416,6 +425,7 @@ static const luaL_Reg methods[] = {
     {"append", append},
     {"snapshot", snapshot},
     {"measure", measure},
+    {"hold", hold},
     {"collect", collect},
     {"counters", counters},
     {"durable", durable},

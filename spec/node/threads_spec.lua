@@ -582,4 +582,30 @@ describe("a measurement of the disk", function()
       assert.is_false(received_is_kept())
     end)
   end)
+
+  -- Rewriting the log delays appends, for longer the more entries it has.
+  it("does not purge the log while it keeps later entries for an archiver", function()
+    in_folder(function(folder)
+      local t <close> = assert(
+        threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true }
+      )
+      local function is_purged()
+        append(t, 1, 10)
+        t:measure(5)
+        return ok(collect(t, 1)[1]).purged == 5
+      end
+      t:hold(10)
+      local last, chain = append(t, 20, 10)
+      ok(take(t, last, chain, 100))
+      ok(ask(t, { kind = "compact", meta = meta_of(last), up_to = last }))
+      for _ = 1, 50 do
+        assert.is_false(is_purged())
+      end
+      t:hold(last)
+      local began = os.time()
+      while not is_purged() do
+        assert(os.time() - began < LIMIT, "the purge does not end")
+      end
+    end)
+  end)
 end)

@@ -7,8 +7,8 @@
  * steps of store_maintain:
  *
  * 1. Once the rows before the base are deleted, VACUUM rewrites the database, and replaces the WAL.
- *    This is one transaction, during which appends wait. It is small because the log has just been
- *    compacted, unless the purge has waited long for an archiver that is still catching up.
+ *    This is one transaction, during which appends wait. It is small, because the log has just been
+ *    compacted.
  * 2. The entries in the journal are moved into the database, and its files are deleted. Appends go
  *    to the database meanwhile.
  *

@@ -19,7 +19,7 @@ function M.obstacle(status, index)
       or "it has not finished a snapshot"
   elseif status.first_index <= index then
     return "it keeps its log for a follower that is behind"
-  elseif status.archive.expected and status.archive.index < index then
+  elseif status.archive.expected and status.archive.index < status.first_index - 1 then
     return "it keeps its log for the archiver: start that, or run `moonclave backup --unfollow`"
   end
   return "it is rewriting its files, or a backup, a restore, a copy for another node or a long "

@@ -315,6 +315,8 @@ static enum error_code release_files(struct snapshot_thread *thread, struct work
     thread->hurried = work->release.spare;
     work->job.meta.index = thread->needed;
     choose_cut(thread, work);
+    /* A purge rewrites the log while appends wait, so it lets the archiver catch up first. */
+    if (work->job.up_to < thread->history.cut) work->release.purge = 0;
     return store_incoming_discard(thread->snapshots, thread->newest, &work->error);
 }
 
