@@ -674,7 +674,8 @@ describe("the WAL of the SQL database #extra", function()
       end
       local function wal() -- returns how often the WAL was reset, and its size
         local file <close> = assert(io.open(alone.nodes.n1.data .. "/tables.db-wal", "rb"))
-        return (">I4"):unpack(file:read(16), 13), file:seek "end"
+        local header = file:read(16) -- A WAL that was truncated has none until the next write.
+        return header and (">I4"):unpack(header, 13) or 0, file:seek "end"
       end
       assert.equal(200, post("/v1/command/note", { owner = "ann", n = 1 }).status)
       local stalled <close> = streams.open(
