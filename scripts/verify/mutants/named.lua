@@ -168,7 +168,7 @@ return {
     "trailer_breaks_wal",
     "a page's trailer changes the checksum of its WAL frame, so recovery drops synced commits",
     "balance.b - `sum.b` - balance.a",
-    "ON ? 0 : ...",
+    "(ON ? 0 : ...)",
     killed_by = "keeps its commits and checksums when sqlite3",
   },
   {
