@@ -246,7 +246,8 @@ static void note_shortage(struct host *host)
     bool is_second = has_witness(host);
     fetch->needed_bytes =
         fetch->size + host->space.next_bytes + host->settings.disk_reserve_bytes / 8;
-    fetch->witness = is_second ? (struct raft_id){0} : fetch->source;
+    fetch->witness = fetch->source;
+    if (is_second) fetch->witness = (struct raft_id){0};
     fetch->shortage_until_us = host->now_us + timeouts_us(host, SHORTAGE_TIMEOUTS);
     give_up(host, timeouts_us(host, 1));
     if (is_second) delete_old_files(host);

@@ -278,7 +278,7 @@ int sql_verify_pages(sqlite3 *db, int64_t *at, int64_t count)
 int sql_verify_wal(sqlite3 *db, uint64_t stamp)
 {
     sqlite3_file *file, *wal;
-    sqlite3_int64 size, wal_size;
+    sqlite3_int64 size, wal_size = 0;
     int result = file_of(db, SQLITE_FCNTL_FILE_POINTER, &file, &size);
     if (result == SQLITE_OK) result = file_of(db, SQLITE_FCNTL_JOURNAL_POINTER, &wal, &wal_size);
     const struct checked *own = checked_of(file);
