@@ -242,7 +242,7 @@ describe("an action's limits", function()
       app:start("w" .. i)
     end
     assert.equal("w1", ids(app:take "x"))
-    assert(app:deploy 'function flows.define.main(flow) flow:call "x" end')
+    assert(app:deploy 'function flows.define.main(flow) flow:call("x", flow.id) end')
     assert.equal("w2 w3", ids(app:take "x"))
   end)
 

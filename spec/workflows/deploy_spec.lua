@@ -83,6 +83,24 @@ return fsm]]
     end
   )
 
+  for step, problem in pairs {
+    ['flow:command("note", { text = who })'] = 'command "note", had the input {"text":"ann"}, and '
+      .. 'now has {"text":"abe"}',
+    ['flow:query("notes", who)'] = 'query "notes", had the input "ann", and now has "abe"',
+    ['flow:call("pay", who:rep(20))'] = 'call "pay", has another input now',
+    ['flow:undo("refund", who)'] = 'undo "refund", had the input "ann", and now has "abe"',
+    ["flow:random(who:byte(2))"] = "random, had the input [110], and now has [98]",
+  } do
+    it("notices that the input of " .. step .. " has changed", function()
+      local source =
+        main('for _, who in ipairs { "ann", "bob" } do ' .. step .. ' flow:wait "go" end')
+      local app = apps.new(source)
+      app:start "w"
+      local _, why = app:deploy((source:gsub('"ann"', '"abe", %0')))
+      assert.matches("w (main): fsm.lua:1: step 1, " .. problem, why, 1, true)
+    end)
+  end
+
   it("may change the steps under a new workflow version", function()
     local app = apps.new(OLD)
     app:start "old"

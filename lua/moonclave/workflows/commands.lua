@@ -119,11 +119,29 @@ local function skip_undo(world, run)
   end
 end
 
+-- Lets the steps with these names have another input in the workflow's next wake-up.
+local function accept_inputs(run, names)
+  if run.status ~= "parked" then
+    refuse(
+      "conflict",
+      "the workflow %s is not parked (%s): leave out accept",
+      run.id,
+      run.status
+    )
+  end
+  local accepted = {}
+  for _, name in ipairs(names) do
+    accepted[name] = true
+  end
+  run.accepted = accepted
+end
+
 function clients.retry(world, command)
   local run = runs.get(world.state, command.id)
   if run.status == "done" then
     refuse("ended", "the workflow %s is done: start another", run.id)
   end
+  if command.accept then accept_inputs(run, command.accept) end
   if command.skip then skip_undo(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
   for _, step in ipairs(history.decode(run.steps)) do

@@ -4,6 +4,7 @@
 --
 --   kind, name      the method of `flow`, and its first argument if that is a name
 --   place           "3" is the third step, and "3.2.1" the first step in its second branch
+--   fingerprint     identifies the step's input, so that a replay can compare it (M.fingerprint)
 --   done            the step has its `result` or `error`
 --   dropped         the step will never complete
 --   due, timer      for a sleep, or a wait with a timeout
@@ -12,9 +13,13 @@
 --   calling         the call of a compensation has been queued
 --
 -- `result`, `error`, `input` and `options` are JSON text.
+local json = require "moonclave.json"
+local sha256 = require "moonclave.sha256"
+
 local M = {}
 
-local FORMAT = "<s1s1s2Bi8i8i4s4s4s4s4"
+local FORMAT = "<s1s1s2s1Bi8i8i4s4s4s4s4"
+local LITERAL_BYTES_MAX, DIGEST_BYTES = 32, 12
 local DONE, DROPPED, CALLING = 1, 2, 4
 local pack, unpack = string.pack, string.unpack
 
@@ -31,6 +36,7 @@ function M.encode(steps)
       step.kind,
       step.name or "",
       step.place,
+      step.fingerprint or "",
       flags,
       step.due or 0,
       step.timer or 0,
@@ -48,11 +54,12 @@ end
 function M.decode(bytes)
   local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
   while from <= size do
-    local kind, name, place, flags, due, timer, decided, result, err, input, options, after =
+    local kind, name, place, fingerprint, flags, due, timer, decided, result, err, input, options, after =
       unpack(FORMAT, bytes, from)
     local step = {
       kind = kind,
       place = place,
+      fingerprint = fingerprint,
       name = name ~= "" and name or nil,
       done = flags & DONE ~= 0 or nil,
       result = result ~= "" and result or nil,
@@ -69,6 +76,27 @@ function M.decode(bytes)
     steps[length] = step
   end
   return steps
+end
+
+---Returns a short string that is equal for equal inputs: "" for nil, the JSON of a small value, and
+---otherwise "#" with a digest of the JSON. It is "?" for a value that is not plain data, which the
+---step itself then rejects.
+function M.fingerprint(input)
+  if input == nil or input == null then return "" end
+  local is_data, text = pcall(json.encode, input)
+  if not is_data then return "?" end
+  if #text <= LITERAL_BYTES_MAX then return text end
+  return "#" .. sha256.digest(text):sub(1, DIGEST_BYTES)
+end
+
+---Returns the end of a message that says how the input of a step has changed from one fingerprint
+---to another.
+function M.describe_change(before, after)
+  if before:find "^[#?]" or after:find "^[#?]" then return "has another input now" end
+  return ("had the input %s, and now has %s"):format(
+    before == "" and "nil" or before,
+    after == "" and "nil" or after
+  )
 end
 
 ---Returns true if the workflow is waiting for this step.

@@ -23,7 +23,11 @@ local ARGUMENTS = {
   start = { id = NAME, name = NAME, input = "any" },
   signal = { id = NAME, name = NAME, value = "any" },
   cancel = { id = NAME, force = "boolean" },
-  retry = { id = NAME, skip = "boolean" },
+  retry = {
+    id = NAME,
+    skip = "boolean",
+    accept = { type = "list", items = "string", max = 100 },
+  },
   delete = { id = NAME },
   work = {
     answers = { type = "list", items = ANSWER, max = 1000 },
@@ -119,7 +123,8 @@ return function(name, given)
   end
 
   -- Wakes a parked workflow, ends the pauses of its calls, or begins a failed or cancelled one
-  -- again. `skip` leaves out an undo that fails.
+  -- again. `skip` leaves out an undo that fails. `accept` names the steps whose input may have
+  -- changed.
   function module.commands.retry(state, command, ctx)
     return commands.clients.retry(world(state, ctx), command)
   end

@@ -1,7 +1,9 @@
 -- Replays a workflow's function from its first line, and implements the methods of `flow`.
 --
 -- A completed step returns its outcome from the history. Any other step stops the function, or the
--- current branch.
+-- current branch. Each recorded step must be reached again with the same kind, name and input, or
+-- its outcome would be taken for that of other work. Durations and options are not compared: the
+-- timer or the call keeps those with which it was created.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been cancelled: it continues only to register the compensations for steps that have
@@ -72,8 +74,20 @@ local function encode(pass, step, what, value)
   return text
 end
 
+-- Ends the pass with a bug if a recorded step is reached with another input, unless the operator
+-- has accepted that for steps of this name (flows.retry).
+local function compare_input(pass, step, fingerprint)
+  if step.fingerprint == fingerprint then return end
+  local accepted = pass.run.accepted
+  if not (accepted and accepted[step.name or step.kind]) then
+    local change = history.describe_change(step.fingerprint, fingerprint)
+    bug(pass, "step %s, %s, %s", step.place, history.title(step), change)
+  end
+  step.fingerprint = fingerprint
+end
+
 -- Returns the pass, its next step, and whether that step is new.
-local function next_step(flow, kind, name)
+local function next_step(flow, kind, name, input)
   local pass = type(flow) == "table" and flow._pass
     or error(("write flow:%s(...), with a colon"):format(kind), 0)
   if pass.stopped then stop(pass) end -- a to-be-closed variable is being closed
@@ -86,6 +100,7 @@ local function next_step(flow, kind, name)
       local now = history.title { kind = kind, name = name }
       bug(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
+    compare_input(pass, step, history.fingerprint(input))
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
@@ -103,13 +118,13 @@ local function next_step(flow, kind, name)
       #pass.steps
     )
   end
-  step = { kind = kind, name = name, place = place }
+  step = { kind = kind, name = name, place = place, fingerprint = history.fingerprint(input) }
   pass.steps[#pass.steps + 1] = step
   return pass, step, true
 end
 
-local function named_step(flow, kind, name)
-  local pass, step, is_new = next_step(flow, kind, name)
+local function named_step(flow, kind, name, input)
+  local pass, step, is_new = next_step(flow, kind, name, input)
   if is_new and (type(name) ~= "string" or #name == 0 or #name > 255) then
     bug(pass, "flow:%s takes a name of 1 to 255 bytes first", kind)
   end
@@ -162,7 +177,7 @@ local function perform(pass, step, action, ...)
 end
 
 local function app_step(flow, kind, action, name, arguments)
-  local pass, step, is_new = named_step(flow, kind, name)
+  local pass, step, is_new = named_step(flow, kind, name, arguments)
   if is_new then
     if pass.world.ctx.has(name) ~= kind then bug(pass, "the app has no %s %s", kind, name) end
     perform(pass, step, pass.world.ctx[action], name, arguments)
@@ -183,7 +198,7 @@ function Flow:now()
 end
 
 function Flow:random(...)
-  local pass, step, is_new = next_step(self, "random")
+  local pass, step, is_new = next_step(self, "random", nil, ... and { ... })
   if is_new then perform(pass, step, math.random, ...) end
   return outcome(pass, step)
 end
@@ -195,8 +210,12 @@ local function check_options(pass, step, given)
 end
 
 function Flow:undo(name, input, given)
-  local pass, step, is_new = named_step(self, "undo", name)
+  local pass, step, is_new = named_step(self, "undo", name, input)
   pass.seeks_undo = false
+  -- A compensation whose call has not been queued takes the input that the operator has accepted.
+  if pass.run.accepted and not step.done and not step.calling then
+    step.input = encode(pass, step, "input", input)
+  end
   if not is_new then return end
   step.input = encode(pass, step, "input", input)
   if pass.world.ctx.has(name) ~= "command" then
@@ -207,7 +226,7 @@ end
 -- ---- steps that wait ----
 
 function Flow:call(name, input, given)
-  local pass, step, is_new = named_step(self, "call", name)
+  local pass, step, is_new = named_step(self, "call", name, input)
   if is_new then
     calls.add(
       pass.world,

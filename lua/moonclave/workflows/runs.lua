@@ -68,6 +68,7 @@ end
 function M.park(world, run, bug)
   run = move(world.state, run, "parked")
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
+  run.accepted = nil
   run.traceback = failures.positions(bug.traceback, true)
   log(
     ("warning: the workflow %s (%s) is parked: %s"):format(
@@ -299,7 +300,10 @@ function M.wake_now(world, run)
   local fine, outcome =
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
-  if fine then return outcome end
+  if fine then
+    if outcome.accepted then outcome.accepted = nil end
+    return outcome
+  end
   if type(outcome) == "string" then outcome = { message = TOO_LONG, detail = outcome } end
   return M.park(world, M.find(state, id), outcome)
 end
