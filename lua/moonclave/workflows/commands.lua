@@ -63,7 +63,7 @@ function clients.start(world, command)
     started = world.ctx.time,
     input = input,
   }
-  world.state.runs.running[id] = run
+  runs.add(world.state, run)
   return reply(runs.wake(world, run))
 end
 
@@ -167,7 +167,7 @@ function clients.delete(world, command)
       run.status
     )
   end
-  world.state.runs[run.status][run.id] = nil
+  runs.remove(world.state, run)
   return true
 end
 

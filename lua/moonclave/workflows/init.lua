@@ -7,6 +7,7 @@ local queries = require "moonclave.workflows.queries"
 local runs = require "moonclave.workflows.runs"
 
 local NAME = { type = "string", required = true, min = 1, max = 255 }
+local AGE = { type = "integer", min = 0 }
 local ANSWER = {
   type = "table",
   fields = {
@@ -40,6 +41,10 @@ local ARGUMENTS = {
   result = { id = NAME },
   list = {
     status = { type = "string", one_of = runs.STATUSES },
+    name = "string",
+    min_age_ms = AGE,
+    max_age_ms = AGE,
+    order = { type = "string", one_of = { "oldest", "newest" } },
     prefix = "string",
     after = "string",
     limit = { type = "integer", default = 50, min = 1, max = 500 },
@@ -51,6 +56,7 @@ local ARGUMENTS = {
 local function init()
   local state = {
     runs = {},
+    by_age = {},
     rounds = {},
     origins = {},
     events = {},
@@ -61,7 +67,7 @@ local function init()
     tickets = 0,
   }
   for _, status in ipairs(runs.STATUSES) do
-    state.runs[status] = {}
+    state.runs[status], state.by_age[status] = {}, {}
   end
   return state
 end
@@ -147,8 +153,8 @@ return function(name, given)
     return queries.result(world(state, ctx), query)
   end
 
-  -- Returns a page of workflows in the order of their ids. The answer's `after` leads to the next
-  -- page.
+  -- Returns a page of workflows in the order of their ids, or of their age if that or a name is
+  -- asked for. The answer's `after` leads to the next page.
   function module.queries.list(state, query, ctx) return queries.list(world(state, ctx), query) end
 
   -- Counts the workflows of each status, and the open calls.

@@ -2,6 +2,7 @@
 -- describes them.
 local calls = require "moonclave.workflows.calls"
 local history = require "moonclave.workflows.history"
+local listing = require "moonclave.workflows.listing"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.workflows.values"
@@ -63,17 +64,12 @@ function queries.get(world, query)
 end
 
 function queries.list(world, query)
-  local found, page, bytes = {}, {}, 0
-  for _, status in ipairs(query.status and { query.status } or runs.STATUSES) do
-    local within = { prefix = query.prefix, after = query.after, limit = query.limit + 1 }
-    for id, run in range(world.state.runs[status], within) do
-      found[id] = run
-    end
-  end
-  for _, run in pairs(found) do
+  local page, bytes = {}, 0
+  for id in listing.ids(world, query.status and { query.status } or runs.STATUSES, query) do
     if #page == query.limit or bytes > PAGE_BYTES then
-      return { workflows = page, after = page[#page].id }
+      return { workflows = page, after = listing.after(query, page[#page]) }
     end
+    local run = runs.find(world.state, id)
     local shown = runs.show(run)
     shown.waits = waits_of(world, run, run.ended and {} or history.decode(run.steps))
     page[#page + 1], bytes = shown, bytes + (run.ended and 0 or runs.size(run))

@@ -10,6 +10,7 @@
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
+local listing = require "moonclave.workflows.listing"
 local replay = require "moonclave.workflows.replay"
 local rounds = require "moonclave.workflows.rounds"
 local values = require "moonclave.workflows.values"
@@ -53,13 +54,25 @@ end
 ---Returns the number of bytes that a replay of the workflow reads.
 function M.size(run) return #(run.steps or "") + #(run.input or "") end
 
+---Stores the record of a workflow under its status.
+function M.add(state, run)
+  state.runs[run.status][run.id] = run
+  listing.add(state, run)
+end
+
+---Deletes the record of a workflow.
+function M.remove(state, run)
+  listing.remove(state, run)
+  state.runs[run.status][run.id] = nil
+end
+
 -- Gives a workflow another status. Returns its new record.
 local function move(state, run, status)
   if run.status == status then return run end
   local moved = copy(run)
   moved.status, moved.problem, moved.traceback, moved.failed_step = status, nil, nil, nil
-  state.runs[run.status][run.id] = nil
-  state.runs[status][moved.id] = moved
+  M.remove(state, run)
+  M.add(state, moved)
   return moved
 end
 
@@ -209,6 +222,7 @@ local function finish(world, run, steps, status)
     M.save(run, steps)
   end
   expire(state.runs[status], run.id, ctx.time + world.options.keep_ms)
+  listing.expire(state, run, ctx.time + world.options.keep_ms)
   rounds.remember(state, run)
   if not hook then return run end
   local _, err = ctx.try(hook, M.show(run, steps))

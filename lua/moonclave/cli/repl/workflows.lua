@@ -47,20 +47,26 @@ local function list_text(module, app, query, page, style)
   for _, run in ipairs(page.workflows) do
     local row =
       { id = run.id, name = run.name, status = status(run), ["waits at"] = run.problem }
+    row.started = date(run.started)
     rows[#rows + 1] = row
     for i, wait in ipairs(run.problem and {} or run.waits) do
-      if i > 1 then rows[#rows + 1] = { id = "", name = "", status = "" } end
+      if i > 1 then rows[#rows + 1] = { id = "", name = "", status = "", started = "" } end
       rows[#rows]["waits at"] = position(app, wait)
     end
   end
+  local is_by_age = query.order or query.name or query.min_age_ms or query.max_age_ms
   local text = printer.columns(rows, {
-    columns = { "id", "name", "status", "waits at" },
+    columns = is_by_age and { "id", "name", "status", "started", "waits at" }
+      or { "id", "name", "status", "waits at" },
     colours = style.colours,
     width = style.width,
   }) or "no workflows"
   if not page.after then return text end
-  local rest =
-    { after = page.after, status = query.status, prefix = query.prefix, limit = query.limit }
+  local rest = {}
+  for name, value in pairs(query) do
+    rest[name] = value
+  end
+  rest.after = page.after
   return ("%s\nnext page: %s.list%s"):format(
     text,
     module,

@@ -8,7 +8,7 @@ import { ask, sleep } from "./http.js";
 const SHOWN = 20000, FOLDED = 160; // characters of a value
 const TONES = { running: "accent", undoing: "warn", parked: "bad", done: "good", failed: "bad", cancelled: "soft" };
 let lines, module, status; // `lines` has the source text by "FILE:LINE"
-let listed, prefix, trail, latest; // `trail` has the `after` of each page up to the shown one
+let listed, filters = {}, trail, latest; // `trail` has the `after` of each page up to the shown one
 let refresh; // asks once, and returns whether to ask again
 
 const query = (name, body) => ask(`/v1/query/${module}.${name}`, body, { ms: 10000 });
@@ -47,7 +47,9 @@ function showList([counts, page], modules) {
   show($("statuses"), modules.length > 1 && modules.map(name => tab(h("b", {}, name), name === module, name)),
     ["all", ...Object.keys(TONES)]
       .map(name => tab(`${name} ${number(counts[name] ?? all)}`, name === status, module, name)));
-  show($("listed"), page.workflows.length > 0 ? `Page ${trail.length}, in the order of the ids.` : "None.",
+  const order = filters.order || filters.name || filters.min_age_ms ? `${filters.order ?? "oldest"} first`
+    : "in the order of the ids";
+  show($("listed"), page.workflows.length > 0 ? `Page ${trail.length}, ${order}.` : "None.",
     ` ${counted(counts.calls, "open call")}, ${number(counts.queued)} queued.`);
   show($("runs"), page.workflows.map(row));
   offer($("earlier"), trail.length > 1 && trail.slice(0, -1));
@@ -119,7 +121,7 @@ export async function open([name, wanted, id], signal) {
     const mine = latest = {}, isCurrent = () => latest === mine && !signal.aborted;
     try {
       const answer = await (id !== undefined ? query("get", { id }) : Promise.all([query("counts", {}),
-        query("list", { status: status === "all" ? undefined : status, prefix, after: trail.at(-1) })]));
+        query("list", { status: status === "all" ? undefined : status, ...filters, after: trail.at(-1) })]));
       if (!isCurrent()) return true;
       show($("trouble"));
       (id !== undefined ? showRun : showList)(answer, modules);
@@ -134,7 +136,8 @@ export async function open([name, wanted, id], signal) {
 
 $("search").onsubmit = event => {
   event.preventDefault();
-  prefix = new FormData(event.target).get("prefix");
+  const { prefix, name, age } = Object.fromEntries(new FormData(event.target));
+  filters = { prefix, name: name || undefined, ...Object.fromEntries(new URLSearchParams(age)) };
   trail = [undefined];
   refresh();
 };

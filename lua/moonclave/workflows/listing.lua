@@ -1,0 +1,133 @@
+-- Finds workflows for flows.list: in the order of their ids, or by name and age.
+--
+--   state.by_age[status][key(name, started, id)]  true for each workflow; expires with its record
+--
+-- A page merges one ordered range for each status, or for each status and name. Its cost therefore
+-- depends on its size and on the number of names, but not on the number of workflows.
+local M = {}
+
+local function entry_of(run) return key(run.name, run.started, run.id) end
+
+---Adds a workflow to the index of its status.
+function M.add(state, run) state.by_age[run.status][entry_of(run)] = true end
+
+---Removes a workflow from the index of its status.
+function M.remove(state, run) state.by_age[run.status][entry_of(run)] = nil end
+
+---Makes a workflow's entry expire at `time`, in milliseconds since 1970.
+function M.expire(state, run, time) expire(state.by_age[run.status], entry_of(run), time) end
+
+-- ---- sources ----
+
+-- A source is a function that returns the position and the id of its next workflow, or nil at its
+-- end. Positions are strings that sort in the order of the list.
+
+local function source_by_id(runs, query)
+  local step = range(runs, { prefix = query.prefix, after = query.after })
+  return function()
+    local id = step()
+    return id, id
+  end
+end
+
+-- `window` has the earliest and the latest start time (`from`, `to`), the position at which the
+-- previous page has ended (`after`), and `reverse`.
+local function source_by_age(index, name, window)
+  local prefix = key(name)
+  local step = range(index, {
+    from = key(name, window.from),
+    to = key(name, window.to + 1),
+    after = window.after and prefix .. window.after,
+    reverse = window.reverse,
+  })
+  return function()
+    local entry = step()
+    if not entry then return nil end
+    local _, started, id = unkey(entry)
+    return key(started, id), id
+  end
+end
+
+-- Returns the names of the workflows in an index, with one search for each name.
+local function names_in(index)
+  local names, entry = {}, next(index)
+  while entry do
+    names[#names + 1] = unkey(entry)
+    entry = range(index, { from = key(names[#names], math.maxinteger) })()
+  end
+  return names
+end
+
+local function window_of(world, query)
+  local started, id = (query.after or ""):match "^(%d+) (.+)$"
+  if query.after and not started then
+    error {
+      code = "bad_request",
+      message = "`after` must be the `after` of the previous page, with the same other arguments",
+    }
+  end
+  return {
+    from = query.max_age_ms and world.ctx.time - query.max_age_ms or 0,
+    to = query.min_age_ms and world.ctx.time - query.min_age_ms or math.maxinteger - 1,
+    after = started and key(tonumber(started), id),
+    reverse = query.order == "newest",
+  }
+end
+
+-- ---- pages ----
+
+local function is_by_age(query)
+  return query.order or query.name or query.min_age_ms or query.max_age_ms
+end
+
+-- Returns an iterator over the ids from all sources, in the order of their positions.
+local function merge(sources, reverse)
+  local heads = {}
+  for _, source in ipairs(sources) do
+    local position, id = source()
+    heads[#heads + 1] = position and { source = source, position = position, id = id }
+  end
+  return function()
+    local first = 1
+    for i = 2, #heads do
+      if (heads[i].position < heads[first].position) ~= reverse then first = i end
+    end
+    local head = heads[first]
+    if not head then return nil end
+    local id = head.id
+    head.position, head.id = head.source()
+    if not head.position then table.remove(heads, first) end
+    return id
+  end
+end
+
+---Returns an iterator over the ids of the workflows that have one of `statuses`, and match the
+---other arguments of flows.list in `query`. Rejects arguments that contradict each other.
+function M.ids(world, statuses, query)
+  local state, sources = world.state, {}
+  local window = is_by_age(query) and window_of(world, query)
+  if window and (query.prefix or "") ~= "" then
+    error {
+      code = "bad_request",
+      message = "`prefix` searches in the order of the ids, so it can only be combined with `status`",
+    }
+  end
+  for _, status in ipairs(statuses) do
+    local index = state.by_age[status]
+    if window then
+      for _, name in ipairs(query.name and { query.name } or names_in(index)) do
+        sources[#sources + 1] = source_by_age(index, name, window)
+      end
+    else
+      sources[#sources + 1] = source_by_id(state.runs[status], query)
+    end
+  end
+  return merge(sources, query.order == "newest")
+end
+
+---Returns the `after` of the page that follows the workflow `run`.
+function M.after(query, run)
+  return is_by_age(query) and ("%d %s"):format(run.started, run.id) or run.id
+end
+
+return M
