@@ -86,8 +86,8 @@ function flow:undo(name, input, options) end
 ---@param ms number
 function flow:sleep(ms) end
 
----Waits for a signal of that name. Returns its value, true if it has none, or nil after the
----timeout.
+---Waits for a signal of that name. Returns its value, or true if it has none. Returns nil after
+---the timeout, and for the value null.
 ---@param name string
 ---@param timeout_ms? number
 ---@return any

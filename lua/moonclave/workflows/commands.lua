@@ -89,11 +89,8 @@ function clients.signal(world, command)
       SIGNALS_MAX
     )
   end
-  runs.post(
-    world.state,
-    run.id,
-    { signal = command.name, result = encode(command.value, "the value") or "true" }
-  )
+  local value = command.value == nil and "true" or encode(command.value, "the value")
+  runs.post(world.state, run.id, { signal = command.name, result = value })
   return reply(notify(world, run.id, runs.wake))
 end
 
