@@ -378,6 +378,33 @@ describe("branches", function()
     end
   end)
 
+  it("of flow:all are replayed a few times for 500 sleeps, and not once for each", function()
+    local app = main [[
+      local branches = {}
+      for i = 1, 500 do branches[i] = function() flow:sleep(input and i or 500) return i end end
+      return flow:all(branches)[500] ]]
+    app:start("together", false)
+    app:start("staggered", true)
+    app:pass(500) -- each millisecond has at most one wake-up of a workflow
+    app:pass(1)
+    assert.same({ 500, 500 }, { app:get "together".result, app:get "staggered".result })
+  end)
+
+  it(
+    "of flow:all continue in the order of their times, also if all sleeps are overdue",
+    function()
+      local app = main [[
+      local branches = {}
+      for i, ms in ipairs(input) do
+        branches[i] = function() flow:sleep(ms) flow:command("note", { text = ms }) end
+      end
+      flow:all(branches)]]
+      app:start("w", { 11, 12, 13, 14, 15, 16, 17, 18, 30, 20, 10 })
+      app:pass(1000)
+      assert.equal("10 11 12 13 14 15 16 17 18 20 30", app:notes())
+    end
+  )
+
   it("of flow:first see the results of one command in their order", function()
     local app = main [[
       local function call() return flow:call "x" end

@@ -73,7 +73,7 @@ local function has_room(world, run, name)
   if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
   return run.status == "running"
     and not run.guard
-    and history.waiting_for(history.decode(run.steps), { signal = name })
+    and history.index(history.decode(run.steps)) { signal = name }
 end
 
 function clients.signal(world, command)

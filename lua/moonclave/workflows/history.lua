@@ -109,18 +109,42 @@ function M.is_pending(step)
     or false
 end
 
----Returns the first step that is waiting for `event` (runs.lua), or nil.
-function M.waiting_for(steps, event)
-  local place, signal = event.place, event.signal
-  for i = 1, #steps do
-    local step = steps[i]
-    if
-      (step.place == place or step.kind == "wait" and step.name == signal)
-      and M.is_pending(step)
-    then
-      return step
+---Returns a function that takes an event (runs.lua), and returns the first step that is waiting
+---for it, or nil. The history is read only at the first call, so no step may be added after that.
+function M.index(steps)
+  local by_place, by_signal
+  return function(event)
+    if not by_place then
+      by_place, by_signal = {}, {}
+      for i = #steps, 1, -1 do
+        local step = steps[i]
+        if M.is_pending(step) then
+          by_place[step.place] = step
+          if step.kind == "wait" then
+            by_signal[step.name] = { step = step, later = by_signal[step.name] }
+          end
+        end
+      end
     end
+    local step = by_place[event.place]
+    if step then return M.is_pending(step) and step or nil end
+    local link = by_signal[event.signal]
+    while link and not M.is_pending(link.step) do
+      link = link.later
+      by_signal[event.signal] = link
+    end
+    return link and link.step
   end
+end
+
+---Returns true if a replay reaches `step` before `other`.
+function M.precedes(step, other)
+  local other_numbers = other.place:gmatch "%d+"
+  for digits in step.place:gmatch "%d+" do
+    local number, other_number = tonumber(digits), tonumber(other_numbers() or "0")
+    if number ~= other_number then return number < other_number end
+  end
+  return other_numbers() ~= nil
 end
 
 ---Completes a step with the event's result or error.

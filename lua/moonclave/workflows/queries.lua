@@ -19,8 +19,9 @@ local function waits_of(world, run, steps)
   if run.ended then return waits, signals end
   local lines = steps[1] and not run.error and replay.run(world, run, steps, "lines").lines
     or {}
+  local waiting_for = history.index(steps)
   for _, event in runs.events(world.state, run.id) do
-    local step = history.waiting_for(steps, event)
+    local step = waiting_for(event)
     if step then
       history.finish(step, event)
     elseif event.signal then

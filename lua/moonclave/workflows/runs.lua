@@ -23,6 +23,8 @@ local HISTORY_BYTES_MAX = 4 << 20
 -- After replaying this many bytes (M.size), a command defers further wake-ups to timers. A replay
 -- can take 25 steps per byte, and one more wake-up must still fit into command_steps_max.
 local INLINE_BYTES = 64 << 10
+-- The steps that follow this many sleeps share the budget of one wake-up.
+local MERGED_TIMERS_MAX = 100
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
 local TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
@@ -95,38 +97,48 @@ end
 
 -- ---- events ----
 
----Iterates over the events that a workflow has not seen, oldest first.
-function M.events(state, id) return range(state.events, { prefix = key(id) }) end
+---Iterates over the events that a workflow has not seen, oldest first, and optionally only over
+---those `after` a key.
+function M.events(state, id, after)
+  return range(state.events, { prefix = key(id), after = after })
+end
 
 ---Adds an event. The caller wakes the workflow.
 function M.post(state, id, event) state.events[key(id, calls.next_ticket(state))] = event end
 
 -- Returns the oldest event for which a step waits, that step, and the event's key. A signal is kept
--- until the workflow waits for it, but the event of a dropped step is deleted.
-local function next_event(state, id, steps)
-  for position, event in M.events(state, id) do
-    local step = history.waiting_for(steps, event)
+-- until the workflow waits for it, but the event of a dropped step is deleted. `waiting_for` is the
+-- result of history.index.
+local function next_event(state, id, waiting_for, after)
+  for position, event in M.events(state, id, after) do
+    local step = waiting_for(event)
     if step then return event, step, position end
     if event.place then state.events[position] = nil end
   end
 end
 
--- Completes a step with the oldest event. Consecutive results of calls are applied together, unless
--- a flow:first depends on their order. Otherwise a flow:all would be replayed once for each of its
--- calls.
+local function is_timer(step) return step.kind == "sleep" or step.kind == "wait" end
+
+-- Completes a step with the oldest event. Within a flow:all, the following events are applied too,
+-- because the workflow would otherwise be replayed once for each branch. That ends at an event
+-- whose order matters: an error, a signal, or a later time in a branch that is replayed earlier.
 local function apply_event(world, id, steps)
-  local event, step, position = next_event(world.state, id, steps)
-  local merges = event
-    and step.kind == "call"
-    and not event.error
-    and history.is_gathering(steps)
+  local state, waiting_for = world.state, history.index(steps)
+  local event, step, position = next_event(state, id, waiting_for)
+  local merges = event and not event.error and not event.signal and history.is_gathering(steps)
+  local timers, last_timer = 0, nil
   while event do
     if step.timer then world.ctx.cancel(step.timer) end
     history.finish(step, event)
-    world.state.events[position] = nil
-    if not merges then return end
-    event, step, position = next_event(world.state, id, steps)
-    if event and (step.kind ~= "call" or event.error) then return end
+    state.events[position] = nil
+    if is_timer(step) then
+      timers, last_timer = timers + 1, step
+    end
+    if not merges or timers == MERGED_TIMERS_MAX then return end
+    event, step, position = next_event(state, id, waiting_for, position)
+    if not event or event.error or event.signal then return end
+    local is_later = last_timer and is_timer(step) and step.due > last_timer.due
+    if is_later and history.precedes(step, last_timer) then return end
   end
 end
 
@@ -298,7 +310,8 @@ local function advance(world, run)
     return undo(world, run, steps)
   end
   M.save(run, steps)
-  return next_event(world.state, run.id, steps) and M.wake_later(world, run) or run
+  return next_event(world.state, run.id, history.index(steps)) and M.wake_later(world, run)
+    or run
 end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
