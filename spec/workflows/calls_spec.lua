@@ -28,10 +28,10 @@ describe("a workflow's call", function()
       app:pass(900)
       assert.same({}, app:take "x")
       app:pass(100)
-      assert.equal("lease_ended", app:answer(first, { result = "late" }))
+      assert.equal("lease_ended", app:answer(first, { renew = true }))
       local second = app:take "x"[1]
       assert.same({ first.key, 2 }, { second.key, second.attempt })
-      assert.equal("lease_ended", app:answer(first, { result = "late" }))
+      assert.equal("lease_ended", app:answer(first, { failure = "late" }))
       assert.is_nil(app:answer(second, { result = "right" }))
       assert.equal("call_ended", app:answer(second, { result = "twice" }))
       assert.equal("right", app:get "w".result)
@@ -136,7 +136,7 @@ describe("a workflow's call", function()
 
   it("doubles its pause after each failure, and fails after its max attempts", function()
     local app = caller()
-    app:start("w", { tries = 4, retry_ms = 1000 })
+    app:start("w", { attempts = 4, retry_ms = 1000 })
     for _, pause_ms in ipairs { 1000, 2000 } do
       app:answer(app:take "x"[1], { failure = "busy" })
       app:pass(pause_ms - 10)
@@ -206,6 +206,117 @@ describe("a workflow's call", function()
     app:must("flows.work", { answers = answers, careful = true })
     app:pass(0, true)
     assert.same({ "parked", "done" }, { app:get "bad".status, app:get "good".status })
+  end)
+end)
+
+describe("an attempt", function()
+  local ONCE = "{ attempts = 1, concurrency = 1, lease_ms = 1000, timeout_ms = 5000 }"
+
+  it("that succeeds after its lease has ended completes the call", function()
+    local app = caller "{ lease_ms = 1000 }"
+    app:start "w"
+    local call = app:take "x"[1]
+    app:pass(1000)
+    assert.is_nil(app:answer(call, { result = "late" }))
+    assert.equal("late", app:get "w".result)
+    app:assert_no_calls()
+    assert.same({}, app.machine:state().flows.retrying)
+  end)
+
+  it("that succeeds late stops the next attempt, which keeps its place until then", function()
+    local app = caller "{ concurrency = 1, lease_ms = 1000, retry_ms = 1 }"
+    app:start "w"
+    local first = app:take "x"[1]
+    app:pass(1000)
+    local second = app:take "x"[1]
+    app:start "other"
+    assert.equal("lease_ended", app:answer(first, { error = { code = "no" } }))
+    assert.is_nil(app:answer(first, { result = "late" }))
+    assert.same({ "late", {} }, { app:get "w".result, app:take "x" })
+    assert.equal("call_ended", app:answer(second, { renew = true }))
+    assert.is_nil(app:answer(second, { release = true }))
+    assert.equal("other", ids(app:take "x"))
+  end)
+
+  it("that is released is repeated at once, and is not a failure", function()
+    local app = caller(ONCE)
+    app:start "w"
+    for attempt = 1, 3 do
+      local call = app:take "x"[1]
+      assert.same({ attempt, 0 }, { call.attempt, call.failures })
+      assert.is_nil(app:answer(call, { release = true }))
+    end
+  end)
+
+  it("is a failure if its worker dies, but not if the leader or its node was lost", function()
+    local app = caller(ONCE)
+    app:start "w"
+    app:must("flows.work", { actions = { "x" }, supervised = true })
+    app:pass(1000)
+    assert.equal(2, app:take "x"[1].attempt)
+    app.term = 2
+    app:pass(1000)
+    assert.equal(3, app:take "x"[1].attempt)
+    app:pass(1000)
+    assert.matches("no worker answered within the lease", app:get "w".error.message)
+  end)
+
+  it("cannot be renewed after its timeout, and then is a failure", function()
+    local app = caller(ONCE)
+    app:start "w"
+    local call = app:take "x"[1]
+    for _ = 1, 5 do
+      app:pass(900)
+      assert.is_nil(app:answer(call, { renew = true }))
+    end
+    app:pass(900)
+    assert.equal("timed_out", app:answer(call, { renew = true }))
+    app:answer(call, { release = true })
+    assert.matches("longer than its timeout_ms of 5000", app:get "w".error.message)
+  end)
+
+  it("that fails can ask for a longer pause", function()
+    local app = caller()
+    app:start "w"
+    app:answer(app:take "x"[1], { failure = "busy", retry_after_ms = 8000 })
+    app:pass(7900)
+    assert.same({}, app:take "x")
+    app:pass(2200)
+    assert.equal(1, app:take "x"[1].failures)
+  end)
+end)
+
+describe("a worker that has no capacity for one action", function()
+  it("still learns of the calls of another action, and takes only those", function()
+    local app = apps.new "function flows.define.main(flow, action) flow:call(action) end"
+    local actions = { "full", "free" }
+    app:start("a", "full")
+    local seen = app:query("flows.ready", { actions = actions })
+    app:start("b", "free")
+    assert.not_equal(seen, app:query("flows.ready", { actions = actions }))
+    local work = { actions = actions, take = 9, capacity = { full = 0 } }
+    assert.equal("b", ids(app:must("flows.work", work).calls))
+  end)
+end)
+
+describe("the summary of a module's calls", function()
+  it("has the failing, slow and waiting calls of each action", function()
+    local app = apps.new [[
+      function flows.define.main(flow, action) flow:call(action, 1, { retry_ms = 9000 }) end
+      function fsm.queries.summary(state, before_ms)
+        return require "moonclave.runner.calls".summary(state.flows, before_ms)
+      end]]
+    local began = app.time
+    for _, action in ipairs { "fails", "slow", "waits" } do
+      app:start(action, action)
+    end
+    app:answer(app:take "fails"[1], { failure = "down" })
+    app:answer(app:take "slow"[1], { renew = true })
+    local fails, slow, waits = table.unpack(app:query("summary", app.time))
+    assert.same({ 1, { "fails" }, "down" }, { fails.failing, fails.ids, fails.failure })
+    assert.same({ 0, 1, { "slow" } }, { slow.failing, slow.running, slow.running_ids })
+    assert.same({ 0, began }, { waits.running, waits.ready_since })
+    assert.equal(0, app:query("summary", began - 1)[1].failing)
   end)
 end)
 

@@ -18,7 +18,7 @@ describe("api.actions", function()
       folder.path .. "/fsm.lua",
       apps.source([[
       function flows.define.main(flow, kind)
-        return flow:call("act", kind, { tries = 2, retry_ms = 1, lease_ms = 1500 })
+        return flow:call("act", kind, { attempts = 2, retry_ms = 1, lease_ms = 1500 })
       end]])
     )
     shell.write(

@@ -634,7 +634,7 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
     {
       "by a wrong option",
       'flow:call("x", 1, { timeout = 5 })',
-      "there is no option timeout, only group, lease_ms",
+      "there is no option timeout, only attempts, group, lease_ms",
     },
     { "by a wrong time", 'flow:sleep "1s"', "flow:sleep takes a number of milliseconds" },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },

@@ -33,7 +33,7 @@ end
 
 function M:entry()
   self.index = self.index + 1
-  return { index = self.index, term = 1, time = self.time, seed = self.index }
+  return { index = self.index, term = self.term or 1, time = self.time, seed = self.index }
 end
 
 local function outcome(code, reply)

@@ -22,7 +22,7 @@
 #define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
 /* These modules are in lua/moonclave. */
-#define SHIPPED_MODULES "app, failures, limiter, locks, queue, scheduler, workflows"
+#define SHIPPED_MODULES "app, failures, limiter, locks, queue, runner, scheduler, workflows"
 #define KEPT_SECRETS \
     "would go into the log and into every backup: name secrets in api.secrets, or rename the " \
     "file if it has none"

@@ -28,7 +28,7 @@ through a step are JSON of at most 256 KiB.
 ---@field rate? integer how many attempts of one group may begin within any `per_ms`; default: no
 ---  limit
 ---@field per_ms? integer    default 1,000
----@field tries? integer after so many failed attempts the step raises `call_failed`; default: no
+---@field attempts? integer after so many failures the step raises `call_failed`; default: no
 ---  limit
 ---@field lease_ms? integer  an attempt without an answer has failed after this time; default 30,000
 ---@field retry_ms? integer the pause after the first failure, which doubles up to a minute; default
@@ -37,7 +37,7 @@ through a step are JSON of at most 256 KiB.
 ---The options of one call. They replace those of its action.
 ---@class moonclave.workflows.call_options
 ---@field group? string the limits of the action count for each group on its own, such as a customer
----@field tries? integer
+---@field attempts? integer
 ---@field lease_ms? integer
 ---@field retry_ms? integer
 

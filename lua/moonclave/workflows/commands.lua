@@ -168,73 +168,24 @@ function clients.delete(world, command)
   return true
 end
 
--- ---- for workers ----
+-- ---- for the runner ----
 
--- Ends the attempt of a call. Returns the id of its workflow if that has a new event.
-local function finish(world, call_key, outcome)
-  local id = world.state.calls[call_key].id
-  local event = calls.finish(world, call_key, outcome)
-  if event then runs.post(world.state, id, event) end
-  return event and id
-end
-
-local function one_if(value) return value and value ~= null and 1 or 0 end
-
--- Returns the result of `finish`, and the code and the message of an error if the answer is
--- rejected.
-local function accept(world, answer, command)
-  local call = world.state.calls[answer.key]
-  if not call or call.dropped and answer.renew then
-    return nil,
-      "call_ended",
-      "the call was answered before, or its workflow no longer waits for it"
-  end
-  if not call.leased or call.attempt ~= answer.attempt then
-    return nil,
-      "lease_ended",
-      "the attempt was answered before, or its lease has ended: the call goes on with the same key"
-  end
-  local given = one_if(answer.result)
-    + one_if(answer.error)
-    + one_if(answer.failure)
-    + one_if(answer.renew)
-  if given > 1 or answer.error and not values.is_refusal(answer.error) then
-    return nil,
-      "bad_request",
-      "an answer has at most one of result, error (with a code), failure and renew"
-  end
-  if answer.renew then
-    calls.renew(world, answer.key, command.lease_ms)
-    return nil
-  end
-  local field = answer.error and "error" or "result"
-  local text, wrong, code = values.encode(answer[field])
-  wrong = wrong and ("the %s %s"):format(field, wrong)
-  return finish(world, answer.key, { [field] = text, failure = wrong or answer.failure }),
-    code,
-    wrong
-end
-
--- If a wake-up exhausts the budget of this command, all answers in the command are lost. Workflows
--- whose calls are on a later attempt are therefore woken in separate transactions, so that the
--- faulty workflow is parked and the others continue.
-function clients.work(world, command)
-  local rejected, ids, wakes = {}, {}, {}
-  for _, answer in ipairs(command.answers or {}) do
-    local id, code, message = accept(world, answer, command)
-    if code then
-      rejected[#rejected + 1] = { key = answer.key, code = code, message = message }
-    end
-    if id and not wakes[id] then
+-- Tells workflows that their calls have ended. If a wake-up exhausts the budget of the command, all
+-- answers in the command are lost. Workflows whose calls are on a later attempt are therefore woken
+-- in separate transactions, so that the faulty workflow is parked and the others continue.
+local function on_calls_ended(world, endings, careful)
+  local ids, wakes = {}, {}
+  for _, ending in ipairs(endings) do
+    local id = ending.call.id
+    runs.post(world.state, id, calls.event_of(ending))
+    if not wakes[id] then
       ids[#ids + 1], wakes[id] = id, runs.wake
     end
-    if id and (command.careful or answer.attempt > 1) then wakes[id] = runs.wake_later end
+    if careful or ending.call.attempt > 1 then wakes[id] = runs.wake_later end
   end
   for _, id in ipairs(ids) do
     notify(world, id, wakes[id])
   end
-  local taken, more = calls.take(world, command.actions or {}, command.take, command.lease_ms)
-  return { calls = taken, more = more, rejected = rejected }
 end
 
 -- ---- for timers ----
@@ -270,13 +221,4 @@ function timers.end_wait(world, step)
   notify(world, step[1], runs.wake_later)
 end
 
-function timers.end_lease(world, call_key)
-  local id = finish(world, call_key, { failure = "no worker answered within the lease" })
-  if id then notify(world, id, runs.wake_later) end
-end
-
-timers.end_pause = calls.end_pause
-
-function timers.end_period(world, lane) calls.count_down(world, lane, "recent") end
-
-return { clients = clients, timers = timers }
+return { clients = clients, timers = timers, on_calls_ended = on_calls_ended }

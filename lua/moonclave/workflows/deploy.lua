@@ -119,8 +119,6 @@ return function(world)
       ):format(skipped)
     )
   end
-  for name, lane in pairs(world.state.lanes) do
-    calls.review(world, name, lane)
-  end
+  calls.apply_limits(world)
   if next(world.state.runs.parked) then world.ctx.after(0, "unpark", {}) end
 end

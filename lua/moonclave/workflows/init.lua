@@ -1,24 +1,16 @@
 -- Durable workflows, as a module: fsm.use("flows", require "moonclave.workflows"). README.md
 -- describes the files, and guide/workflows.md the behaviour.
+local calls = require "moonclave.runner.calls"
 local commands = require "moonclave.workflows.commands"
 local deploy = require "moonclave.workflows.deploy"
 local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
+local runner = require "moonclave.runner"
 local runs = require "moonclave.workflows.runs"
+local values = require "moonclave.workflows.values"
 
 local NAME = { type = "string", required = true, min = 1, max = 255 }
 local AGE = { type = "integer", min = 0 }
-local ANSWER = {
-  type = "table",
-  fields = {
-    key = NAME,
-    attempt = { type = "integer", required = true },
-    result = "any",
-    error = "table",
-    failure = "string",
-    renew = "boolean",
-  },
-}
 
 local ARGUMENTS = {
   start = { id = NAME, name = NAME, input = "any" },
@@ -30,13 +22,6 @@ local ARGUMENTS = {
     accept = { type = "list", items = "string", max = 100 },
   },
   delete = { id = NAME },
-  work = {
-    answers = { type = "list", items = ANSWER, max = 1000 },
-    actions = { type = "list", items = "string", max = 1000 },
-    take = { type = "integer", default = 1, min = 0, max = 1000 },
-    lease_ms = { type = "integer", min = 1 },
-    careful = "boolean",
-  },
   get = { id = NAME },
   result = { id = NAME },
   list = {
@@ -50,22 +35,10 @@ local ARGUMENTS = {
     limit = { type = "integer", default = 50, min = 1, max = 500 },
   },
   counts = {},
-  ready = { actions = { type = "list", items = "string", required = true, max = 1000 } },
 }
 
 local function init()
-  local state = {
-    runs = {},
-    by_age = {},
-    rounds = {},
-    origins = {},
-    events = {},
-    calls = {},
-    lanes = {},
-    queue = {},
-    ready = {},
-    tickets = 0,
-  }
+  local state = calls.init { runs = {}, by_age = {}, rounds = {}, origins = {}, events = {} }
   for _, status in ipairs(runs.STATUSES) do
     state.runs[status], state.by_age[status] = {}, {}
   end
@@ -82,6 +55,7 @@ return function(name, given)
       state = state,
       ctx = ctx,
       options = checked,
+      decode = values.decode,
       define = define,
       versions = versions,
       replayed = 0,
@@ -91,7 +65,7 @@ return function(name, given)
   local module = {
     version = 1,
     init = init,
-    arguments = ARGUMENTS,
+    arguments = copy(ARGUMENTS),
     commands = {},
     queries = {},
     access = {},
@@ -109,6 +83,7 @@ return function(name, given)
     module.commands[own] = function(state, command, ctx) return body(world(state, ctx), command) end
     module.access[own] = "internal"
   end
+  runner.mount(module, world, commands.on_calls_ended)
 
   -- The REPL, the dashboard and OpenAPI show the comment above each of these functions.
 
@@ -140,11 +115,6 @@ return function(name, given)
     return commands.clients.delete(world(state, ctx), command)
   end
 
-  -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
-  function module.commands.work(state, command, ctx)
-    return commands.clients.work(world(state, ctx), command)
-  end
-
   -- Returns a workflow with its steps, what it waits for, and its result, error or traceback.
   function module.queries.get(state, query, ctx) return queries.get(world(state, ctx), query) end
 
@@ -159,11 +129,6 @@ return function(name, given)
 
   -- Counts the workflows of each status, and the open calls.
   function module.queries.counts(state, _, ctx) return queries.counts(world(state, ctx)) end
-
-  -- For workers: returns false until a call of one of `actions` can be taken.
-  function module.queries.ready(state, query, ctx)
-    return queries.ready(world(state, ctx), query)
-  end
 
   return module
 end

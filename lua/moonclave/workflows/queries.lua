@@ -39,6 +39,7 @@ local function waits_of(world, run, steps)
       if call then
         wait.key, wait.attempt, wait.leased, wait.failure =
           call_key, call.attempt, call.leased, call.failure
+        wait.failures = call.failures > 0 and call.failures or nil
       end
       waits[#waits + 1], wait.input = wait, nil
     end
@@ -84,18 +85,6 @@ function queries.counts(world)
     counts[status] = count(world.state.runs[status])
   end
   return counts
-end
-
--- Returns the lowest ready ticket, or false. A ticket is never ready twice, so a worker that has
--- taken all calls and follows this query cannot miss the next call.
-function queries.ready(world, query)
-  local lowest = false
-  for _, action in ipairs(query.actions) do
-    local position = calls.first_ready(world.state, action)
-    local ticket = position and select(2, unkey(position))
-    if ticket and (not lowest or ticket < lowest) then lowest = ticket end
-  end
-  return lowest
 end
 
 return queries

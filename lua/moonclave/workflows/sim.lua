@@ -5,7 +5,7 @@ local fronts = require "moonclave.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
-local run_action = require "moonclave.workflows.action"
+local run_action = require "moonclave.runner.action"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.workflows.values"
 

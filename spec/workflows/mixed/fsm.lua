@@ -26,7 +26,7 @@ local function follow(flow, plan)
     flow:call(
       "work",
       plan.number,
-      { group = "g" .. plan.number % 3, tries = plan.number % 4 + 1 }
+      { group = "g" .. plan.number % 3, attempts = plan.number % 4 + 1 }
     )
     flow:undo("tidy", flow:random(9))
   elseif kind == "sleep" then

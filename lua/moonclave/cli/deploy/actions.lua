@@ -13,7 +13,7 @@ local function field(machine, table, wanted)
   end
 end
 
--- Returns the set of the actions that have open calls (lua/moonclave/workflows/calls.lua).
+-- Returns the set of the actions that have open calls (lua/moonclave/runner/calls.lua).
 local function awaited(machine)
   local actions = {}
   for _, module in ipairs((machine:names().modules or {}).list or {}) do

@@ -1,0 +1,52 @@
+-- Runs the function of an action, and turns its outcome into an answer for the command `work`.
+local values = require "moonclave.runner.values"
+
+-- The client errors that a later attempt may not get. Services answer 409 while an earlier request
+-- with the same idempotency key is still running.
+local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
+
+-- Returns true if an error is a rejection, which another attempt would get again. The errors of
+-- moonclave.http have a status from 500 on. For the app's own commands, 409 is the usual status of
+-- a rejection.
+local function is_final(err)
+  local kind = values.is_refusal(err) and ((getmetatable(err) or {}).__name or "plain")
+  if not kind or kind == "moonclave.error" then return false end
+  local status = tonumber(err.status)
+  if not status or status == 409 and kind == "moonclave.rejection" then return true end
+  return status >= 400 and status < 500 and not TEMPORARY[status]
+end
+
+local function retry_after_of(err)
+  local ms = type(err) == "table" and tonumber(err.retry_after_ms)
+  return ms and ms > 0 and math.ceil(math.min(ms, 1 << 48)) or nil
+end
+
+local function text_of(err)
+  if not values.is_refusal(err) then return tostring(err) end
+  return err.message and ("%s: %s"):format(err.code, err.message) or err.code
+end
+
+-- `call` is a call that the command `work` has returned. Returns the answer for that command, and
+-- its approximate size in bytes.
+return function(action, call)
+  local answer = { key = call.key, attempt = call.attempt }
+  local fine, result, err = pcall(action, call.input, call)
+  if not fine then
+    result, err = nil, result or "nil was raised"
+  end
+  local field = "result"
+  if not result and err ~= nil then
+    if not is_final(err) then
+      answer.failure, answer.retry_after_ms = values.cut(text_of(err)), retry_after_of(err)
+      return answer, #answer.failure
+    end
+    field, result = "error", {}
+    for name, value in pairs(err) do
+      result[name] = value
+    end -- without its metatable
+  end
+  local text, wrong = values.encode(result)
+  answer[field], answer.failure =
+    values.decode(text), wrong and ("the %s %s"):format(field, wrong)
+  return answer, #(text or "")
+end

@@ -1,0 +1,454 @@
+-- The calls of outside work: their queues, limits, leases and retries.
+--
+--   state.calls[key]                  a call: queued (`ticket`), `leased`, or in a pause (`timer`)
+--   state.lanes[key(action, group)]   counts the calls that share limits; deleted if there are none
+--   state.queue[lane .. key(ticket)]  the keys of the queued calls, oldest first
+--   state.ready[key(action, ticket)]  the lanes from which a worker may take a call now
+--   state.retrying[key(action, failed_at, key)]  the keys of the open calls that have failed
+--   state.renewed[key(action, began, key)]       the keys of the calls whose attempt was renewed
+--
+-- Ticket numbers only increase. A lane gets a new ticket after each call that is taken from it, so
+-- groups are served round-robin.
+--
+-- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
+-- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
+-- it, or if its lease expires for a reason that lies in the cluster (M.end_lease).
+--
+-- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
+-- `decode`, which turns a call's stored input into the input for a worker.
+--
+-- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
+-- with a copy of the `call`, and one of `result` and `error` (JSON text; no result is nil) and
+-- `failure` (why the last permitted attempt has failed).
+local options = require "moonclave.runner.options"
+local values = require "moonclave.runner.values"
+
+local M = {}
+
+-- A pause doubles until it is a minute, or PAUSE_GROWTH_MAX times the first pause if that is more.
+local PAUSE_MS_MAX, PAUSE_GROWTH_MAX = 60000, 120
+local RETRY_AFTER_MS_MAX = 3600000
+local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
+-- A call whose attempts are lost this often is reported as failing, although it was not at fault.
+local LOSSES_REPORTED = 5
+local IDS_SHOWN = 3
+
+---Adds the runner's tables to a module's first state, and returns that state.
+function M.init(state)
+  state.calls, state.lanes, state.queue, state.ready = {}, {}, {}, {}
+  state.retrying, state.renewed, state.tickets = {}, {}, 0
+  return state
+end
+
+---Returns the name of a call's action.
+function M.action_of(call) return (unkey(call.lane)) end
+
+-- Returns an option of a call, or else that of its action.
+local function option(world, call, name)
+  return call[name] or options.of_action(world.options, M.action_of(call))[name]
+end
+
+-- ---- lanes ----
+
+---Returns a new ticket number, which is higher than all earlier ones.
+function M.next_ticket(state)
+  local ticket = state.tickets + 1
+  state.tickets = ticket
+  return ticket
+end
+
+-- Marks a lane as ready if it has a queued call and its limits allow another call. Call this after
+-- each change to the lane.
+local function review(world, name, lane)
+  local state, action, ticket = world.state, lane.action, lane.ticket
+  local limits, queued, leased, recent =
+    options.of_action(world.options, action), lane.queued, lane.leased, lane.recent
+  local is_ready = queued > 0
+    and leased < limits.concurrency
+    and recent < (limits.rate or math.huge)
+  if is_ready and not ticket then
+    ticket = M.next_ticket(state)
+    state.ready[key(action, ticket)], lane.ticket, lane.since = name, ticket, world.ctx.time
+  elseif ticket and not is_ready then
+    state.ready[key(action, ticket)], lane.ticket = nil, nil
+  end
+  if queued + leased + recent == 0 then state.lanes[name] = nil end
+end
+
+---Applies the limits of a new version of the app to the calls that are waiting.
+function M.apply_limits(world)
+  for name, lane in pairs(world.state.lanes) do
+    review(world, name, lane)
+  end
+end
+
+-- Decrements one of a lane's counters: "queued", "leased", or "recent" (the calls that count
+-- towards the rate limit).
+local function count_down(world, name, field)
+  local lane = world.state.lanes[name]
+  lane[field] = lane[field] - 1
+  review(world, name, lane)
+end
+
+---The timer after which an attempt no longer counts towards the rate limit of its lane.
+function M.end_period(world, name) count_down(world, name, "recent") end
+
+local function enqueue(world, call_key, call)
+  local state, name = world.state, call.lane
+  local lane = state.lanes[name]
+  if not lane then
+    lane = { action = unkey(name), queued = 0, leased = 0, recent = 0 }
+    state.lanes[name] = lane
+  end
+  call.ticket, lane.queued = M.next_ticket(state), lane.queued + 1
+  state.queue[name .. key(call.ticket)] = call_key
+  if not lane.ticket then review(world, name, lane) end
+end
+
+-- ---- leases ----
+
+-- Starts or renews the lease of a call's attempt.
+local function lease(world, call_key, call, lease_ms)
+  local ctx = world.ctx
+  call.leased, call.granted_ms, call.term = true, lease_ms, ctx.term
+  call.timer = ctx.after(lease_ms, "end_lease", call_key)
+end
+
+-- Ends the lease of a call's attempt. The caller must then queue the call, pause it or drop it.
+local function unlease(world, call_key, call)
+  world.ctx.cancel(call.timer)
+  if call.is_renewed then
+    world.state.renewed[key(M.action_of(call), call.began, call_key)] = nil
+  end
+  call.leased, call.timer, call.is_renewed = nil, nil, nil
+  count_down(world, call.lane, "leased")
+end
+
+-- ---- for the module that owns the calls ----
+
+---Queues a call of an action. `call` becomes its record, and has the owner's `id`, the `input`, and
+---any other fields that the owner needs. `given` has the options of this call, and may have a
+---`delay_ms` before the first attempt.
+function M.add(world, call_key, action, call, given)
+  -- A worker may still hold a dropped call with the same key.
+  local dropped = world.state.calls[call_key]
+  if dropped then unlease(world, call_key, dropped) end
+  call.lane, call.attempt, call.failures = key(action, given.group or ""), call.attempt or 0, 0
+  call.attempts, call.retry_ms = given.attempts, given.retry_ms
+  call.lease_ms, call.timeout_ms = given.lease_ms, given.timeout_ms
+  if (given.delay_ms or 0) > 0 then
+    call.timer = world.ctx.after(given.delay_ms, "end_pause", call_key)
+  else
+    enqueue(world, call_key, call)
+  end
+  world.state.calls[call_key] = call
+end
+
+---Returns true if a worker has ever taken the call. A call that no longer exists was answered.
+function M.has_begun(world, call_key)
+  local call = world.state.calls[call_key]
+  return not call or call.attempt > 0
+end
+
+---Abandons a call. If a worker holds it, the next renewal is rejected, which tells the worker to
+---stop. Until that attempt ends, the call counts towards its limits, but keeps none of its data.
+function M.drop(world, call_key)
+  local state = world.state
+  local call = state.calls[call_key]
+  if not call then return end
+  if call.failed_at then
+    state.retrying[key(M.action_of(call), call.failed_at, call_key)] = nil
+  end
+  if call.leased then
+    call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
+    return
+  end
+  state.calls[call_key] = nil
+  world.ctx.cancel(call.timer)
+  if not call.ticket then return end
+  state.queue[call.lane .. key(call.ticket)] = nil
+  count_down(world, call.lane, "queued")
+end
+
+---Ends the pause before a call's next attempt, if there is one.
+function M.end_pause(world, call_key)
+  local call = world.state.calls[call_key]
+  if not call or call.leased or call.ticket then return end
+  world.ctx.cancel(call.timer)
+  call.timer = nil
+  enqueue(world, call_key, call)
+end
+
+-- ---- taking calls ----
+
+-- Returns the key in state.ready of the action's next lane, and the lane's name, or nil.
+local function first_ready(state, action) return range(state.ready, { prefix = key(action) })() end
+
+---Returns a ticket number if a call of one of the actions can be taken, and otherwise false. The
+---number changes whenever one of these actions becomes ready, even while another one stays ready.
+---A worker that follows this result therefore cannot miss a call.
+function M.ready(state, actions)
+  local highest = false
+  for _, action in ipairs(actions) do
+    local position = first_ready(state, action)
+    if position then highest = math.max(highest or 0, (select(2, unkey(position)))) end
+  end
+  return highest
+end
+
+---Leases the action's next call, and returns it as a worker receives it, or nil. `worker` may have
+---the `lease_ms` that it wants. If it is `supervised`, it enforces the timeout itself, and reports
+---an attempt that has killed its process.
+function M.take_one(world, action, worker)
+  local state, ctx = world.state, world.ctx
+  local position, name = first_ready(state, action)
+  if not name then return nil end
+  local lane, queued, call_key = state.lanes[name], range(state.queue, { prefix = name })()
+  local call, limits = state.calls[call_key], options.of_action(world.options, action)
+  local attempt, input = call.attempt + 1, call.input
+  state.ready[position], state.queue[queued], lane.ticket, call.ticket = nil, nil, nil, nil
+  lane.queued, lane.leased = lane.queued - 1, lane.leased + 1
+  call.attempt, call.began, call.supervised = attempt, ctx.time, worker.supervised
+  if limits.rate then
+    lane.recent = lane.recent + 1
+    ctx.after(limits.per_ms, "end_period", name)
+  end
+  review(world, name, lane)
+  local lease_ms = worker.lease_ms or call.lease_ms or limits.lease_ms
+  lease(world, call_key, call, lease_ms)
+  if world.decode then input = world.decode(input) end
+  return {
+    key = call_key,
+    attempt = attempt,
+    failures = call.failures,
+    action = action,
+    id = call.id,
+    input = input,
+    lease_ms = lease_ms,
+    timeout_ms = call.timeout_ms or limits.timeout_ms,
+  }
+end
+
+-- Returns the approximate size of a value in a reply, in bytes.
+local function size_of(value)
+  if type(value) ~= "table" then return type(value) == "string" and #value or 9 end
+  local bytes = 0
+  for field, inner in pairs(value) do
+    bytes = bytes + size_of(field) + size_of(inner)
+  end
+  return bytes
+end
+
+---Leases up to worker.take calls, round-robin across worker.actions, and no more calls of an action
+---than worker.capacity has for it. Returns the calls, and whether more may be ready.
+function M.take(world, worker)
+  local taken, bytes, turns = {}, 0, copy(worker.actions or {})
+  local capacity = copy(worker.capacity or {})
+  -- Start at a random action, so that a small limit does not always favour the first.
+  local turn = world.ctx.random(math.max(#turns, 1))
+  while turns[1] and #taken < worker.take and bytes < BATCH_BYTES do
+    turn = turn % #turns + 1
+    local action = turns[turn]
+    local free = tonumber(capacity[action]) or worker.take
+    local call = free > 0 and M.take_one(world, action, worker)
+    if call then
+      taken[#taken + 1], capacity[action] = call, free - 1
+      bytes = bytes + size_of(world.state.calls[call.key].input)
+    else
+      table.remove(turns, turn)
+      turn = turn - 1
+    end
+  end
+  return taken, turns[1] ~= nil
+end
+
+-- ---- ending attempts ----
+
+local function conclude(world, call_key, call, ending)
+  ending.call = not call.dropped and copy(call)
+  M.drop(world, call_key)
+  return ending.call and ending or nil
+end
+
+local function note_failure(world, call_key, call, failure)
+  call.failure = failure
+  if call.failed_at then return end
+  call.failed_at = world.ctx.time
+  world.state.retrying[key(M.action_of(call), call.failed_at, call_key)] = call_key
+end
+
+-- Ends an attempt that was at fault. The next attempt follows a pause of at least `retry_after_ms`.
+local function fail(world, call_key, call, failure, retry_after_ms)
+  local ctx, failures = world.ctx, call.failures + 1
+  unlease(world, call_key, call)
+  call.failures, failure = failures, values.cut(failure)
+  if call.dropped or failures >= option(world, call, "attempts") then
+    return conclude(world, call_key, call, { failure = failure })
+  end
+  note_failure(world, call_key, call, failure)
+  local first_ms = option(world, call, "retry_ms")
+  local pause_ms = math.min(
+    first_ms << math.min(failures - 1, 15),
+    math.max(first_ms * PAUSE_GROWTH_MAX, PAUSE_MS_MAX)
+  )
+  pause_ms = math.max(pause_ms, math.min(retry_after_ms or 0, RETRY_AFTER_MS_MAX))
+  if pause_ms == 0 then return enqueue(world, call_key, call) end
+  call.timer = ctx.after(pause_ms + ctx.random(0, pause_ms // 4), "end_pause", call_key)
+end
+
+-- Returns a failure if the attempt has run for longer than its timeout. A supervised attempt may
+-- first have to wait for a process, so only its worker knows how long it has run.
+local function timeout_of(world, call)
+  local timeout_ms = option(world, call, "timeout_ms")
+  return not call.supervised
+    and world.ctx.time >= call.began + timeout_ms
+    and ("the attempt took longer than its timeout_ms of %d"):format(timeout_ms)
+end
+
+-- Ends an attempt that was not at fault, unless it has timed out, and queues the call again.
+local function release(world, call_key, call)
+  local timeout = timeout_of(world, call)
+  if timeout then return fail(world, call_key, call, timeout) end
+  unlease(world, call_key, call)
+  if call.dropped then return M.drop(world, call_key) end
+  enqueue(world, call_key, call)
+end
+
+---The timer of a lease. Returns the ending of the call, if this ends it.
+---
+---The attempt may have killed its worker, so it is at fault, with two exceptions. A supervised
+---worker would have reported that, so its silence means that its node has gone. And after a change
+---of leader, any worker may have lost the reply that gave it the call.
+function M.end_lease(world, call_key)
+  local call = world.state.calls[call_key]
+  if not call.supervised and call.term == world.ctx.term then
+    local failure = timeout_of(world, call) or "no worker answered within the lease"
+    return fail(world, call_key, call, failure)
+  end
+  call.losses = (call.losses or 0) + 1
+  if call.losses >= LOSSES_REPORTED and not call.dropped then
+    note_failure(world, call_key, call, ("%d attempts were lost"):format(call.losses))
+  end
+  return release(world, call_key, call)
+end
+
+local function renew(world, call_key, call, lease_ms)
+  local timeout = timeout_of(world, call)
+  if timeout then return nil, "timed_out", timeout end
+  world.ctx.cancel(call.timer)
+  lease(world, call_key, call, lease_ms or call.granted_ms)
+  if call.is_renewed then return nil end
+  call.is_renewed = true
+  world.state.renewed[key(M.action_of(call), call.began, call_key)] = call_key
+end
+
+local function is_well_formed(answer)
+  local given = 0
+  for _, field in ipairs { "result", "error", "failure", "renew", "release" } do
+    given = given + (answer[field] and answer[field] ~= null and 1 or 0)
+  end
+  return given <= 1 and (not answer.error or values.is_refusal(answer.error))
+end
+
+-- Work that has succeeded need not be repeated, so a result counts however late it is. A rejection
+-- counts until the next attempt begins, because that attempt may succeed.
+local function counts_late(call, answer)
+  if call.dropped or answer.failure or answer.renew or answer.release then return false end
+  return answer.attempt == call.attempt or answer.attempt < call.attempt and not answer.error
+end
+
+---Accepts a worker's answer (init.lua has its fields). A renewal lasts for `lease_ms`, or else as
+---long as the last lease. Returns the ending of the call if this ends it, and then a code and a
+---message if the answer is rejected.
+function M.answer(world, answer, lease_ms)
+  local call_key = answer.key
+  local call = world.state.calls[call_key]
+  local is_current = call and call.leased and call.attempt == answer.attempt
+  if not call or call.dropped and (answer.renew or not is_current) then
+    return nil, "call_ended", "the call was answered before, or nobody waits for it any more"
+  end
+  if not is_current and not counts_late(call, answer) then
+    return nil,
+      "lease_ended",
+      "the attempt was answered before, or its lease has ended: the call goes on with the same key"
+  end
+  if not is_well_formed(answer) then
+    return nil,
+      "bad_request",
+      "an answer has at most one of result, error (with a code), failure, renew and release"
+  end
+  if answer.renew then return renew(world, call_key, call, lease_ms) end
+  if answer.release then return release(world, call_key, call) end
+  if answer.failure then
+    return fail(world, call_key, call, answer.failure, answer.retry_after_ms)
+  end
+  local field = answer.error and "error" or "result"
+  local text, wrong, code = values.encode(answer[field])
+  if wrong then
+    wrong = ("the %s %s"):format(field, wrong)
+    return is_current and fail(world, call_key, call, wrong) or nil, code, wrong
+  end
+  if is_current then unlease(world, call_key, call) end
+  return conclude(world, call_key, call, { [field] = text })
+end
+
+-- ---- for monitoring ----
+
+---Returns the sorted names of the actions that have queued, running or failing calls.
+function M.actions(state)
+  local found, names = {}, {}
+  for _, index in ipairs { state.ready, state.retrying, state.renewed } do
+    local position = at(index, 1)
+    while position do
+      local action = unkey(position)
+      found[action] = true
+      position = at(index, rank(index, position) + count(index, { prefix = key(action) }))
+    end
+  end
+  for action in pairs(found) do
+    names[#names + 1] = action
+  end
+  return names
+end
+
+-- Looks at an action's entries in state.retrying or state.renewed from before a time. Returns their
+-- number, the oldest call, and the ids of the first few.
+local function oldest(state, index, action, before_ms)
+  local within, first, ids = { from = key(action), to = key(action, before_ms) }, nil, {}
+  local total = count(index, within)
+  within.limit = IDS_SHOWN
+  for _, call_key in range(index, within) do
+    first = first or state.calls[call_key]
+    ids[#ids + 1] = state.calls[call_key].id
+  end
+  return total, first or {}, ids
+end
+
+---Returns a list with a table for each of M.actions, in O(log n) for each. Its fields are:
+---  action       the name
+---  failing      the number of open calls whose first failure was before `before_ms`
+---  ids          the ids of the oldest three of them. `failure` is the last failure of the oldest
+---  running      the number of attempts that began before `before_ms`, and are being renewed
+---  running_ids  the ids of the oldest three of them. The oldest began at `running_since`
+---  ready_since  since when a call could have been taken, but was not; nil if none can be taken
+function M.summary(state, before_ms)
+  local list = {}
+  for i, action in ipairs(M.actions(state)) do
+    local failing, failed, ids = oldest(state, state.retrying, action, before_ms)
+    local running, slowest, running_ids = oldest(state, state.renewed, action, before_ms)
+    local _, lane = first_ready(state, action)
+    list[i] = {
+      action = action,
+      failing = failing,
+      ids = ids,
+      failure = failed.failure,
+      running = running,
+      running_ids = running_ids,
+      running_since = slowest.began,
+      ready_since = lane and state.lanes[lane].since,
+    }
+  end
+  return list
+end
+
+return M

@@ -1,0 +1,96 @@
+-- Gives a module the commands through which workers run its calls. README.md describes the runner.
+local calls = require "moonclave.runner.calls"
+
+local M = {}
+
+local ANSWER = {
+  type = "table",
+  fields = {
+    key = { type = "string", required = true, min = 1, max = 255 },
+    attempt = { type = "integer", required = true, min = 1 },
+    result = "any",
+    error = "table",
+    failure = "string",
+    retry_after_ms = "integer",
+    renew = "boolean",
+    release = "boolean",
+  },
+}
+local ACTIONS = { type = "list", items = "string", max = 1000 }
+local WORK = {
+  answers = { type = "list", items = ANSWER, max = 1000 },
+  actions = ACTIONS,
+  take = { type = "integer", default = 1, min = 0, max = 1000 },
+  capacity = "table",
+  lease_ms = { type = "integer", min = 1, max = 1 << 48 },
+  supervised = "boolean",
+  careful = "boolean",
+}
+
+-- A module without `access` cannot close its timers' commands to clients, so each checks that its
+-- own timer has called it.
+local function check_timer(ctx, timer)
+  if ctx.timer and ctx.timer == timer then return end
+  error { code = "bad_request", message = "only a timer of the module calls this command" }
+end
+
+local function timer_of(state, call_key)
+  local call = type(call_key) == "string" and state.calls[call_key]
+  return call and call.timer
+end
+
+---Adds the commands of the runner's timers, and the query `ready`, to a module's table.
+---`world_of(state, ctx)` returns the `world` for calls.lua. `on_end(world, endings, careful)` gets
+---a list of the endings of calls (calls.lua). If `careful` is true, it should handle each in a
+---transaction of its own if that may exceed a limit.
+function M.add_timers(module, world_of, on_end)
+  function module.commands.end_lease(state, call_key, ctx)
+    check_timer(ctx, timer_of(state, call_key))
+    local world = world_of(state, ctx)
+    on_end(world, { (calls.end_lease(world, call_key)) }, true)
+  end
+
+  function module.commands.end_pause(state, call_key, ctx)
+    check_timer(ctx, timer_of(state, call_key))
+    calls.end_pause(world_of(state, ctx), call_key)
+  end
+
+  function module.commands.end_period(state, lane, ctx)
+    check_timer(ctx, ctx.timer)
+    calls.end_period(world_of(state, ctx), lane)
+  end
+
+  -- For workers: returns false until a call can be taken. With `actions`, only their calls count.
+  function module.queries.ready(state, query)
+    return calls.ready(state, query.actions or calls.actions(state))
+  end
+
+  module.arguments.ready = { actions = ACTIONS }
+  for _, name in ipairs(module.access and { "end_lease", "end_pause", "end_period" } or {}) do
+    module.access[name] = "internal"
+  end
+end
+
+---Like M.add_timers, but also adds the command `work`, which worker.lua sends.
+function M.mount(module, world_of, on_end)
+  M.add_timers(module, world_of, on_end)
+  module.arguments.work = WORK
+
+  -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
+  function module.commands.work(state, command, ctx)
+    local world, endings, rejected = world_of(state, ctx), {}, {}
+    for _, answer in ipairs(command.answers or {}) do
+      local ending, code, message = calls.answer(world, answer, command.lease_ms)
+      endings[#endings + 1] = ending
+      if code then
+        rejected[#rejected + 1] =
+          { key = answer.key, attempt = answer.attempt, code = code, message = message }
+      end
+    end
+    on_end(world, endings, command.careful)
+    local taken, more = calls.take(world, command)
+    return { calls = taken, more = more, rejected = rejected }
+  end
+end
+
+return M

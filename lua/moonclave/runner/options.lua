@@ -1,0 +1,85 @@
+-- The options of actions and of single calls, which have the same names in all modules.
+local M = {}
+
+local function is_count(value)
+  return math.type(value) == "integer" and value >= 1 and value < 1 << 48
+end
+
+-- The kinds of options. Each has a test, and a description for error messages.
+M.COUNT = { is_count, "an integer from 1" }
+M.TEXT = {
+  function(value) return type(value) == "string" and #value <= 255 end,
+  "a string of at most 255 bytes",
+}
+M.TABLE = { function(value) return type(value) == "table" end, "a table" }
+
+local COUNT = M.COUNT
+local ACTION = {
+  attempts = COUNT,
+  concurrency = COUNT,
+  lease_ms = COUNT,
+  per_ms = COUNT,
+  rate = COUNT,
+  retry_ms = COUNT,
+  timeout_ms = COUNT,
+}
+local CALL =
+  { attempts = COUNT, group = M.TEXT, lease_ms = COUNT, retry_ms = COUNT, timeout_ms = COUNT }
+
+local NO_LIMIT = math.maxinteger
+local DEFAULTS = {
+  attempts = NO_LIMIT,
+  concurrency = NO_LIMIT,
+  lease_ms = 30000,
+  per_ms = 1000,
+  retry_ms = 500,
+  timeout_ms = 600000,
+}
+
+local function objection(given, known)
+  if type(given) ~= "table" then
+    return ("the options must be a table, not a %s"):format(type(given))
+  end
+  for name, value in pairs(given) do
+    if not known[name] then
+      local names = {}
+      for one in pairs(known) do
+        names[#names + 1] = one
+      end
+      return ("there is no option %s, only %s"):format(name, table.concat(names, ", "))
+    end
+    if not known[name][1](value) then
+      return ("the option %s must be %s"):format(name, known[name][2])
+    end
+  end
+end
+
+local function merged(first, second)
+  local all = copy(first)
+  for name, value in pairs(second or {}) do
+    all[name] = value
+  end
+  return all
+end
+
+---Returns the options `given` with their `defaults`. `known` has the kind of each option. Raises an
+---error that begins with `place` if an option is invalid.
+function M.complete(place, given, known, defaults)
+  local wrong = objection(given, known)
+  if wrong then error(("%s: %s"):format(place, wrong), 0) end
+  return merged(defaults, given)
+end
+
+---Like M.complete, for the options of an action. A module may have its own `defaults`, and the
+---kinds of `more` options.
+function M.complete_action(place, given, defaults, more)
+  return M.complete(place, given, merged(ACTION, more), merged(DEFAULTS, defaults))
+end
+
+---Returns the options of an action. options.actions has results of M.complete_action by name.
+function M.of_action(options, action) return options.actions[action] or DEFAULTS end
+
+---Returns the reason why the options of a single call are invalid, or nil.
+function M.call_objection(given) return objection(given, CALL) end
+
+return M
