@@ -160,17 +160,17 @@ local TOKENS_MAX = {
   host = 140300,
   ["main.c"] = 100,
   net = 15900,
-  node = 39400,
+  node = 39500,
   protocol = 16300,
   raft = 44400,
   redis = 54600,
-  script = 108800,
+  script = 109300,
   secure = 7100,
   server = 45200,
   sim = 56200,
   state = 39200,
   store = 66000,
-  worker = 16100,
+  worker = 17200,
 }
 local MARKDOWN_FILES_MAX = 20
 

@@ -133,6 +133,7 @@ static int new (lua_State *L)
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
     if (!has_function(L, "machine", "last_id")) machine.pending = NULL;
     ports.context = machine.context = world;
+    world->stop_delay_ms = settings.stop_delay_ms;
     world->host = host_new(&options, &settings, &ports, &machine);
     lua_settop(L, 2);
     return finish(world, 1);
@@ -641,7 +642,7 @@ static int timings(lua_State *L)
 static int leave(lua_State *L)
 {
     struct world *world = check_world(L);
-    host_leave(world->host);
+    host_leave(world->host, world->stop_delay_ms);
     return finish(world, 0);
 }
 

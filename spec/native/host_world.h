@@ -17,6 +17,7 @@
 struct world {
     lua_State *L; /* of the call in progress */
     struct host *host;
+    uint64_t stop_delay_ms;
     int table;   /* registry: {ports, machine} */
     int problem; /* registry: what was raised first; LUA_NOREF: nothing */
 

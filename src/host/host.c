@@ -420,10 +420,10 @@ void host_stop(struct host *host)
     leave(host);
 }
 
-void host_leave(struct host *host)
+void host_leave(struct host *host, uint64_t delay_ms)
 {
     if (!enter(host)) return;
-    leaving_begin(host);
+    leaving_begin(host, delay_ms);
     leave(host);
 }
 

@@ -399,8 +399,8 @@ bool host_revoked(const struct host *host, const char *name);
  * writes, then calls ports.stopped. */
 void host_stop(struct host *host);
 /* Announces a stop (members/leaving.c). The node works as before; call host_stop once host_may_stop
- * returns true. */
-void host_leave(struct host *host);
+ * returns true, which it does no sooner than after `delay_ms`. */
+void host_leave(struct host *host, uint64_t delay_ms);
 bool host_leaving(const struct host *host);
 bool host_may_stop(const struct host *host);
 /* Returns whether the host has begun to stop by itself, because this node was removed from the

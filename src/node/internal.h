@@ -68,7 +68,8 @@ struct node {
      * otherwise, and if the data is meant to be temporary. */
     const char *volatile_data;
     bool stopping, stopped;
-    bool rejoins; /* the node was removed, and starts again with an empty data folder */
+    bool draining; /* It is stopping, but its host still works, for the attempts of its workers. */
+    bool rejoins;  /* the node was removed, and starts again with an empty data folder */
     enum exit_status status;
     uint64_t started_ms;
     struct divergence_dump *dump; /* being written, or the last one; null: none */

@@ -36,6 +36,11 @@
 #define LAST_ENTRIES_BYTES (4u << 20)
 /* How often deferred calls may submit new requests within one iteration of the event loop. */
 #define DEFERRED_ROUNDS 4
+/* A stopping leader whose attempts take longer than this hands its leadership over meanwhile. */
+#define HAND_OVER_MS 200
+/* How much longer than its attempts a stopping node waits for a worker. This is more than
+ * ANSWERS_MS in lua/moonclave/api/attempts.lua. */
+#define ANSWERS_MS 4000
 
 /* null unless the program is linked with a leak checker */
 void __lsan_do_leak_check(void) __attribute__((weak));
@@ -99,7 +104,8 @@ static enum error_code set_aside(const char *folder, struct error *error)
 
 /* ---- the end of an iteration of the event loop ---- */
 
-static void node_stop(struct node *node, const char *why);
+static void node_stop(struct node *node, const char *why, bool waits);
+static void stop_host(uv_timer_t *timer);
 
 static bool end_iteration(void *context)
 {
@@ -112,10 +118,12 @@ static bool end_iteration(void *context)
     for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++)
         more = host_iterate(node->host);
     if (host_may_stop(node->host) && !node->stopping)
-        node_stop(node, "the cluster can do without this node");
+        node_stop(node, "the cluster can do without this node", true);
+    if (node->draining && !workers_hold(node->workers)) stop_host(&node->stop_timer);
     log_thread_set_committed(node->log_thread, host_committed(node->host));
     if (server_app(node->server)->load_due) app_load(node);
-    workers_poll(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
+    workers_poll(node->workers,
+                 host_ready(node->host) && !node->stopping ? host_fence_term(node->host) : 0);
     server_poll(node->server, node->leader_commit);
     log_thread_flush(node->log_thread);
     return more || net_has_deferred(node->net);
@@ -144,8 +152,32 @@ static void stop_overdue(uv_timer_t *timer)
     ports_stopped(node);
 }
 
-/* Begins a graceful stop. A second call ends the process at once. */
-static void node_stop(struct node *node, const char *why)
+static void stop_host(uv_timer_t *timer)
+{
+    struct node *node = timer->data;
+    node->draining = false;
+    listener_stop_accepting(node);
+    server_stop(node->server);
+    snapshot_thread_unthrottle(node->snapshot_thread);
+    host_stop(node->host);
+    uv_timer_start(timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
+    net_request_iteration(node->net);
+}
+
+/* Only a leader starts attempts, so the cluster's background work must not wait for this node. */
+static void hand_over(uv_timer_t *timer)
+{
+    struct node *node = timer->data;
+    const uint64_t ms = node->options->settings.stop_timeout_ms + ANSWERS_MS;
+    server_leave(node->server);
+    host_leave(node->host, ms);
+    uv_timer_start(timer, stop_host, ms, 0);
+    net_request_iteration(node->net);
+}
+
+/* Begins a graceful stop. The workers first hand back their attempts, or let them finish if `waits`
+ * is true. A second call ends the process at once. */
+static void node_stop(struct node *node, const char *why, bool waits)
 {
     if (node->stopping) {
         log_write(LOG_LEVEL_WARN, "node", "%s again: stops at once", why);
@@ -153,12 +185,12 @@ static void node_stop(struct node *node, const char *why)
     }
     node->stopping = true;
     log_write(LOG_LEVEL_INFO, "node", "%s", why);
-    listener_stop_accepting(node);
-    server_stop(node->server);
-    snapshot_thread_unthrottle(node->snapshot_thread);
-    host_stop(node->host);
-    uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
-    net_request_iteration(node->net);
+    workers_drain(node->workers, waits ? node->options->settings.stop_timeout_ms : 0);
+    node->draining = workers_hold(node->workers);
+    if (node->draining)
+        uv_timer_start(&node->stop_timer, hand_over, HAND_OVER_MS, 0);
+    else
+        stop_host(&node->stop_timer);
 }
 
 static void signalled(uv_signal_t *handle, int number)
@@ -166,13 +198,13 @@ static void signalled(uv_signal_t *handle, int number)
     struct node *node = handle->data;
     uint64_t delay_ms = node->options->settings.stop_delay_ms;
     if (number == SIGINT || delay_ms == 0 || node->stopping || host_leaving(node->host)) {
-        node_stop(node, number == SIGINT ? "interrupted" : "told to stop");
+        node_stop(node, number == SIGINT ? "interrupted" : "told to stop", number != SIGINT);
         return;
     }
     log_write(LOG_LEVEL_INFO, "node",
               "told to stop: serves for another %" PRIu64 " ms (stop_delay_ms)", delay_ms);
     server_leave(node->server);
-    host_leave(node->host);
+    host_leave(node->host, delay_ms);
     net_request_iteration(node->net);
 }
 
@@ -188,7 +220,7 @@ static void stdin_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *bytes
     (void)bytes;
     if (count >= 0) return;
     uv_read_stop(stream);
-    node_stop(stream->data, "its standard input has ended");
+    node_stop(stream->data, "its standard input has ended", false);
 }
 
 static void catch_signals(struct node *node)

@@ -21,7 +21,8 @@ struct jobs {
 enum worker_state {
     WORKER_LOADING,
     WORKER_SERVING,
-    WORKER_RETIRED, /* gets no new jobs, but finishes those that it has begun */
+    WORKER_RETIRED,  /* gets no new jobs, but finishes those that it has begun */
+    WORKER_ISOLATED, /* runs attempts for its parent, and gets no jobs */
     WORKER_STOPPING,
     WORKER_DEAD, /* killed, but not reaped yet */
 };
@@ -41,7 +42,11 @@ struct worker {
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
     /* api_memory_max and api_files_max when the worker was started */
     uint64_t memory_max, files_max;
-    char fault[17]; /* the id of its fault in the log and in answers; empty: it had none */
+    struct worker *parent; /* of an isolated worker; otherwise null */
+    uint64_t number;       /* by which its parent knows it */
+    uint64_t children;     /* the number of the last isolated worker that it has asked for */
+    bool holds;            /* It may have attempts or their answers, so it must not be stopped. */
+    char fault[17];        /* the id of its fault in the log and in answers; empty: it had none */
 };
 
 struct workers {
@@ -101,6 +106,16 @@ void tasks_cancel(struct worker *worker);
 /* Records that the worker has confirmed tasks_cancel, or has died. */
 bool tasks_ended(const struct worker *worker);
 bool tasks_set_state(const struct worker *worker, struct slice state);
+
+/* ---- isolated.c ---- */
+
+/* Returns null if the parent has no such worker, or not any more. */
+struct worker *isolated_find(const struct worker *parent, uint64_t number);
+/* Sends the parent a report about its isolated worker. If the worker is blocked, recalls the
+ * attempts up to `last` that it has not begun. `ended` says why the worker ends, or is null. */
+void isolated_report(struct worker *child, uint64_t last, const char *ended);
+/* Cancels the worker's tasks, and tells it to end its attempts within `ms`. */
+void isolated_drain(struct worker *parent, uint64_t ms);
 
 /* ---- dispatch.c ---- */
 

@@ -259,6 +259,16 @@ static void report_tasks(void *context, struct slice state)
     flush(); /* now, because the task may block the loop next */
 }
 
+/* A message for the parent is sent at once, because the next attempt may block or crash. */
+static void post(void *context, enum api_post kind, uint64_t process, uint64_t attempt,
+                 struct slice value)
+{
+    (void)context;
+    link_write(&self.out, (struct link_head){LINK_POST + kind, 0, attempt, process}, value,
+               NOTHING);
+    if (process == 0) flush();
+}
+
 static void runs(void *context, uint64_t exchange, const char *name)
 {
     (void)context;
@@ -336,6 +346,7 @@ static void load(struct slice body)
         .compute = compute,
         .forget = forget,
         .tasks = report_tasks,
+        .post = post,
         .runs = runs,
         .fault = fault,
         .log = log_line,
@@ -370,6 +381,13 @@ static void serve(const struct link_head *head, struct slice body)
         respond(NULL, head->exchange, &(struct http_response){.status = 404});
 }
 
+/* Returns false if the node has recalled the attempt. */
+static bool claim(uint64_t attempt)
+{
+    uint64_t begun = self.page->begun;
+    return begun < attempt && atomic_compare_exchange_strong(&self.page->begun, &begun, attempt);
+}
+
 static void stop(void)
 {
     struct api *api = self.api;
@@ -390,6 +408,10 @@ static void handle(const struct link_head *head, struct slice body)
     case LINK_CANCEL: api_cancel(self.api, head->exchange); break;
     case LINK_EVENT: api_event(self.api, body); break;
     case LINK_STOP: stop(); break;
+    case LINK_POST:
+        if (head->exchange == 0 || claim(head->exchange))
+            api_receive(self.api, head->number, head->exchange, body);
+        break;
     case LINK_LEAD:
         api_lead(self.api, head->number);
         if (head->number == 0) send_message(LINK_LEAD, 0, NOTHING, NOTHING);

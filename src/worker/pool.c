@@ -26,6 +26,8 @@
 #define FAULT_TEXT_MAX  100
 #define FINISH_MS       1000 /* for handlers that still wait when the node has stopped */
 
+static struct worker *start(struct workers *pool, const struct buffer *load);
+
 static struct worker *oldest(const struct workers *pool, enum worker_state state)
 {
     struct worker *worker = pool->all;
@@ -61,7 +63,7 @@ static void retire(struct worker *worker)
     if (worker->state >= WORKER_RETIRED) return;
     if (worker->pool->trial == worker) worker->pool->trial = NULL;
     worker->state = WORKER_RETIRED;
-    tasks_cancel(worker);
+    isolated_drain(worker, worker->pool->settings->stop_timeout_ms);
     dispatch_recall(worker);
     maintain_later(worker->pool);
 }
@@ -106,21 +108,31 @@ static void start_failed(struct workers *pool, bool trial)
 }
 
 /* Records the fault and retires the worker. `exchange` is the job whose handler is at fault, or
- * 0. */
+ * 0. The fault of an isolated worker is only reported to its parent, which blames an attempt; the
+ * caller must then terminate the worker. */
 static void fail_worker(struct worker *worker, const char *what, uint64_t exchange)
 {
+    if (worker->parent != NULL) {
+        isolated_report(worker, UINT64_MAX, what);
+        return;
+    }
     if (worker->fault[0] == 0) note_fault(worker->pool, what, worker->fault);
     if (worker->state == WORKER_LOADING) start_failed(worker->pool, worker->pool->trial == worker);
     dispatch_fail(worker, exchange);
     retire(worker);
 }
 
-/* Kills the worker, and fails the jobs that it has begun. */
+/* Kills the worker and its isolated workers, and fails the jobs that it has begun. */
 static void terminate(struct worker *worker)
 {
     if (worker->state == WORKER_DEAD) return;
     retire(worker);
     worker->state = WORKER_DEAD;
+    worker->parent = NULL;
+    worker->holds = false;
+    for (struct worker *at = worker->pool->all; at != NULL; at = at->next) {
+        if (at->parent == worker) terminate(at);
+    }
     tasks_ended(worker);
     worker_kill(worker);
     pending_cancel_all(worker->pool->server, &worker->pending);
@@ -136,6 +148,13 @@ static void closed(void *context, const char *why)
     if (worker->state != WORKER_STOPPING)
         fail_worker(worker, describe_fault(worker->page, slice_text("crashed"), what), 0);
     terminate(worker);
+}
+
+static void stop(struct worker *worker)
+{
+    worker->state = WORKER_STOPPING;
+    worker->parent = NULL;
+    worker_send(worker, (struct link_head){.type = LINK_STOP}, NOTHING, NOTHING);
 }
 
 /* ---- handlers of a worker's messages, which return false for an invalid message ---- */
@@ -165,6 +184,11 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
 {
     struct workers *pool = worker->pool;
     bool trial = pool->trial == worker;
+    if (worker->parent != NULL && !loads) {
+        log_write(LOG_LEVEL_ERROR, "app", "%.*s", shown(body), body.data);
+        fail_worker(worker, "could not load api.lua", 0);
+        terminate(worker);
+    }
     if (worker->state != WORKER_LOADING) return worker->state != WORKER_SERVING;
     if (loads) {
         struct outline *outline = trial ? outline_new(body) : NULL;
@@ -208,9 +232,62 @@ static bool receive_fault(struct worker *worker, struct slice text)
     fail_worker(worker,
                 describe_fault(worker->page, slice_of(text.data, (size_t)(end - text.data)), what),
                 0);
-    log_write(LOG_LEVEL_ERROR, "app", "id %s: %.*s", worker->fault, shown(text), text.data);
+    log_write(LOG_LEVEL_ERROR, "app", "%s%s: %.*s", worker->parent != NULL ? "an action" : "id ",
+              worker->fault, shown(text), text.data);
     terminate(worker);
     return true;
+}
+
+/* Passes a value between a parent and its isolated worker (isolated.c). If that worker cannot be
+ * started, the parent gets an empty message from it. A retired parent cannot start one, because the
+ * pool may no longer have its version of the app. */
+static void receive_send(struct worker *worker, const struct link_head *head, struct slice body)
+{
+    struct workers *pool = worker->pool;
+    if (worker->parent != NULL) {
+        worker_send(worker->parent, (struct link_head){LINK_POST, 0, 0, worker->number}, body,
+                    NOTHING);
+        return;
+    }
+    struct worker *child = isolated_find(worker, head->number);
+    if (head->number > worker->children) {
+        worker->children = head->number;
+        child = worker->state == WORKER_SERVING ? start(pool, &pool->good) : NULL;
+        if (child == NULL) {
+            worker_send(worker, (struct link_head){LINK_POST, 0, 0, head->number}, NOTHING,
+                        NOTHING);
+            return;
+        }
+        child->state = WORKER_ISOLATED;
+        child->parent = worker;
+        child->number = head->number;
+    }
+    if (child != NULL)
+        worker_send(child, (struct link_head){LINK_POST, 0, head->exchange, 0}, body, NOTHING);
+}
+
+static bool receive_post(struct worker *worker, const struct link_head *head, struct slice body)
+{
+    struct worker *child = isolated_find(worker, head->number);
+    switch (head->type - LINK_POST) {
+    case API_SEND: receive_send(worker, head, body); return true;
+    case API_PROBE:
+        if (child != NULL) isolated_report(child, head->exchange, NULL);
+        return true;
+    case API_KILL:
+        if (child == NULL) return true;
+        fail_worker(child, "was killed", 0);
+        terminate(child);
+        return true;
+    case API_DISMISS:
+        if (child != NULL) stop(child);
+        return true;
+    case API_HOLD:
+        worker->holds = head->number != 0;
+        maintain_later(worker->pool);
+        return true;
+    default: return false;
+    }
 }
 
 static bool receive(struct worker *worker, const struct link_head *head, struct slice body)
@@ -229,7 +306,7 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
         if (head->number > LOG_LEVEL_ERROR) return false;
         log_write((enum log_level)head->number, "app", "%.*s", shown(body), body.data);
         return true;
-    default: return false;
+    default: return receive_post(worker, head, body);
     }
 }
 
@@ -319,7 +396,7 @@ static void tick(uv_timer_t *timer)
 {
     struct workers *pool = timer->data;
     for (struct worker **at = &pool->all, *worker; (worker = *at) != NULL;) {
-        if (worker->state != WORKER_DEAD) check_progress(worker);
+        if (worker->state != WORKER_DEAD && worker->parent == NULL) check_progress(worker);
         dispatch_tick(worker, TICKS);
         bool has_old_limits = worker->memory_max != pool->settings->api_memory_max ||
                               worker->files_max != pool->settings->api_files_max;
@@ -339,7 +416,7 @@ static uint64_t workers_wanted(const struct workers *pool)
     return pool->good.size > 0 ? pool->settings->api_workers : 0;
 }
 
-/* Stops the retired workers that have no more jobs, starts the missing ones, and dispatches the
+/* Stops the retired workers that have no more work, starts the missing ones, and dispatches the
  * requests and events that were waiting for a worker. */
 static void maintain(void *context)
 {
@@ -349,10 +426,8 @@ static void maintain(void *context)
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
         if (pool->stopped) retire(at);
         count += at->state <= WORKER_SERVING && at != pool->trial;
-        if (at->state != WORKER_RETIRED || (at->jobs.count > 0 && (!pool->stopped || paused)))
-            continue;
-        at->state = WORKER_STOPPING;
-        worker_send(at, (struct link_head){.type = LINK_STOP}, NOTHING, NOTHING);
+        bool is_busy = at->jobs.count > 0 || at->holds;
+        if (at->state == WORKER_RETIRED && (!is_busy || (pool->stopped && !paused))) stop(at);
     }
     if (pool->stopped) {
         dispatch_waiting(pool, ERROR_SHUTTING_DOWN, NULL);
@@ -429,6 +504,21 @@ struct workers *workers_new(const struct workers_options *options)
 void workers_poll(struct workers *pool, uint64_t term)
 {
     tasks_set_term(pool, pool->app->api_loading ? 0 : term, oldest(pool, WORKER_SERVING));
+}
+
+void workers_drain(struct workers *pool, uint64_t ms)
+{
+    for (struct worker *at = pool->all; at != NULL; at = at->next) {
+        if (at->holds) isolated_drain(at, ms);
+    }
+}
+
+bool workers_hold(const struct workers *pool)
+{
+    const struct worker *at = pool->all;
+    while (at != NULL && !at->holds)
+        at = at->next;
+    return at != NULL;
 }
 
 void workers_stop(struct workers *pool)

@@ -27,6 +27,11 @@ void workers_load(struct workers *pool, struct slice names);
 /* Starts or cancels api.tasks. Call it after each event loop iteration. `term` is the term in which
  * this node is the leader and is ready, or 0 if the tasks must not run. */
 void workers_poll(struct workers *pool, uint64_t term);
+/* Gives the running attempts `ms` to finish, after which the workers hand them back. The host must
+ * go on answering while workers_hold returns true, and the tasks must not run again. */
+void workers_drain(struct workers *pool, uint64_t ms);
+/* Returns true if a worker may have attempts, or answers that it has not sent. */
+bool workers_hold(const struct workers *pool);
 /* Call it when the host has stopped answering requests. The workers get a second to finish their
  * handlers, and are then stopped. */
 void workers_stop(struct workers *pool);

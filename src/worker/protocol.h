@@ -43,6 +43,9 @@ enum link_type {
     LINK_TASKS, /*              one value: `tasks` of the status */
     /*              what has happened, with a traceback. The node then kills the worker */
     LINK_FAULT,
+    /* process      one value. Goes in both directions, and `exchange` is an attempt (isolated.c).
+     *              To the node, the type is LINK_POST plus an enum api_post */
+    LINK_POST,
 };
 
 struct link_head {
@@ -62,7 +65,7 @@ struct link_setup {
 #define LINK_CLOSED (UINT64_C(1) << 63)
 struct link_page {
     /* Counts the jobs that the worker has begun. Once the node has added LINK_CLOSED, the worker
-     * begins no more. */
+     * begins no more. In an isolated worker, it is the last attempt that was begun or recalled. */
     _Atomic uint64_t begun;
     _Atomic uint64_t taken;     /* counts the messages that the worker has read */
     _Atomic uint64_t heartbeat; /* changes whenever the worker begins some work; 0: it is idle */

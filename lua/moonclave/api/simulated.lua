@@ -10,6 +10,11 @@ function os.time(fields) return fields and time(fields) or now() end
 
 function os.date(format, seconds) return date(format, seconds or now()) end
 
+function native.now_ms() return report "clock".ms end
+
+-- A simulated node has no worker processes, so attempts run in this Lua state.
+native.post = nil
+
 math.randomseed(report "clock".seed)
 
 -- crypto.random follows the seed too, so that a run with tokens or password hashes can be repeated.

@@ -330,10 +330,14 @@ static void load(struct front *front, const struct server_app *app)
     struct error error;
     server_api_loading(front->server);
     api_lead(front->api, front->term = 0);
+    mp_write_u64(&outline, front->node->sim->plan.settings.stop_timeout_ms);
+    api_receive(front->api, 0, 0, buffer_slice(&outline)); /* drains the old app's attempts */
+    buffer_clear(&outline);
     if (api_load(front->api, buffer_slice(&app->bundle), buffer_slice(&app->config),
                  fsm_names(front->node->machine.fsm), &error)) {
         server_api_failed(front->server);
         tell(front, "failed", 0, slice_text(error.text), NULL);
+        buffer_deinit(&outline);
         return;
     }
     if (api_is_needed(buffer_slice(&app->bundle), fsm_names(front->node->machine.fsm)))

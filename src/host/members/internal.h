@@ -115,7 +115,7 @@ size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t co
 void addresses_poll(struct host *host);
 
 /* ---- leaving.c ---- */
-void leaving_begin(struct host *host);
+void leaving_begin(struct host *host, uint64_t delay_ms);
 void leaving_poll(struct host *host);
 bool member_is_leaving(const struct host *host, const struct member *member);
 

@@ -1,8 +1,8 @@
 /*
- * A node that is told to stop, and has a stop_delay_ms, is *leaving*: it works as before, and
- * announces the stop to the members every heartbeat. During the delay, load balancers stop sending
- * requests to it, it transfers its leadership, and the membership policy may demote it. After the
- * delay it asks the leader, which lets it stop only if a majority remains.
+ * A node that is told to stop, and has a stop_delay_ms or running attempts, is *leaving*: it works
+ * as before, and announces the stop to the members every heartbeat. During the delay, load
+ * balancers stop sending requests to it, it transfers its leadership, and the membership policy may
+ * demote it. After the delay it asks the leader, which lets it stop only if a majority remains.
  *
  * Nothing is stored, so a new leader needs no history: if several nodes are leaving, the node with
  * the highest id stops first. A node that is allowed to stop announces that until it has stopped,
@@ -110,11 +110,11 @@ static bool is_needless(const struct host *host)
     return leaving > 0 || others == 0;
 }
 
-void leaving_begin(struct host *host)
+void leaving_begin(struct host *host, uint64_t delay_ms)
 {
     struct leaving *leaving = &host->roster->leaving;
     leaving->next_us = host_now(host);
-    leaving->ask_us = host->now_us + host->settings.stop_delay_ms * 1000;
+    leaving->ask_us = host->now_us + delay_ms * 1000;
     leaving->warn_us = leaving->ask_us + timeouts_us(host, 1);
 }
 

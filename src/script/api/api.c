@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
+#include "script/values.h"
 
 #include <assert.h>
 #include <lauxlib.h>
@@ -16,6 +17,8 @@
 /* A request id consists of the exchange's slot and a counter that never repeats, so a late reply
  * cannot resume another exchange. */
 #define SLOT_BITS 24
+/* Distinguishes the number of a spawned exchange from the numbers that the node assigns. */
+#define SPAWNED (UINT64_C(1) << 62)
 
 /* ---- old versions of the app ---- */
 
@@ -87,7 +90,7 @@ uint64_t exchange_wait(struct api *api, bool relays)
     return api->running->request_id;
 }
 
-void exchange_spawn(lua_State *L)
+uint64_t exchange_spawn(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     struct exchange *exchange = exchange_add(vm_of(L), 0, api->running->route);
@@ -95,6 +98,7 @@ void exchange_spawn(lua_State *L)
     exchange->relayed = true; /* no client waits for it */
     exchange->request_id = ++api->waits << SLOT_BITS | exchange->slot;
     api->ports.sleep(api->ports.context, exchange->request_id, 0);
+    return exchange->id = SPAWNED | api->waits;
 }
 
 /* ---- running a handler ---- */
@@ -235,6 +239,9 @@ static void run(struct api *api, struct exchange *exchange, int values)
             finish(api, exchange);
     }
     api->running = NULL;
+    const uint64_t cancelled = api->cancelled;
+    api->cancelled = 0;
+    if (cancelled != 0) api_cancel(api, cancelled);
 }
 
 int exchange_resume(lua_State *L)
@@ -379,6 +386,21 @@ void api_lead(struct api *api, uint64_t term)
         lua_pushinteger(exchange->thread.L, (lua_Integer)term);
         run(api, exchange, 1);
     }
+}
+
+void api_receive(struct api *api, uint64_t process, uint64_t attempt, struct slice value)
+{
+    static char title[] = "the runner";
+    static const struct route route = {.pattern = title};
+    assert(!api->running);
+    if (api->vm == NULL) return;
+    struct exchange *exchange = exchange_add(api->vm, attempt, &route);
+    struct mp_reader reader = mp_reader_of(value);
+    lua_State *L = exchange->thread.L;
+    exchange->relayed = true; /* no client waits for it */
+    lua_getfield(L, LUA_REGISTRYINDEX, RECEIVE);
+    lua_pushinteger(L, (lua_Integer)process);
+    run(api, exchange, 1 + value_push_data(L, &reader));
 }
 
 void api_event(struct api *api, struct slice event)

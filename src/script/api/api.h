@@ -24,6 +24,9 @@ struct fsm;
 /* A slow computation. It appends one msgpack value, and may run on any thread. */
 typedef void api_work(struct slice input, struct buffer *out);
 
+/* What api.lua's runner asks of its node. worker/isolated.c explains the arguments. */
+enum api_post { API_SEND, API_PROBE, API_KILL, API_DISMISS, API_HOLD };
+
 struct api_ports {
     void *context;
     /* Passes a request to the host, which answers later through api_reply with this request id. */
@@ -63,6 +66,9 @@ struct api_ports {
     void (*forget)(void *context, uint64_t request_id);
     /* Reports the field `tasks` of the node's status, as one msgpack value. */
     void (*tasks)(void *context, struct slice state);
+    /* Passes one msgpack value to another worker, or controls that worker. */
+    void (*post)(void *context, enum api_post kind, uint64_t process, uint64_t attempt,
+                 struct slice value);
     /* Reports that a script was stopped by api_interrupt, or has run out of memory: "stalled |
      * stack traceback: ...". This port must not return, because the script may have left its data
      * half changed. */
@@ -108,6 +114,10 @@ void api_cancel(struct api *api, uint64_t exchange);
  * of their commands. Tasks are the exchanges with the highest numbers. Needs ports.sleep and
  * ports.tasks. */
 void api_lead(struct api *api, uint64_t term);
+
+/* Passes a message to lua/moonclave/api/attempts.lua, in an exchange with the number `attempt`.
+ * `value` is one msgpack value, or empty. Needs ports.sleep. */
+void api_receive(struct api *api, uint64_t process, uint64_t attempt, struct slice value);
 
 /* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's time
  * limit and cannot wait. Its errors are logged. */

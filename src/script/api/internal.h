@@ -27,7 +27,9 @@
 /* converts any value that a script may raise to text */
 #define TO_TEXT "moonclave.to_text"
 /* sends the function that a handler has returned as its body */
-#define STREAM            "moonclave.stream"
+#define STREAM "moonclave.stream"
+/* handles the messages of api_receive */
+#define RECEIVE           "moonclave.receive"
 #define REQUEST_METATABLE "moonclave.request"
 /* the metatable of a userdata that holds one msgpack value */
 #define RESULT_METATABLE    "result of cluster.relay"
@@ -136,6 +138,7 @@ struct api {
     uint64_t waits;     /* how many request ids were given out */
     struct vm *entered; /* the VM in which a script is running; null: none is running */
     struct exchange *running;
+    uint64_t cancelled;    /* the exchange to cancel when the running one waits or ends; 0: none */
     struct buffer scratch; /* a temporary buffer, valid for one call */
 };
 
@@ -146,8 +149,9 @@ static inline struct vm *vm_of(lua_State *L)
 }
 
 /* ---- api.c ---- */
-/* Pops a function, and schedules it to run in an exchange that no client can cancel. */
-void exchange_spawn(lua_State *L);
+/* Pops a function, and schedules it to run in an exchange that no client can cancel. Returns the
+ * exchange's number. */
+uint64_t exchange_spawn(lua_State *L);
 /* Returns true if this thread can wait for a reply. Only a handler or a task can, and only where
  * Lua can yield. */
 bool exchange_can_wait(lua_State *L);

@@ -1,5 +1,5 @@
-/* The C functions through which api.tasks, sleep, moonclave.http and moonclave.jwt reach the ports.
- * The rest of those features is in lua/moonclave/api. */
+/* The C functions through which api.tasks, attempts, sleep, moonclave.http and moonclave.jwt reach
+ * the ports. The rest of those features is in lua/moonclave/api. */
 #include "script/api/internal.h"
 
 #include "script/values.h"
@@ -61,6 +61,38 @@ static int wake(lua_State *L)
     return 0;
 }
 
+/* spawn(body) -> the number of its exchange. The body starts after the caller waits or ends. */
+static int spawn(lua_State *L)
+{
+    if (vm_of(L)->api->running == NULL)
+        return luaL_error(L, "only a handler or a task can start an attempt");
+    lua_pushinteger(L, (lua_Integer)exchange_spawn(L));
+    return 1;
+}
+
+/* cancel(number) cancels another exchange as soon as the caller waits or ends. */
+static int cancel(lua_State *L)
+{
+    vm_of(L)->api->cancelled = (uint64_t)lua_tointeger(L, 1);
+    return 0;
+}
+
+/* post(value, kind, process, attempt) calls ports.post. */
+static int post(lua_State *L)
+{
+    const struct api_ports *ports = &vm_of(L)->api->ports;
+    ports->post(ports->context, (enum api_post)lua_tointeger(L, 2), (uint64_t)lua_tointeger(L, 3),
+                (uint64_t)lua_tointeger(L, 4), encode_argument(L));
+    return 0;
+}
+
+/* now_ms() -> the time on the monotonic clock */
+static int now_ms(lua_State *L)
+{
+    lua_pushinteger(L, (lua_Integer)(budget_clock_ns(CLOCK_MONOTONIC) / 1000000));
+    return 1;
+}
+
 /* fetch(options) -> the reply; or nil, text */
 static int fetch(lua_State *L)
 {
@@ -82,6 +114,14 @@ static int fetch(lua_State *L)
     return 2;
 }
 
-const luaL_Reg tasks_functions[] = {
-    {"report_tasks", report_tasks}, {"sleep", sleep_ms}, {"fetch", fetch}, {"pack", pack},
-    {"suspend", suspend},           {"wake", wake},      {NULL, NULL}};
+const luaL_Reg tasks_functions[] = {{"report_tasks", report_tasks},
+                                    {"sleep", sleep_ms},
+                                    {"fetch", fetch},
+                                    {"pack", pack},
+                                    {"suspend", suspend},
+                                    {"wake", wake},
+                                    {"spawn", spawn},
+                                    {"cancel", cancel},
+                                    {"post", post},
+                                    {"now_ms", now_ms},
+                                    {NULL, NULL}};
