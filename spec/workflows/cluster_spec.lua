@@ -158,6 +158,7 @@ describe("examples/orders", function()
         "flows.wake",
         "flows.guard",
         "flows.unpark",
+        "flows.park_unfit",
         "flows.end_wait",
         "flows.end_lease",
         "flows.end_pause",

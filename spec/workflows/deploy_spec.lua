@@ -20,7 +20,7 @@ return fsm]]
       local api = "function api.actions.ship() end function api.actions.idle() end"
       local before, after = { ["api.lua"] = api }, { ["api.lua"] = api:gsub(action, "other") }
       local warnings = {}
-      require "moonclave.cli.deploy.actions".check(machine, before, after, warnings)
+      require "moonclave.cli.deploy.workflows".check_actions(machine, before, after, warnings)
       return table.concat(warnings)
     end
     assert.matches("^workflows wait for the action ship, which", warnings_without "ship")
@@ -45,7 +45,7 @@ return fsm]]
       "a new step in a finished branch",
       "flow:now()",
       "flow:now() flow:now()",
-      "step 3 was wait",
+      "step 2.1.2, now, is new in a branch that had ended",
     },
     {
       "a bug before the wait",
@@ -56,20 +56,31 @@ return fsm]]
     { "an endless loop", "flow:wait", "while flow do end flow:wait", "more than" },
     { "a missing workflow", "define.main", "define.second", "the app no longer defines main" },
     {
+      "new arguments of a compensation's command",
+      "function fsm.commands.other",
+      "fsm.arguments.other = { n = { type = 'integer', required = true } } %0",
+      'step 1, undo "other", would fail: ',
+    },
+    {
       "a missing compensation command",
       "commands.other",
       "commands.second",
-      "its undo needs the command other",
+      'step 1, undo "other", would fail: the app has no command',
     },
   } do
-    it("is rejected for " .. row[1], function()
-      local app = apps.new(OLD)
-      app:start "w"
-      local _, why = app:deploy(changed(row[2], row[3]), "{ instructions_max = 100000 }")
-      assert.matches("an open workflow would break.*\nw %(main%): ", why)
-      assert.matches(row[4], why, 1, true)
-      assert.equal("old", app:signal("w", "go").result)
-    end)
+    it(
+      "suspends a workflow for " .. row[1] .. ", until a version that fits is deployed",
+      function()
+        local app = apps.new(OLD)
+        app:start "w"
+        assert(app:deploy(changed(row[2], row[3]), "{ instructions_max = 100000 }"))
+        assert.matches(row[4], app:get "w".problem, 1, true)
+        assert.equal("parked", app:must("flows.retry", { id = "w" }).status)
+        assert.equal("parked", app:signal("w", "go").status)
+        assert(app:deploy(OLD))
+        assert.equal("old", app:get "w".result)
+      end
+    )
   end
 
   it(
@@ -96,10 +107,61 @@ return fsm]]
         main('for _, who in ipairs { "ann", "bob" } do ' .. step .. ' flow:wait "go" end')
       local app = apps.new(source)
       app:start "w"
-      local _, why = app:deploy((source:gsub('"ann"', '"abe", %0')))
-      assert.matches("w (main): fsm.lua:1: step 1, " .. problem, why, 1, true)
+      assert(app:deploy((source:gsub('"ann"', '"abe", %0'))))
+      assert.equal("fsm.lua:1: step 1, " .. problem, app:get "w".problem)
+      assert.equal("parked", app:must("flows.retry", { id = "w" }).status)
     end)
   end
+
+  it(
+    "lets the operator accept changed inputs once, for one workflow or for all of a name",
+    function()
+      local source = main [[
+      flow:command("note", { text = "paid" })
+      flow:undo("note", { text = "refunded" })
+      flow:wait "go"]]
+      local app = apps.new(source)
+      for i = 1, 150 do
+        app:start("w" .. i)
+      end
+      local notes = app:notes()
+      assert.equal("conflict", app:refusal("flows.retry", { id = "w1", accept = { "note" } }))
+      assert(app:deploy((source:gsub('ed"', 'ed!"'):gsub("paid", "PAID"))))
+      assert.equal(
+        "parked",
+        app:must("flows.retry", { id = "w1", accept = { "other" } }).status
+      )
+      assert.equal(
+        "running",
+        app:must("flows.retry", { id = "w1", accept = { "note" } }).status
+      )
+      app:must("flows.retry", { name = "main", accept = { "note" } })
+      app:pass()
+      assert.equal(150, app:query "flows.counts".running)
+      app:must("flows.cancel", { id = "w1" })
+      assert.equal(notes .. " refunded!", app:notes())
+      assert(app:deploy(source))
+      assert.equal(149, app:query "flows.counts".parked)
+    end
+  )
+
+  it("can be rolled back and forward again after workflows have taken new steps", function()
+    local old = main 'flow:wait "a" flow:wait "b" flow:wait "c"'
+    local new = old:gsub('flow:wait "b"', 'if flow.version >= 2 then flow:wait "new" end %0')
+      .. " flows.versions.main = 2"
+    local app = apps.new(new)
+    local function waits(id)
+      return app:get(id).problem and "parked" or app:get(id).waits[1].name
+    end
+    app:start "ahead"
+    app:start "behind"
+    app:signal("ahead", "a")
+    assert(app:deploy(old))
+    app:signal("behind", "a")
+    assert.same({ "parked", "b" }, { waits "ahead", waits "behind" })
+    assert(app:deploy(new))
+    assert.same({ "new", "b" }, { waits "ahead", waits "behind" })
+  end)
 
   it("may change the steps under a new workflow version", function()
     local app = apps.new(OLD)
@@ -154,11 +216,10 @@ return fsm]]
       for i = 1, 9 do
         app:start("w" .. i, i == 9 and "odd")
       end
-      assert.matches(
-        "8 open workflows would break",
-        select(2, app:deploy((source:gsub('"b"', '"c"'))))
-      )
-      assert.is_nil((app:deploy(source:gsub('"b"', '"c"'), "{ check_max = 2 }")))
+      assert(app:deploy(source:gsub('"b"', '"c"'), "{ check_max = 2 }"))
+      assert.equal(2, app:query "flows.counts".parked)
+      assert(app:deploy(source))
+      app.machine:logged()
       assert(app:deploy(source:gsub('"a"', '"c"'), "{ check_max = 2 }"))
       assert.matches("7 open workflows were not replayed", app.machine:logged())
       assert.equal("parked", app:signal("w9", "a").status)

@@ -636,6 +636,11 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
       'flow:call("x", 1, { timeout = 5 })',
       "there is no option timeout, only attempts, group, lease_ms",
     },
+    {
+      "by a compensation whose arguments its command would reject",
+      'flow:undo("flows.cancel", {})',
+      'step 3, undo "flows.cancel", would fail: ',
+    },
     { "by a wrong time", 'flow:sleep "1s"', "flow:sleep takes a number of milliseconds" },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
   } do

@@ -4,6 +4,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
 local resp = require "support.resp"
+local shell = require "support.shell"
 
 local function has(text, ...)
   for _, part in ipairs { ... } do
@@ -128,4 +129,56 @@ describe("a node with suspended workflows", function()
       has(redis:call(name:upper(), "name", "a").err, "internal")
     end
   end)
+end)
+
+describe("moonclave deploy", function()
+  cluster.it(
+    "names the workflows that it would suspend, and needs --force unless it is a rollback",
+    function()
+      local folder <close> = shell.folder()
+      local function write(version, who)
+        shell.write(
+          folder.path .. "/fsm.lua",
+          apps.source(
+            ([[
+          function flows.define.main(flow) flow:call("pay", %q) end
+          fsm.version, fsm.rollback = %d, { [2] = function(state) return state end }]]):format(
+              who,
+              version
+            )
+          )
+        )
+      end
+      write(2, "ann")
+      local c <close> = cluster.started { nodes = 1, app = folder.path }
+      local function deploy(...)
+        return cluster.moonclave("deploy", folder.path, "--addr", c:address "n1", "--yes", ...)
+      end
+      local function reaches(status)
+        cluster.eventually(
+          "the workflow is " .. status,
+          function()
+            return c:http("n1", "GET", "/v1/query/flows.get?id=w").body
+              :find('"status":"' .. status)
+          end
+        )
+      end
+      c:http("n1", "POST", "/v1/command/flows.start", '{"id":"w","name":"main"}')
+      reaches "running"
+      write(2, "abe")
+      has(
+        expect.exit(1, deploy()),
+        '! "w"  fsm.lua:1: step 1, call "pay", had the input "ann", and now has "abe"',
+        "nothing was sent: 1 open workflow would be suspended"
+      )
+      expect.exit(0, deploy "--force")
+      reaches "parked"
+      write(2, "ann")
+      expect.exit(0, deploy())
+      reaches "running"
+      write(1, "abe")
+      has(expect.exit(0, deploy()), "suspends  1 open workflow")
+      reaches "parked"
+    end
+  )
 end)

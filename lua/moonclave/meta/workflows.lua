@@ -52,7 +52,8 @@ through a step are JSON of at most 256 KiB.
 ---What a workflow gets as its first argument. Each method is a step.
 ---@class moonclave.flow
 ---@field id string
----@field version integer  `flows.versions.NAME` when the workflow started; default 1
+---@field version integer  `flows.versions.NAME` when the workflow started; default 1. A
+---  rollback lowers it to that of the running code
 local flow = {}
 
 ---Runs a command of the app exactly once, and returns its result. Raises its refusal.

@@ -1,7 +1,9 @@
 -- The module's commands. Each takes `world` (init.lua) and its arguments. guide/workflows.md
 -- describes them.
 local calls = require "moonclave.workflows.calls"
+local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"
+local listing = require "moonclave.workflows.listing"
 local rounds = require "moonclave.workflows.rounds"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.workflows.values"
@@ -9,7 +11,7 @@ local values = require "moonclave.workflows.values"
 local clients, timers = {}, {}
 
 local SIGNALS_MAX = 100 -- unread signals for one workflow
-local UNPARK_BATCH = 100
+local PARK_BATCH = 100 -- how many workflows one timer parks or wakes
 
 local function refuse(code, format, ...) error { code = code, message = format:format(...) } end
 
@@ -108,7 +110,7 @@ local function skip_undo(world, run)
   local steps = history.decode(run.steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
-    if step.kind == "undo" and not step.done and not step.dropped then
+    if compensations.is_open(step) then
       calls.drop(world, calls.key(run, step))
       step.dropped = true
       return runs.save(run, steps)
@@ -133,7 +135,19 @@ local function accept_inputs(run, names)
   run.accepted = accepted
 end
 
+local function retry_all(world, command)
+  if command.id or command.skip or not command.name then
+    refuse("bad_request", "give either the `id` of a workflow, or a `name` without `skip`")
+  end
+  if not world.define[command.name] then
+    refuse("bad_request", "the app defines no workflow %s", command.name)
+  end
+  world.ctx.after(0, "unpark", { name = command.name, accept = command.accept })
+  return true
+end
+
 function clients.retry(world, command)
+  if command.name or not command.id then return retry_all(world, command) end
   local run = runs.get(world.state, command.id)
   if run.status == "done" then
     refuse("ended", "the workflow %s is done: start another", run.id)
@@ -207,13 +221,32 @@ function timers.guard(world, id)
   )
 end
 
+-- Wakes the parked workflows. `page` may have the `name` and `accept` of flows.retry.
 function timers.unpark(world, page)
-  local last
-  for id, run in range(world.state.runs.parked, { after = page.after, limit = UNPARK_BATCH }) do
+  local woken = 0
+  for id in listing.ids(world, { "parked" }, page) do
+    local run = world.state.runs.parked[id]
+    if page.accept then accept_inputs(run, page.accept) end
     runs.wake_later(world, run)
-    last = id
+    woken = woken + 1
+    if woken == PARK_BATCH then
+      local rest = { name = page.name, accept = page.accept, after = listing.after(page, run) }
+      world.ctx.after(0, "unpark", rest)
+      return
+    end
   end
-  if last then world.ctx.after(0, "unpark", { after = last }) end
+end
+
+-- Parks the workflows that do not fit the last deploy (deploy.lua). Since then, a workflow may have
+-- been parked by a wake-up, or cancelled with force.
+function timers.park_unfit(world)
+  local state = world.state
+  for id, problem in range(state.unfit, { limit = PARK_BATCH }) do
+    local run = state.runs.running[id] or state.runs.undoing[id]
+    if run and run.cancel ~= "force" then runs.park(world, run, { message = problem }) end
+    state.unfit[id] = nil
+  end
+  if next(state.unfit) then world.ctx.after(0, "park_unfit") end
 end
 
 function timers.end_wait(world, step)

@@ -1,28 +1,26 @@
 -- Checks a deploy against the open workflows, by replaying them through the new code without side
--- effects.
+-- effects. A workflow that does not fit is parked until a version that it fits is deployed. It does
+-- not reject the deploy, because then a faulty version could not be rolled back once a single
+-- workflow had taken one of its new steps.
+--
+--   state.unfit[id]  why a workflow does not fit the last deploy. `moonclave deploy` reads this in
+--                    its dry run. After the deploy, the timer `park_unfit` empties the table.
 local calls = require "moonclave.workflows.calls"
+local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
+local values = require "moonclave.workflows.values"
 
--- how many broken workflows are named in the error, and in the log
-local NAMED_MAX, LOGGED_MAX = 3, 100
 -- For check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80
 
 -- Returns the reason why the new code cannot continue a workflow, or nil.
 local function objection(world, run)
   local steps = history.decode(run.steps)
-  for _, step in ipairs(steps) do
-    local is_command = step.kind == "undo"
-      and not step.options
-      and not step.done
-      and not step.dropped
-    if is_command and world.ctx.has(step.name) ~= "command" then
-      return ("its undo needs the command %s"):format(step.name)
-    end
-  end
+  local why = compensations.objection(world, steps)
+  if why then return why end
   -- There is nothing to replay if the workflow is running its compensations, or has not begun.
   if run.error or not steps[1] and world.define[run.name] then return nil end
   local fine, pass = moonclave.limited(
@@ -34,7 +32,7 @@ local function objection(world, run)
     steps,
     "check"
   )
-  if not fine then return pass end
+  if not fine then return runs.TOO_LONG end
   local bug = pass.bug
   local line = bug
     and not bug.message:find "^%S+:%d+: "
@@ -42,29 +40,32 @@ local function objection(world, run)
   return bug and (line and line:match "[^\n]+" .. ": " or "") .. bug.message
 end
 
--- Returns the first workflows that would break, the total number of those, and the number that were
--- not replayed. After check_max steps, a workflow is replayed only if it is the first with its
--- name, version and number of steps.
+-- Fills state.unfit. Returns the number of parked workflows that do not fit either, and the number
+-- of workflows that were not replayed. After check_max steps, a workflow is replayed only if it is
+-- the first with its name, version and number of steps.
 local function check(world)
-  local broken, total, skipped, seen, left = {}, 0, 0, {}, world.options.check_max
-  for _, status in ipairs { "parked", "undoing", "running" } do
-    for id, run in pairs(world.state.runs[status]) do
+  local state, still_parked, skipped, seen, left =
+    world.state, 0, 0, {}, world.options.check_max
+  state.unfit = {}
+  for _, status in ipairs { "undoing", "running", "parked" } do
+    for id, run in pairs(state.runs[status]) do
       local length = run.length or 0
       local kind = key(run.name, run.version, length)
       if left > 0 or not seen[kind] then
         seen[kind] = true
         left = left - math.max(1, length) - runs.size(run) // BYTES_PER_STEP
         local wrong = objection(world, run)
-        if wrong then total = total + 1 end
-        if wrong and total <= LOGGED_MAX then
-          broken[total] = ("%s (%s): %s"):format(id, run.name, wrong)
+        if wrong and status == "parked" then
+          still_parked = still_parked + 1
+        elseif wrong then
+          state.unfit[id] = values.cut(failures.message(wrong))
         end
       else
         skipped = skipped + 1
       end
     end
   end
-  return broken, total, skipped
+  return still_parked, skipped
 end
 
 local function check_definitions(world)
@@ -94,22 +95,13 @@ local function check_definitions(world)
   end
 end
 
--- Raises an error if a workflow would break. Otherwise applies the new limits, and retries the
--- parked workflows.
+-- Raises an error if the definitions are invalid. Otherwise applies the new limits, retries the
+-- parked workflows, and parks those that do not fit.
 return function(world)
   check_definitions(world)
-  local broken, total, skipped = check(world)
-  if total > 0 then
-    for i = NAMED_MAX + 1, #broken do
-      log("this workflow would break too: " .. broken[i])
-    end
-    error(
-      ("%s would break. Keep the old steps for the old flow.version, or cancel first:\n%s"):format(
-        total == 1 and "an open workflow" or total .. " open workflows",
-        table.concat(broken, "\n", 1, math.min(total, NAMED_MAX))
-      ),
-      0
-    )
+  local still_parked, skipped = check(world)
+  if still_parked > 0 then
+    log(("%d of the parked workflows do not fit this version"):format(still_parked))
   end
   if skipped > 0 then
     log(
@@ -121,4 +113,5 @@ return function(world)
   end
   calls.apply_limits(world)
   if next(world.state.runs.parked) then world.ctx.after(0, "unpark", {}) end
+  if next(world.state.unfit) then world.ctx.after(0, "park_unfit") end
 end

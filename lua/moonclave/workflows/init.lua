@@ -17,7 +17,8 @@ local ARGUMENTS = {
   signal = { id = NAME, name = NAME, value = "any" },
   cancel = { id = NAME, force = "boolean" },
   retry = {
-    id = NAME,
+    id = "string",
+    name = "string",
     skip = "boolean",
     accept = { type = "list", items = "string", max = 100 },
   },
@@ -105,7 +106,7 @@ return function(name, given)
 
   -- Wakes a parked workflow, ends the pauses of its calls, or begins a failed or cancelled one
   -- again. `skip` leaves out an undo that fails. `accept` names the steps whose input may have
-  -- changed.
+  -- changed. With a `name` in place of the `id`, wakes all parked workflows of that name.
   function module.commands.retry(state, command, ctx)
     return commands.clients.retry(world(state, ctx), command)
   end

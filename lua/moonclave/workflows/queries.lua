@@ -17,7 +17,10 @@ local PAGE_BYTES = 2 << 20 -- a page ends after replays of this size
 local function waits_of(world, run, steps)
   local waits, signals = {}, {}
   if run.ended then return waits, signals end
-  local lines = steps[1] and not run.error and replay.run(world, run, steps, "lines").lines
+  -- The function of a parked workflow may never return.
+  local lines = steps[1]
+      and run.status == "running"
+      and replay.run(world, run, steps, "lines").lines
     or {}
   local waiting_for = history.index(steps)
   for _, event in runs.events(world.state, run.id) do

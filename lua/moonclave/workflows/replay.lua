@@ -10,6 +10,7 @@
 -- already happened. It runs commands only while `seeks_undo` is set, which is from the result of a
 -- call until the next flow:undo.
 local calls = require "moonclave.workflows.calls"
+local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
 local values = require "moonclave.workflows.values"
@@ -86,6 +87,18 @@ local function compare_input(pass, step, fingerprint)
   step.fingerprint = fingerprint
 end
 
+-- `pass.ended_branches` is the beginning of the places in the branches that had ended in an earlier
+-- pass. A new step cannot follow there.
+local function is_in_ended_branch(pass, place)
+  local prefix = pass.ended_branches
+  return prefix and place:sub(1, #prefix) == prefix
+end
+
+local function note_ended_branches(pass, step)
+  if is_in_ended_branch(pass, step.place) then return end
+  pass.ended_branches = step.place .. "." .. (step.decided and step.decided .. "." or "")
+end
+
 -- Returns the pass, its next step, and whether that step is new.
 local function next_step(flow, kind, name, input)
   local pass = type(flow) == "table" and flow._pass
@@ -101,8 +114,13 @@ local function next_step(flow, kind, name, input)
       bug(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
     compare_input(pass, step, history.fingerprint(input))
+    if step.done and (kind == "all" or kind == "first") then note_ended_branches(pass, step) end
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
+  end
+  if is_in_ended_branch(pass, place) then
+    local now = history.title { kind = kind, name = name }
+    bug(pass, "step %s, %s, is new in a branch that had ended", place, now)
   end
   if
     pass.dry
@@ -221,6 +239,8 @@ function Flow:undo(name, input, given)
   if pass.world.ctx.has(name) ~= "command" then
     step.options = values.encode(check_options(pass, step, given))
   end
+  local why = compensations.objection_to(pass.world, step)
+  if why then bug(pass, "%s", why) end
 end
 
 -- ---- steps that wait ----
@@ -380,6 +400,9 @@ function M.run(world, run, steps, dry)
     run = run,
     steps = steps,
     recorded = recorded,
+    -- After a rollback, a workflow that has started in a later version continues in the running
+    -- one if its history fits. Its new steps are those of that version, also in later replays.
+    version = math.min(run.version, world.versions[run.name] or 1),
     branch = "",
     position = 0,
     stopped = false,
@@ -392,7 +415,7 @@ function M.run(world, run, steps, dry)
     return { bug = { message = ("the app no longer defines %s"):format(run.name) } }
   end
   local flow = setmetatable(
-    { id = run.id, version = run.version, _pass = pass },
+    { id = run.id, version = pass.version, _pass = pass },
     pass.lines and NOTING or PLAIN
   )
   local returned, value = attempt(pass, body, flow, values.decode(run.input))

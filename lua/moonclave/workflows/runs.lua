@@ -8,6 +8,7 @@
 -- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
 -- savepoint, so a bug leaves the history and the events unchanged.
 local calls = require "moonclave.workflows.calls"
+local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
@@ -27,7 +28,7 @@ local INLINE_BYTES = 64 << 10
 local MERGED_TIMERS_MAX = 100
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
-local TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
+M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
   .. "flow:restart, or return less from the steps. If there is an endless loop or recursion, the "
   .. "node's log names the line"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
@@ -289,12 +290,15 @@ local function replay_event(world, run, steps)
   if steps[1] then apply_event(world, run.id, steps) end
   world.replayed = world.replayed + M.size(run)
   local pass = replay.run(world, run, steps)
-  return pass.bug and error(pass.bug) or pass
+  if pass.bug then error(pass.bug) end
+  if run.version ~= pass.version then run.version = pass.version end
+  return pass
 end
 
 local function advance(world, run)
   local steps, cancel = history.decode(run.steps), run.cancel
   if run.error then return undo(world, run, steps) end
+  local was_parked = run.status == "parked"
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
@@ -309,6 +313,8 @@ local function advance(world, run)
     run.error = pass.error or CANCELLED
     return undo(world, run, steps)
   end
+  local unfit = was_parked and not cancel and compensations.objection(world, steps)
+  if unfit then error { message = unfit } end
   M.save(run, steps)
   return next_event(world.state, run.id, history.index(steps)) and M.wake_later(world, run)
     or run
@@ -331,7 +337,7 @@ function M.wake_now(world, run)
     if outcome.accepted then outcome.accepted = nil end
     return outcome
   end
-  if type(outcome) == "string" then outcome = { message = TOO_LONG, detail = outcome } end
+  if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
   return M.park(world, M.find(state, id), outcome)
 end
 

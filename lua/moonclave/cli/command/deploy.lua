@@ -5,7 +5,6 @@
 -- The request names the app that it replaces, which is the app of the trial. If somebody else has
 -- deployed in the meantime, the cluster rejects the request. Deploying the same bundle twice does
 -- nothing, so requests can be retried, and repeating the command resolves an unknown outcome.
-local actions = require "moonclave.cli.deploy.actions"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -17,6 +16,7 @@ local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local trials = require "moonclave.cli.deploy.trial"
+local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
 
@@ -97,7 +97,7 @@ local function dry_run(options, cluster, found)
     check_space(options, cluster, found, found.trial.machine)
     scripts.check(found, cluster, found.app.config, found.trial.after, found.report.problems)
     local running = fsm.files(found.app.bundle)
-    actions.check(found.trial.machine, running, found.contents, found.report.warnings)
+    workflows.check_actions(found.trial.machine, running, found.contents, found.report.warnings)
   end
   check_source(found)
 end
@@ -134,6 +134,13 @@ local function objection(found)
       "every %s fails with the new version, %d of %d, and %d with the one that runs: %s: "
       .. "does migrate give the state what the new code needs?"
     ):format(broken.name, broken.after, broken.tried, broken.before, broken.error)
+  end
+  -- A rollback to a lower version is deliberate, and is expected to suspend the newest workflows.
+  if trial.unfit and not trial.forward and not timers then
+    return (
+      "%d open workflow%s would be suspended: keep the old steps and inputs for the old "
+      .. "flow.version. If this is a rollback, or the change is harmless,"
+    ):format(trial.unfit.count, trial.unfit.count == 1 and "" or "s")
   end
   return timers
     and (
@@ -250,7 +257,8 @@ are shown as warnings. Then it asks.
 
 The dry run also repeats the last commands of the log, with the new version and with the running one. If a command
 worked before and now always fails, nothing is sent unless you give --force. The same holds for a pending timer that
-fails only with the new version; the ten earliest timers of each command are tried.
+fails only with the new version; the ten earliest timers of each command are tried. Open workflows that do not fit the
+new version are named, and the deploy suspends them; that needs --force too, unless the new `version` is lower.
 
   migrate is called if `version` (an integer, 0 if absent) is higher. Without a migrate, the state stays as it is.
   To roll back, deploy the older files. If their `version` is lower, the running app's fsm.rollback converts the state,

@@ -130,7 +130,7 @@ function M.complete(found)
   end
   if trial.forward then check_forward(report, trial) end
   if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
-  report.takes_ms = trial.took_ms
+  report.takes_ms, report.suspends = trial.took_ms, trial.unfit
   report.tried = {
     commands = commands.tried,
     failed_after = commands.after,
@@ -245,6 +245,19 @@ local function add_timers(lines, timers)
   end
 end
 
+local function add_suspended(lines, unfit)
+  add(
+    lines,
+    "suspends  %d open workflow%s, until a version that fits is deployed",
+    unfit.count,
+    unfit.count == 1 and "" or "s"
+  )
+  for _, one in ipairs(unfit.first) do
+    add(lines, "          ! %s  %s", printer.quote(one.id), one.problem)
+  end
+  if unfit.count > #unfit.first then add(lines, "            ... and more") end
+end
+
 function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
@@ -284,6 +297,7 @@ function M.text(found)
     )
     if version then add_commands(lines, found) end
     if report.timers then add_timers(lines, report.timers) end
+    if report.suspends then add_suspended(lines, report.suspends) end
   end
   for _, line in ipairs(report.logged or {}) do
     add(lines, "it logs   %s", line)

@@ -9,6 +9,7 @@ local failures = require "moonclave.failures"
 local fsm = require "moonclave.fsm"
 local schema = require "moonclave.schema"
 local timers = require "moonclave.cli.deploy.timers"
+local workflows = require "moonclave.cli.deploy.workflows"
 
 local M = {}
 
@@ -188,6 +189,7 @@ end
 --   bytes_before, bytes_after  the sizes of the states
 --   commands                   the result of try_commands
 --   timers                     the result of timers.try
+--   unfit                      the result of workflows.unfit
 --   sql                        the result of schema.compare
 --   forward                    for a rollback, the result of roll_forward
 --   machine                    the new version's machine
@@ -233,7 +235,7 @@ function M.run(reader, about, bundle, log, may_drop)
   end
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
   trial.sql = schema.compare((old:sql() or {}).tables or {}, (new:sql() or {}).tables or {})
-  trial.machine = new
+  trial.machine, trial.unfit = new, workflows.unfit(new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   if trial.had_app and is_rollback(trial) then
     trial.forward = roll_forward(app, about.settings, old, new, bundle, entry)

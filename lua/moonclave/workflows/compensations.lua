@@ -1,0 +1,28 @@
+-- The compensations in a history, which flow:undo registers and runs.lua executes. A compensation
+-- is a step of the kind "undo". It runs an action if it has `options`, and otherwise a command.
+local history = require "moonclave.workflows.history"
+local values = require "moonclave.workflows.values"
+
+local M = {}
+
+---Returns true if the step is a compensation that has neither finished nor been skipped.
+function M.is_open(step) return step.kind == "undo" and not step.done and not step.dropped end
+
+---Returns the reason why the app would reject the command of a compensation, or nil.
+function M.objection_to(world, step)
+  if step.options then return nil end
+  local accepted, why = world.ctx.check(step.name, values.decode(step.input))
+  if not accepted then
+    return ("step %s, %s, would fail: %s"):format(step.place, history.title(step), why)
+  end
+end
+
+---Returns the reason why the app would reject one of the open compensations in `steps`, or nil.
+function M.objection(world, steps)
+  for _, step in ipairs(steps) do
+    local why = M.is_open(step) and M.objection_to(world, step)
+    if why then return why end
+  end
+end
+
+return M
