@@ -22,6 +22,9 @@ files["lua/moonclave/app.lua"] = { std = "fsm", read_globals = { debug = { field
 for _, module in ipairs { "limiter", "locks", "queue", "scheduler" } do
   files["lua/moonclave/" .. module .. "/init.lua"] = { std = "fsm" }
 end
+for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/workflows", "timezones/init", "timezones/rules" } do
+  files["lua/moonclave/" .. file .. ".lua"] = { std = "fsm" }
+end
 files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }
 files["scripts/bench/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }

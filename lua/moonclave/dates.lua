@@ -1,6 +1,7 @@
 -- os.date and os.time in UTC, for fsm.lua and api.lua. src/script/pure.c calls them, and raises the
 -- errors that they return. They avoid the C library, whose gmtime and timegm count leap seconds
--- under some values of TZ.
+-- under some values of TZ. moonclave.timezones builds on these functions, so apps with time zones
+-- also have a copy of this file.
 --
 -- This file runs in a state machine without its write guards. So it keeps no state, and changes a
 -- script's table only by rawset. Each VM runs it before the app, which may replace globals.
@@ -187,4 +188,4 @@ local function os_time(date, _, now, is_kept)
   return seconds
 end
 
-return { date = os_date, time = os_time }
+return { date = os_date, time = os_time, days_until = days_until, END_S = END_S }

@@ -10,7 +10,7 @@ RUN make -s -j"$(nproc)" CFLAGS= && scripts/package/package deb /packages
 
 FROM $BASE
 COPY --from=build /packages /packages
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates /packages/*.deb \
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tzdata /packages/*.deb \
     && rm -rf /packages /var/lib/apt/lists/* \
     && install -d -o 10001 -g 0 -m 770 /data /secret
 # With group 0, the node can read a secret that Kubernetes mounts.

@@ -126,6 +126,14 @@ describe("the guide's reference", function()
     end
   )
 
+  it("lists exactly the names in moonclave.timezones", function()
+    local real = {}
+    for name in pairs(require "moonclave.timezones") do
+      real["timezones." .. name] = true
+    end
+    assert_same(real, documented("timezones", {}))
+  end)
+
   it("lists exactly the names that a handler has beyond standard Lua", function()
     local node = api_node.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
       walk("cluster.", require "moonclave.cluster")

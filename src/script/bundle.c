@@ -22,7 +22,8 @@
 #define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
 /* These modules are in lua/moonclave. */
-#define SHIPPED_MODULES "app, failures, limiter, locks, queue, runner, scheduler, workflows"
+#define SHIPPED_MODULES \
+    "app, dates, failures, limiter, locks, queue, runner, scheduler, timezones, workflows"
 #define KEPT_SECRETS \
     "would go into the log and into every backup: name secrets in api.secrets, or rename the " \
     "file if it has none"
@@ -135,6 +136,17 @@ static void files_deinit(struct files *files)
 
 /* ---- the modules that ship with the program ---- */
 
+/* Appends the text that a file of the library has in a bundle. Returns false if the file does not
+ * exist. The rules of time zones are compiled from this machine's tzdata. If that is missing, the
+ * text raises an error which says so. */
+static bool read_shipped(const char *file, struct buffer *out)
+{
+    if (strcmp(file, "moonclave/timezones/data.lua") != 0) return library_read(file, out);
+    const struct library_command compile = {
+        .module = "moonclave.timezones.compile", .options = slice_text("\x80"), .text = out};
+    return library_run(&compile, &(int){0}, &(struct error){0}) == ERROR_OK;
+}
+
 /* Adds the library's file for the name of a module, such as "moonclave.locks", unless it is there
  * already. */
 static void add_shipped(struct files *files, struct slice name)
@@ -151,7 +163,7 @@ static void add_shipped(struct files *files, struct slice name)
         bool is_wanted = slice_is_listed(slice_of(part, strcspn(part, "./")), SHIPPED_MODULES);
         for (size_t i = 0; i < files->count; i++)
             is_wanted &= strcmp(files->list[i].path, path) != 0;
-        if (is_wanted && library_read(file, &contents))
+        if (is_wanted && read_shipped(file, &contents))
             add_file(files, path, buffer_slice(&contents));
     }
 }

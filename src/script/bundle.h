@@ -26,7 +26,8 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
                             struct error *error);
 
 /* Makes a bundle of files in memory. It adds, as rocks, the modules of this program that the files
- * name. So all nodes run the same code for them, whatever their releases. */
+ * name, and for time zones this machine's tzdata. So all nodes run the same code with the same
+ * rules, whatever their releases. */
 struct bundle_source {
     const char *path;
     struct slice contents;

@@ -60,7 +60,7 @@ function sha256.hex(bytes) end
 
 ---Lua's os.date, for the years 1000 to 9999. The time zone of an app is UTC, with or without `!`,
 ---whatever the node's is. For example, `os.date("!%FT%TZ", ctx.time // 1000)` is
----"2031-05-17T09:30:00Z".
+---"2031-05-17T09:30:00Z". For other zones, see timezones.date.
 ---@param format? string  "*t" for a table; otherwise as for strftime, without `%E` and `%O`
 ---@param time? integer  seconds since 1970; required in a state machine
 ---@return string|table

@@ -6,6 +6,7 @@ local FILES = {
   "fsm",
   "app",
   "pure",
+  "timezones",
   "lua51",
   "api",
   "cluster",
