@@ -18,6 +18,20 @@ describe("a cron expression of the scheduler", function()
     ["5,9 1/10 * * *"] = "Fri 2026-12-25 21:05:00",
     ["0 0 31 2-6/3 *"] = "Mon 2027-05-31 00:00:00",
     ["0 0 */2 * 1"] = "Mon 2027-01-11 00:00:00",
+    ["30 6 * * MON-FRI"] = "Mon 2026-12-28 06:30:00",
+    ["0 0 ? * sat-sun"] = "Sat 2026-12-26 00:00:00",
+    ["0 0 * * SUN-SUN"] = "Sun 2026-12-27 00:00:00",
+    ["0 0 * * Tuesday,4"] = "Tue 2026-12-29 00:00:00",
+    ["0 0 2 JAN *"] = "Sat 2027-01-02 00:00:00",
+    ["0 0 31 FEB-JUN/3 *"] = "Mon 2027-05-31 00:00:00",
+    ["*/60 * * * *"] = "Fri 2026-12-25 13:00:00",
+    ["@hourly"] = "Fri 2026-12-25 13:00:00",
+    ["@daily"] = "Sat 2026-12-26 00:00:00",
+    ["@midnight"] = "Sat 2026-12-26 00:00:00",
+    ["@weekly"] = "Sun 2026-12-27 00:00:00",
+    ["@monthly"] = "Fri 2027-01-01 00:00:00",
+    ["@yearly"] = "Fri 2027-01-01 00:00:00",
+    [" @ANNUALLY "] = "Fri 2027-01-01 00:00:00",
   } do
     it(
       ("%q next matches on %s"):format(line, expected),
@@ -47,11 +61,20 @@ describe("a cron expression of the scheduler", function()
       "1, * * * *",
       "x * * * *",
       "0 0 30 2 *",
+      "*/90 * * * *",
+      "0 0 * * FRI-MON",
+      "0 0 * MON *",
+      "0 0 * * JAN",
+      "0 0 * * MO",
+      "0 0 L * *",
+      "@reboot",
+      "@every 5m",
+      "@daily 5",
     } do
       assert.equal("bad_request", select(2, pcall(next_time, line, 0)).code, line)
     end
     assert.matches(
-      "UTC",
+      "`timezone`",
       select(2, pcall(next_time, "CRON_TZ=Europe/Berlin 0 0 * * *", 0)).message
     )
   end)
