@@ -1,11 +1,15 @@
--- Runs commands of the app, or calls webhooks, by cron lines in UTC. The option `commands` lists
--- the commands that a schedule may run. With the option `webhooks`, a schedule may have a URL,
--- which the task in api.lua calls.
-local next_time = require "moonclave.scheduler.cron"
+-- Runs commands of the app, starts workflows, or calls webhooks, by cron lines. The option
+-- `commands` lists the commands that a schedule may run. With the option `webhooks`, a schedule may
+-- have a URL, which the task in api.lua calls. With the option `timezones`, it may have a zone.
+local times = require "moonclave.scheduler.times"
+local workflows = require "moonclave.scheduler.workflows"
 
 local commands, queries = {}, {}
 
 local ATTEMPTS = 5
+-- The app passes this module as an option. If this file had its name in quotes, every app with a
+-- scheduler would be deployed with the rules of all zones.
+local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
 
 -- A webhook has at most one call in progress. `due` has the names of those whose call can be made
 -- now, oldest first.
@@ -13,7 +17,16 @@ local function init() return { schedules = {}, due = {} } end
 
 local TEXT = { type = "string", required = true }
 local ARGUMENTS = {
-  set = { name = TEXT, cron = TEXT, url = "string", command = "string", arguments = "any" },
+  set = {
+    name = TEXT,
+    cron = TEXT,
+    timezone = "string",
+    url = "string",
+    command = "string",
+    arguments = "any",
+    missed = { type = "string", one_of = { "latest", "all", "skip" } },
+    overlap = { type = "string", one_of = { "wait", "allow", "replace" } },
+  },
   remove = { name = TEXT },
   called = { name = TEXT, time = { type = "integer", required = true }, failure = "string" },
 }
@@ -28,13 +41,36 @@ local function is_allowed(options, command)
 end
 
 -- Returns why the schedule's command does not accept its arguments, or nil.
-local function objection_to(schedule, ctx)
-  return schedule.command and select(2, ctx.check(schedule.command, schedule.arguments))
+local function objection_to(name, schedule, ctx)
+  if not schedule.command then return nil end
+  local arguments = schedule.arguments
+  if workflows.module_of(schedule.command, ctx) then
+    local objection = workflows.objection_to(arguments)
+    if objection then return objection end
+    arguments = workflows.arguments_of(name, schedule, schedule.time)
+  end
+  return select(2, ctx.check(schedule.command, arguments))
 end
 
-local function plan(name, schedule, ctx)
-  schedule.time, schedule.attempt = next_time(schedule.cron, ctx.time), 1
+-- Returns why the app cannot use this time zone, or nil.
+local function objection_to_zone(zone, ctx)
+  if not zone then return nil end
+  if not ctx.options.timezones then
+    return "a timezone needs the scheduler's option " .. TIMEZONES_OPTION
+  end
+  local _, err = ctx.options.timezones.check(zone)
+  return err and err.message
+end
+
+local function set_timer(name, schedule, ctx)
   schedule.timer = ctx.at(schedule.time, "wake", { name = name })
+end
+
+-- Ends a run, and sets the timer for the next one.
+local function plan(name, schedule, ctx)
+  schedule.attempt = 1
+  times.advance(schedule, ctx)
+  set_timer(name, schedule, ctx)
 end
 
 local function record(schedule, failure)
@@ -53,7 +89,7 @@ function commands.remove(state, command, ctx)
 end
 
 -- Adds or replaces a schedule, which has either a command with its arguments, or a url. Returns the
--- time of its next call. If the cron line stays the same, so does that time.
+-- time of its next call. If the cron line and the time zone stay the same, so does that time.
 function commands.set(state, command, ctx)
   if (command.url == nil) == (command.command == nil) then
     refuse "a schedule has either a command or a url"
@@ -74,21 +110,62 @@ function commands.set(state, command, ctx)
   if command.url and command.arguments ~= nil then
     refuse "only a command has arguments, a url has none"
   end
+  local starts_workflow = workflows.module_of(command.command, ctx)
+  if command.overlap and not starts_workflow then
+    refuse "only a schedule that starts a workflow has `overlap`: other runs never overlap"
+  end
+  local objection = objection_to_zone(command.timezone, ctx)
+    or starts_workflow and workflows.objection_to(command.arguments)
+  if objection then refuse(objection) end
   local schedule = state.schedules[command.name]
   if
     not schedule
     or schedule.cron ~= command.cron
+    or schedule.timezone ~= command.timezone
     or (schedule.url == nil) ~= (command.url == nil)
   then
+    local workflow = schedule and copy(schedule.workflow)
     commands.remove(state, command, ctx)
-    schedule = { cron = command.cron, calls = 0 }
-    plan(command.name, schedule, ctx)
+    schedule = {
+      cron = command.cron,
+      timezone = command.timezone,
+      calls = 0,
+      attempt = 1,
+      workflow = workflow,
+    }
+    times.set_after(schedule, ctx.time, ctx)
+    set_timer(command.name, schedule, ctx)
     state.schedules[command.name] = schedule
   end
   schedule.url, schedule.command, schedule.arguments =
     command.url, command.command, command.arguments
-  schedule.invalid = objection_to(schedule, ctx)
+  schedule.missed, schedule.overlap = command.missed, command.overlap
+  schedule.invalid = objection_to(command.name, schedule, ctx)
   return schedule.time
+end
+
+-- Applies the rules `overlap` and `missed` to a schedule whose timer has run. Returns true if the
+-- schedule runs now, and otherwise sets another timer.
+local function runs_now(name, schedule, ctx)
+  local pause_ms, first = workflows.pause_ms(schedule, ctx), schedule.time
+  schedule.waiting = pause_ms and true
+  if pause_ms then
+    schedule.timer = ctx.after(pause_ms, "wake", { name = name })
+    return false
+  end
+  local is_due = times.catch_up(schedule, ctx)
+  if schedule.time > first then
+    schedule.skipped = { from = first, before = schedule.time }
+    log(
+      ("warning: the schedule %s skips its times from %s until before %s"):format(
+        name,
+        os.date("!%FT%TZ", first // 1000),
+        os.date("!%FT%TZ", schedule.time // 1000)
+      )
+    )
+  end
+  if not is_due then set_timer(name, schedule, ctx) end
+  return is_due
 end
 
 -- A schedule's timer. Its command gets a second timer, so that the schedule goes on if the command
@@ -98,21 +175,27 @@ function commands.wake(state, command, ctx)
   if not schedule or schedule.timer ~= ctx.timer then
     refuse "only the timer of a schedule calls this command"
   end
+  if schedule.attempt == 1 and not runs_now(command.name, schedule, ctx) then return end
   if schedule.url then
     schedule.timer, state.due[key(schedule.time, command.name)] = nil, command.name
   else
     schedule.failure = "the command has not ended"
-    ctx.after(0, "run", command)
+    ctx.at(schedule.time, "run", command)
     plan(command.name, schedule, ctx)
   end
 end
 
--- The second timer, which runs the schedule's command.
+-- The second timer, which runs the schedule's command. Its ctx.due is the time of the run.
 function commands.run(state, command, ctx)
   if not ctx.timer then refuse "only the timer of a schedule calls this command" end
   local schedule = state.schedules[command.name]
   if not schedule or not schedule.command then return end
-  local _, err = ctx.try(schedule.command, schedule.arguments)
+  local _, err
+  if workflows.module_of(schedule.command, ctx) then
+    _, err = workflows.start(command.name, schedule, ctx)
+  else
+    _, err = ctx.try(schedule.command, schedule.arguments)
+  end
   record(schedule, err and tostring(err.message))
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
 end
@@ -145,7 +228,8 @@ end
 -- All schedules, by name.
 function queries.schedules(state) return state.schedules end
 
--- Refuses a version of the app under which a schedule could no longer run.
+-- Rejects a version of the app under which a schedule could no longer run, and moves the schedules
+-- whose zones have new rules.
 local function on_deploy(state, ctx)
   for _, command in ipairs(ctx.options.commands or {}) do
     if ctx.has(command) ~= "command" then
@@ -166,8 +250,14 @@ local function on_deploy(state, ctx)
           name
         )
     end
+    local unusable = objection_to_zone(schedule.timezone, ctx)
+    if unusable then return nil, ("the schedule %s would fail: %s"):format(name, unusable) end
+    if times.follow_rules(schedule, ctx) then
+      ctx.cancel(schedule.timer)
+      set_timer(name, schedule, ctx)
+    end
     -- A schedule that has never been valid must not hold up a deploy.
-    local objection = objection_to(schedule, ctx)
+    local objection = objection_to(name, schedule, ctx)
     if objection and not schedule.invalid then
       return nil, ("the schedule %s would fail: %s: remove it first"):format(name, objection)
     end
@@ -185,6 +275,9 @@ return function(name, options)
       3
     )
   end
+  if options.timezones ~= nil and type(options.timezones) ~= "table" then
+    error(("the module %s needs its option in the form %s"):format(name, TIMEZONES_OPTION), 3)
+  end
   return {
     version = 1,
     init = init,
@@ -192,7 +285,7 @@ return function(name, options)
     commands = commands,
     queries = queries,
     arguments = ARGUMENTS,
-    options = { "commands", "webhooks" },
+    options = { "commands", "timezones", "webhooks" },
     sim = "moonclave.scheduler.sim",
     api = options.webhooks and "moonclave.scheduler.api" or nil,
     access = options.webhooks and { called = "internal", run = "internal", wake = "internal" }

@@ -1,0 +1,78 @@
+-- When a schedule runs. These functions set two of its fields:
+--
+--   time        the oldest time for which it has not run yet, in milliseconds since 1970
+--   local_time  the date and time of day in its zone for which `time` stands, in seconds, as if the
+--               zone were UTC. It is nil without a zone, and for a line that runs every hour
+--
+-- A schedule advances from one local time to the next. So if a deploy brings other rules for its
+-- zone, no local time is left out, and none runs twice.
+local next_time = require "moonclave.scheduler.cron"
+
+local M = {}
+
+local ON_TIME_MS = 60000 -- A run is not missed until it is later than this.
+
+---Makes the first time after `time_ms` the schedule's next time.
+function M.set_after(schedule, time_ms, ctx)
+  local timezones, zone = ctx.options.timezones, schedule.timezone
+  schedule.time, schedule.local_time = next_time(
+    schedule.cron,
+    time_ms,
+    zone and function(time) return timezones.offset(zone, time) end
+  )
+end
+
+-- Returns the schedule's time under the current rules of its zone.
+local function current_time(schedule, ctx)
+  if not schedule.local_time then return schedule.time end
+  local date = os.date("!*t", schedule.local_time)
+  return ctx.options.timezones.time(schedule.timezone, date) * 1000
+end
+
+---Goes on to the time that follows the schedule's time. That time may have passed already.
+function M.advance(schedule, ctx) M.set_after(schedule, current_time(schedule, ctx), ctx) end
+
+---Applies the current rules of the zone to a schedule that is not due yet. Its time may then have
+---passed. Returns true if the time has changed.
+function M.follow_rules(schedule, ctx)
+  local before = schedule.time
+  if not schedule.timezone or before <= ctx.time then return false end
+  if schedule.local_time then
+    schedule.time = current_time(schedule, ctx)
+  else
+    M.set_after(schedule, ctx.time, ctx)
+  end
+  return schedule.time ~= before
+end
+
+-- Goes on to the last time that has passed. A binary search finds it, because millions may have.
+local function skip_to_latest(schedule, ctx)
+  local trial = { cron = schedule.cron, timezone = schedule.timezone }
+  local lower, upper = current_time(schedule, ctx), ctx.time
+  local after = lower
+  while upper - lower >= 1000 do
+    M.set_after(trial, after, ctx)
+    if trial.time <= ctx.time then
+      lower, schedule.time, schedule.local_time = trial.time, trial.time, trial.local_time
+    else
+      upper = after
+    end
+    after = (lower + upper) // 2
+  end
+end
+
+---Applies the rule `missed` to a schedule whose timer has run. Returns true if the schedule is to
+---run now. Otherwise its time is in the future.
+function M.catch_up(schedule, ctx)
+  -- After `moonclave repair time` has set the clock back, timers keep their distance from it.
+  if schedule.time > ctx.time then
+    schedule.time, schedule.local_time = ctx.time - ctx.time % 1000, nil
+  end
+  if schedule.missed == "all" then return true end
+  skip_to_latest(schedule, ctx)
+  if schedule.missed ~= "skip" or ctx.time - schedule.time <= ON_TIME_MS then return true end
+  M.advance(schedule, ctx)
+  return false
+end
+
+return M

@@ -1,0 +1,73 @@
+-- Schedules whose command starts a workflow. Each run gets its own id, and the time for which it
+-- is due. `schedule.workflow` is { module, id, started } for the workflow of the last run.
+local M = {}
+
+local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
+
+---Returns the name of the workflows module if `command` is the `start` of one, or nil.
+function M.module_of(command, ctx)
+  local module = command and command:match "^(.*)%.start$"
+  local is_workflows = module
+    and ctx.has(module .. ".signal") == "command"
+    and ctx.has(module .. ".cancel") == "command"
+    and ctx.has(module .. ".result") == "query"
+  return is_workflows and module or nil
+end
+
+local function is_map(value) return value == nil or type(value) == "table" and value[1] == nil end
+
+---Returns why the arguments of a schedule cannot be completed for each run, or nil.
+function M.objection_to(arguments)
+  if arguments == nil or not is_map(arguments) or type(arguments.id or "") ~= "string" then
+    return 'a schedule starts a workflow with arguments such as { name = "report" }'
+  end
+  if not is_map(arguments.input) or arguments.input and arguments.input.due ~= nil then
+    return "the input of a scheduled workflow must be a table of named fields without `due`, "
+      .. "which each run adds"
+  end
+end
+
+---Returns the arguments of `start` for the run that is due at `due_ms`. The id has no other source
+---than these, so a run that is repeated after a restore sends the same idempotency keys.
+function M.arguments_of(name, schedule, due_ms)
+  local arguments = copy(schedule.arguments)
+  arguments.id = (arguments.id or name) .. os.date("!-%FT%TZ", due_ms // 1000)
+  local input = { due = due_ms }
+  for field, value in pairs(arguments.input or {}) do
+    input[field] = value
+  end
+  arguments.input = input
+  return arguments
+end
+
+local function is_open(workflow, ctx)
+  if not workflow then return false end
+  local outcome, err = ctx.query(workflow.module .. ".result", { id = workflow.id })
+  return not outcome and not err
+end
+
+---If the schedule has to wait for the workflow of its last run, returns the milliseconds until it
+---should look again. The pause grows with the age of that workflow.
+function M.pause_ms(schedule, ctx)
+  local waits = M.module_of(schedule.command, ctx) and (schedule.overlap or "wait") == "wait"
+  if not waits or not is_open(schedule.workflow, ctx) then return nil end
+  local age_ms = ctx.time - schedule.workflow.started
+  return math.min(math.max(age_ms // 10, PAUSE_MIN_MS), PAUSE_MAX_MS)
+end
+
+---Starts the workflow of a run. Returns what ctx.try returns.
+function M.start(name, schedule, ctx)
+  local arguments, last = M.arguments_of(name, schedule, ctx.due), schedule.workflow
+  if schedule.overlap == "replace" and is_open(last, ctx) then
+    local _, err = ctx.try(last.module .. ".cancel", { id = last.id })
+    if err then return nil, err end
+  end
+  local result, err = ctx.try(schedule.command, arguments)
+  if not err then
+    local module = M.module_of(schedule.command, ctx)
+    schedule.workflow = { module = module, id = arguments.id, started = ctx.time }
+  end
+  return result, err
+end
+
+return M
