@@ -205,10 +205,10 @@ describe("examples/orders", function()
       "it was paid 1 times",
     },
     {
-      "a changed order of steps",
+      "a new first step",
       "fsm.lua",
-      'flow:command("hold", order)\n  flow:undo("release", order)',
-      'flow:undo("release", order)\n  flow:command("hold", order)',
+      'flow:command("hold", order)',
+      "flow:now() %0",
       'step 1 was command "hold"',
       deploys = true,
     },
