@@ -58,6 +58,26 @@ describe("flows.list", function()
     assert.equal("e d c b 1 a", listed(app, { order = "newest" }))
   end)
 
+  it("selects the workflows that are suspended, or wait for a call that has failed", function()
+    local app = six()
+    local e, c, a = table.unpack(app:take "x")
+    local function failing(status) return listed(app, { failing = true, status = status }) end
+    app:answer(e, { failure = "down" })
+    app:answer(a, { failure = "down" })
+    app:answer(c, {})
+    app:signal("c", "go")
+    assert.same({ "e c a", "e a", "" }, { failing(), failing "running", failing "done" })
+    assert.same({ 3, 1 }, { app:query "flows.counts".failing, app:get "a".failing_calls })
+    assert.equal("", listed(app, { failing = true, name = "main" }))
+    app:must("flows.cancel", { id = "a", force = true })
+    app:pass(1000)
+    app:answer(app:take "x"[1], { failure = "still down" })
+    assert.equal("e c", failing())
+    app:pass(2000)
+    app:answer(app:take "x"[1], {})
+    assert.equal("c", failing())
+  end)
+
   it("forgets deleted and expired workflows, but not one that was retried", function()
     local app = six "{ keep_ms = 1000 }"
     for _, id in ipairs { "b", "d", "f" } do

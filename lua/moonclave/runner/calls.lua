@@ -15,7 +15,9 @@
 -- it, or if its lease expires for a reason that lies in the cluster (M.end_lease).
 --
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
--- `decode`, which turns a call's stored input into the input for a worker.
+-- `decode`, which turns a call's stored input into the input for a worker. If it has
+-- `on_failing`, then on_failing(state, call, is_failing) is called when a call enters or leaves
+-- state.retrying.
 --
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
 -- with a copy of the `call`, and one of `result` and `error` (JSON text; no result is nil) and
@@ -158,6 +160,7 @@ function M.drop(world, call_key)
   if not call then return end
   if call.failed_at then
     state.retrying[key(M.action_of(call), call.failed_at, call_key)] = nil
+    if world.on_failing then world.on_failing(state, call, false) end
   end
   if call.leased then
     call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
@@ -275,6 +278,7 @@ local function note_failure(world, call_key, call, failure)
   if call.failed_at then return end
   call.failed_at = world.ctx.time
   world.state.retrying[key(M.action_of(call), call.failed_at, call_key)] = call_key
+  if world.on_failing then world.on_failing(world.state, call, true) end
 end
 
 -- Ends an attempt that was at fault. The next attempt follows a pause of at least `retry_after_ms`.

@@ -28,6 +28,7 @@ local ARGUMENTS = {
   list = {
     status = { type = "string", one_of = runs.STATUSES },
     name = "string",
+    failing = "boolean",
     min_age_ms = AGE,
     max_age_ms = AGE,
     order = { type = "string", one_of = { "oldest", "newest" } },
@@ -39,7 +40,14 @@ local ARGUMENTS = {
 }
 
 local function init()
-  local state = calls.init { runs = {}, by_age = {}, rounds = {}, origins = {}, events = {} }
+  local state = calls.init {
+    runs = {},
+    by_age = {},
+    failing = { running = {}, undoing = {} },
+    rounds = {},
+    origins = {},
+    events = {},
+  }
   for _, status in ipairs(runs.STATUSES) do
     state.runs[status], state.by_age[status] = {}, {}
   end
@@ -59,6 +67,7 @@ return function(name, given)
       decode = values.decode,
       define = define,
       versions = versions,
+      on_failing = runs.on_failing,
       replayed = 0,
     }
   end
@@ -124,11 +133,11 @@ return function(name, given)
     return queries.result(world(state, ctx), query)
   end
 
-  -- Returns a page of workflows in the order of their ids, or of their age if that or a name is
-  -- asked for. The answer's `after` leads to the next page.
+  -- Returns a page of workflows in the order of their ids, or of their age if it selects by
+  -- name, age or failure. The answer's `after` leads to the next page.
   function module.queries.list(state, query, ctx) return queries.list(world(state, ctx), query) end
 
-  -- Counts the workflows of each status, and the open calls.
+  -- Counts the workflows of each status, those that are failing, and the open calls.
   function module.queries.counts(state, _, ctx) return queries.counts(world(state, ctx)) end
 
   return module

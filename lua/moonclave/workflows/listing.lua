@@ -1,6 +1,8 @@
--- Finds workflows for flows.list: in the order of their ids, or by name and age.
+-- Finds workflows for flows.list: in the order of their ids, or by name, age and failure.
 --
---   state.by_age[status][key(name, started, id)]  true for each workflow; expires with its record
+--   state.by_age[status][key(name, started, id)]   true for each workflow; expires with its record
+--   state.failing[status][key(name, started, id)]  the same for running and undoing workflows with
+--                                                  `failing_calls`
 --
 -- A page merges one ordered range for each status, or for each status and name. Its cost therefore
 -- depends on its size and on the number of names, but not on the number of workflows.
@@ -8,11 +10,38 @@ local M = {}
 
 local function entry_of(run) return key(run.name, run.started, run.id) end
 
+local function mark(state, run, value)
+  local entry, failing = entry_of(run), run.failing_calls and state.failing[run.status]
+  state.by_age[run.status][entry] = value
+  if failing then failing[entry] = value end
+end
+
 ---Adds a workflow to the index of its status.
-function M.add(state, run) state.by_age[run.status][entry_of(run)] = true end
+function M.add(state, run) mark(state, run, true) end
 
 ---Removes a workflow from the index of its status.
-function M.remove(state, run) state.by_age[run.status][entry_of(run)] = nil end
+function M.remove(state, run) mark(state, run, nil) end
+
+---Adds 1 or -1 to the number of a workflow's open calls that have had a failed attempt.
+function M.count_failing(state, run, change)
+  local total = (run.failing_calls or 0) + change
+  M.remove(state, run)
+  run.failing_calls = total > 0 and total or nil
+  M.add(state, run)
+end
+
+-- Returns the index of the failing workflows of a status, or nil. A parked workflow always counts
+-- as failing.
+local function failing_index(state, status)
+  return status == "parked" and state.by_age.parked or state.failing[status]
+end
+
+---Returns the number of failing workflows.
+function M.failing(state)
+  return count(state.by_age.parked)
+    + count(state.failing.running)
+    + count(state.failing.undoing)
+end
 
 ---Makes a workflow's entry expire at `time`, in milliseconds since 1970.
 function M.expire(state, run, time) expire(state.by_age[run.status], entry_of(run), time) end
@@ -77,7 +106,7 @@ end
 -- ---- pages ----
 
 local function is_by_age(query)
-  return query.order or query.name or query.min_age_ms or query.max_age_ms
+  return query.order or query.name or query.failing or query.min_age_ms or query.max_age_ms
 end
 
 -- Returns an iterator over the ids from all sources, in the order of their positions.
@@ -114,11 +143,12 @@ function M.ids(world, statuses, query)
   end
   for _, status in ipairs(statuses) do
     local index = state.by_age[status]
-    if window then
+    if query.failing then index = failing_index(state, status) end
+    if window and index then
       for _, name in ipairs(query.name and { query.name } or names_in(index)) do
         sources[#sources + 1] = source_by_age(index, name, window)
       end
-    else
+    elseif not window then
       sources[#sources + 1] = source_by_id(state.runs[status], query)
     end
   end

@@ -84,6 +84,7 @@ end
 
 function queries.counts(world)
   local counts = { calls = count(world.state.calls), queued = count(world.state.queue) }
+  counts.failing = listing.failing(world.state)
   for _, status in ipairs(runs.STATUSES) do
     counts[status] = count(world.state.runs[status])
   end

@@ -69,6 +69,11 @@ function M.remove(state, run)
   state.runs[run.status][run.id] = nil
 end
 
+---Notes that a call has failed for the first time, or that such a call has ended.
+function M.on_failing(state, call, is_failing)
+  listing.count_failing(state, M.find(state, call.id), is_failing and 1 or -1)
+end
+
 -- Gives a workflow another status. Returns its new record.
 local function move(state, run, status)
   if run.status == status then return run end
@@ -197,6 +202,7 @@ function M.show(run, steps)
     started = run.started,
     ended = run.ended,
     problem = run.problem,
+    failing_calls = run.failing_calls,
     cancelling = not run.ended and run.cancel and true or nil,
   }
   if not steps then return shown end

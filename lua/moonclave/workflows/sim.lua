@@ -173,6 +173,25 @@ local function none_forgotten(state)
   return true
 end
 
+-- The indexes of listing.lua agree with the workflows and their calls.
+local function all_listed(state)
+  local failing_calls = 0
+  for status, runs in pairs(state.runs) do
+    local failing = 0
+    for _, run in pairs(runs) do
+      failing = failing + (run.failing_calls and 1 or 0)
+      failing_calls = failing_calls + (run.failing_calls or 0)
+    end
+    if #names.of(runs) ~= #names.of(state.by_age[status]) then
+      return false, ("the index of the %s workflows differs from them"):format(status)
+    end
+    if status ~= "parked" and failing ~= #names.of(state.failing[status] or {}) then
+      return false, ("the index of the failing %s workflows differs from them"):format(status)
+    end
+  end
+  return failing_calls == #names.of(state.retrying), "the failing calls are counted wrongly"
+end
+
 local function ended_well(holds)
   return holds
     and function(state, whole)
@@ -229,6 +248,7 @@ return function(name, _, settings)
     invariants = {
       none_parked = none_parked,
       none_forgotten = none_forgotten,
+      all_listed = all_listed,
       ended = ended_well(settings.ended),
     },
   }

@@ -285,7 +285,11 @@ describe("the dashboard #extra", function()
         send("flows.start", ('{"id":"%s","name":"ask"}'):format(EVIL))
         send("flows.signal", ('{"id":"%s","name":"answer","value":{}}'):format(EVIL))
         page:sees("#statuses", "^all 61 running 60 undoing 0 parked 1 ")
-        page:choose "parked"
+        page:reach "Name of the workflow"
+        page:type "ask"
+        page:choose "Load"
+        page:sees("#listed", "^Page 1, oldest first")
+        page:choose "failing"
         page:sees(
           "#runs",
           ("^%s parked fsm.lua:10: attempt to index a nil value %%(field 'text'%%)$"):format(

@@ -30,7 +30,11 @@ local function title(step)
   return step.name and step.kind .. " " .. printer.quote(step.name) or step.kind
 end
 
-local function status(run) return run.cancelling and run.status .. ", cancelling" or run.status end
+local function status(run)
+  return run.status
+    .. (run.cancelling and ", cancelling" or "")
+    .. (run.failing_calls and ", failing" or "")
+end
 
 -- Returns the source position of a wait and the text of that line. The step's title replaces
 -- whatever is not known.
@@ -54,7 +58,11 @@ local function list_text(module, app, query, page, style)
       rows[#rows]["waits at"] = position(app, wait)
     end
   end
-  local is_by_age = query.order or query.name or query.min_age_ms or query.max_age_ms
+  local is_by_age = query.order
+    or query.name
+    or query.failing
+    or query.min_age_ms
+    or query.max_age_ms
   local text = printer.columns(rows, {
     columns = is_by_age and { "id", "name", "status", "started", "waits at" }
       or { "id", "name", "status", "waits at" },

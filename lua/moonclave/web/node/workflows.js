@@ -1,6 +1,6 @@
 // The workflows of moonclave.workflows: a page of the list, or one workflow. The parts of the address are the module's
-// name, a status or "all", and an id. The section asks once a second: a live query would replay the listed workflows
-// after each command, and take one of the browser's six connections.
+// name, a status, "failing" or "all", and an id. The section asks once a second: a live query would replay the listed
+// workflows after each command, and take one of the browser's six connections.
 import { suggest } from "./app.js";
 import { $, badge, clock, coloured, counted, facts, h, link, number, show } from "./dom.js";
 import { ask, sleep } from "./http.js";
@@ -14,7 +14,8 @@ let refresh; // asks once, and returns whether to ask again
 const query = (name, body) => ask(`/v1/query/${module}.${name}`, body, { ms: 10000 });
 const time = ms => `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
 const title = step => step.name ? `${step.kind} ${JSON.stringify(step.name)}` : step.kind;
-const statusOf = run => [badge(TONES[run.status], run.status), run.cancelling && [" ", badge("warn", "cancelling")]];
+const statusOf = run => [badge(TONES[run.status], run.status), run.cancelling && [" ", badge("warn", "cancelling")],
+  run.failing_calls && [" ", badge("warn", "failing")]];
 
 function json(value, indent) {
   const text = JSON.stringify(value, null, indent);
@@ -45,10 +46,10 @@ function showList([counts, page], modules) {
   const all = Object.keys(TONES).reduce((sum, name) => sum + counts[name], 0);
   const tab = (text, current, ...to) => h("a", { href: link("workflows", ...to), "aria-current": current }, text);
   show($("statuses"), modules.length > 1 && modules.map(name => tab(h("b", {}, name), name === module, name)),
-    ["all", ...Object.keys(TONES)]
+    ["all", ...Object.keys(TONES), "failing"]
       .map(name => tab(`${name} ${number(counts[name] ?? all)}`, name === status, module, name)));
-  const order = filters.order || filters.name || filters.min_age_ms ? `${filters.order ?? "oldest"} first`
-    : "in the order of the ids";
+  const order = filters.order || filters.name || filters.min_age_ms || status === "failing"
+    ? `${filters.order ?? "oldest"} first` : "in the order of the ids";
   show($("listed"), page.workflows.length > 0 ? `Page ${trail.length}, ${order}.` : "None.",
     ` ${counted(counts.calls, "open call")}, ${number(counts.queued)} queued.`);
   show($("runs"), page.workflows.map(row));
@@ -113,7 +114,7 @@ export async function open([name, wanted, id], signal) {
   const { modules } = app.workflows;
   lines = app.workflows.lines;
   module = modules.includes(name) ? name : modules[0];
-  status = Object.hasOwn(TONES, wanted) ? wanted : "all";
+  status = Object.hasOwn(TONES, wanted) || wanted === "failing" ? wanted : "all";
   if (listed !== link(module, status)) [listed, trail] = [link(module, status), [undefined]];
   $("listing").hidden = id !== undefined;
 
@@ -121,7 +122,8 @@ export async function open([name, wanted, id], signal) {
     const mine = latest = {}, isCurrent = () => latest === mine && !signal.aborted;
     try {
       const answer = await (id !== undefined ? query("get", { id }) : Promise.all([query("counts", {}),
-        query("list", { status: status === "all" ? undefined : status, ...filters, after: trail.at(-1) })]));
+        query("list", { status: TONES[status] && status, failing: status === "failing", ...filters,
+          after: trail.at(-1) })]));
       if (!isCurrent()) return true;
       show($("trouble"));
       (id !== undefined ? showRun : showList)(answer, modules);
