@@ -3,8 +3,10 @@
 -- runs this script in the root of the project.
 local PAGE = "lua/moonclave/guide/monitoring.md"
 
+package.path = "lua/?.lua;" .. package.path
+
 local rows = {}
-for i, group in ipairs(dofile "lua/moonclave/monitor/metrics.lua") do
+for i, group in ipairs((require "moonclave.monitor.metrics")) do
   local names = {}
   for j, metric in ipairs(group) do
     names[j] = ("`%s%s`"):format(metric[1], metric.labels and "{" .. metric.labels .. "}" or "")

@@ -13,6 +13,7 @@ local FIELDS = {
   checks = "table",
   commands = "table",
   exports = "table",
+  health = "function",
   init = "function",
   migrate = "function",
   on_deploy = "function",
@@ -392,6 +393,20 @@ local function add_module(app, mount, wrapped)
   if module.sql then add_sql(app, name, module.sql) end
 end
 
+-- Returns the list for src/script/fsm/health.c: the name of each module that has a health function,
+-- followed by that function. The host fills the first two places for the app itself.
+local function health_of(mounts)
+  local list = { false, false }
+  for _, mount in ipairs(mounts) do
+    local name, health = mount.name, mount.module.health
+    if health then
+      list[#list + 1] = name
+      list[#list + 1] = function(state) return health(state[name], mount.ctx) end
+    end
+  end
+  return list
+end
+
 -- Returns a value without its functions, which cannot leave the state machine.
 local function data_of(value)
   if type(value) == "function" then return nil end
@@ -488,6 +503,7 @@ return function(app)
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.bodies = { command = app.commands, query = app.queries or {} }
     assembly.modules = describe(mounts)
+    assembly.health = health_of(mounts)
     assembly.rollback = rollbacks_of(app, mounts)
     function assembly.init(config, _, state) start(app, mounts, state, nil, ctx, config) end
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end

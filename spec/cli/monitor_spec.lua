@@ -33,6 +33,9 @@ local SERIES = {
   { "archive_index", "7x4 0 7x14", ArchiveOld = "7x4 0x15" },
   { "archive_age_seconds", "1x8 70 1x10", ArchiveOld = "1x4 0+1x15" },
   { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
+  { 'app_problems{code="a.b",severity="warning"}', "0x4 3x2 0x12", AppProblem = "3x20" },
+  { 'app_problems{code="a.c",severity="critical"}', "0x4 3 0x14", AppCritical = "3x20" },
+  { 'app_problems{code="a.d",severity="note"}', "3x20" },
   { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
 }
 
@@ -85,7 +88,7 @@ describe("moonclave monitor", function()
       for alert in rules:gmatch "alert: Moonclave(%a+)" do
         tests[#tests + 1] = scene(alert)
       end
-      assert.equal(19, #tests)
+      assert.equal(21, #tests)
       promtool("test", { rule_files = { "rules.yml" }, tests = tests })
     end
   )

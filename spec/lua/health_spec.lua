@@ -5,6 +5,7 @@ local NOTE = { code = "joint", id = "", text = "changing", disables = false, not
 local SLOW = { code = "slow", id = "n1", text = "is slow", disables = false, note = false }
 local SILENT = { code = "silent", id = "n2", text = "is silent", disables = true, note = false }
 local LAG = { code = "lag", id = "n3", text = "lags", disables = true, note = false }
+local STUCK = { code = "flows.stuck", id = "", text = "flows: stuck", severity = "critical" }
 
 -- The report of the leader n1. A letter for each server: v is a voter, l a learner.
 local function report(letters, changes)
@@ -44,6 +45,10 @@ describe("a health report", function()
       { report "vvv", SILENT, LAG },
     ["degraded: 2 of 2 voters, no failure can be survived: that takes at least three voters"] =
       { report "vv" },
+    ["app degraded: 3 of 3 voters, survives the loss of 1: flows: stuck (and 1 more)"] =
+      { report "vvv", NOTE, STUCK },
+    ["degraded: 3 of 3 voters, survives the loss of 1: n1 is slow (and 2 more)"] =
+      { report "vvv", STUCK, SLOW, NOTE },
     ["unavailable: the nodes disagree: n1 differs"] = { report "vvv", disputed "n1" },
     ["degraded: 3 of 3 voters, survives the loss of 1: n2 differs"] =
       { report "vvv", disputed "n2" },
@@ -80,11 +85,11 @@ describe("the health rules", function()
       id = "n1", leader = "n1", leads = true, role = "leader", ready = true, lua = "5.4.4",
       version = "1", wall_ms = 100000, consistency = "consistent", leaderless_us = 0, halted_at = 0,
       deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0, apply_pending = 0,
-      state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {},
+      state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {}, timers = {},
       policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
-      purge_index = 0, purged_index = 0,
+      purge_index = 0, purged_index = 0, time_ms = 0, app_health = { time_ms = 0 },
       archive = { expected = false, age_ms = 100000, gap = 0 },
       tables_file = { bytes = 0, needed_bytes = 0, wal_bytes = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
@@ -215,6 +220,41 @@ describe("the health rules", function()
     status.tasks[1].failed_ms = 39999
     assert.equal("", problems(status))
   end)
+
+  it("report a task that keeps failing even while it runs, as a problem of the app", function()
+    local status = healthy()
+    status.tasks[1] =
+      { name = "a", state = "running", error = "no", failed_ms = 99000, failures_in_row = 3 }
+    assert.equal("task n1: had an error in task a: no", problems(status))
+    assert.equal("warning", health.report(status).problems[1].severity)
+  end)
+
+  it("report timers that are 10 seconds late, and as critical after 5 minutes", function()
+    local status = healthy()
+    for late_ms, severity in pairs { [9999] = false, [10000] = "warning", [300000] = "critical" } do
+      status.timers.late_ms = late_ms
+      local problem = health.report(status).problems[1]
+      assert.equal(severity, problem ~= nil and problem.severity)
+    end
+  end)
+
+  it("note a leader that has no workers for the app's api.lua", function()
+    local status = healthy()
+    status.workers, status.settings.api_workers =
+      { serving = 0, wanted = 0, api_failed = true }, 0
+    assert.matches("^no_workers%? n1: .*tasks and actions do not run", problems(status))
+    status.leads = false
+    assert.equal("", problems(status))
+  end)
+
+  it(
+    "note that the app's health functions could not run, if their last results are old",
+    function()
+      local status = healthy()
+      status.time_ms = 12000
+      assert.matches("^health_delayed%? n1: is busy with a long call", problems(status))
+    end
+  )
 
   it("truncate a long error message without splitting a character", function()
     for _, padding in ipairs { "", "x", "xx" } do

@@ -284,7 +284,8 @@ end)
 
 describe("the health rules", function()
   -- A rule that reads a missing key would never fire. These keys are absent while all is well.
-  local OPTIONAL = " error slow_apply snapshot_transfer tables_copy tables_damage warning "
+  local OPTIONAL =
+    " error late_ms slow_apply snapshot_transfer tables_copy tables_damage warning "
 
   -- Removes the nulls as the node does, and makes it an error to read a key that was not there.
   local function strict(map)
@@ -308,6 +309,8 @@ describe("the health rules", function()
     local c <close> = cluster.started()
     for _, name in ipairs { "n1", "n2", "n3" } do
       local status = strict(json.decode(c:status(name)))
+      -- The node adds this key for the report, but never serves it.
+      status.app_health = { time_ms = status.time_ms }
       assert.equal(3, #health.report(status, channel.null).servers)
     end
   end)

@@ -282,12 +282,12 @@ static int simulation_settled(lua_State *L)
     return push_boolean(L, sim_settled(check_simulation(L)->sim));
 }
 
-/* status(node) -> value, or nil: the node is down */
+/* status(node, with_app) -> value, or nil: the node is down */
 static int simulation_status(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
     struct buffer out = {0};
-    if (!sim_status(self->sim, check_node(L, self, 2), &out)) return 0;
+    if (!sim_status(self->sim, check_node(L, self, 2), lua_toboolean(L, 3), &out)) return 0;
     push_buffer(L, &out);
     return value_push_bytes(L, check_slice(L, -1));
 }

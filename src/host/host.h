@@ -410,6 +410,9 @@ bool host_was_removed(const struct host *host);
 /* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all
  * entries that were committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
+/* Returns the current replicated time if the caller may run a short read-only call of the machine
+ * now, and otherwise 0. Unlike the time of the state, it advances while no entry is applied. */
+uint64_t host_readable_time_ms(const struct host *host);
 bool host_votes(const struct host *host); /* in the newest configuration that this node has */
 bool host_is_leader(const struct host *host);
 /* Returns the term in which this node leads, as the app sees it in ctx.term and task.term, for a

@@ -106,6 +106,12 @@ static uint64_t elapsed_us(const struct host *host, uint64_t since_us)
     return since_us != 0 && now_us > since_us ? now_us - since_us : 0;
 }
 
+uint64_t host_readable_time_ms(const struct host *host)
+{
+    if (host->inside || !host_ready(host) || !reads_may_run(host)) return 0;
+    return system_time_ms(host->system, clock_ms(host)) + elapsed_us(host, host->now_us) / 1000;
+}
+
 /* Adds the progress of a file that is being sent to a node. */
 static void put_transfer(struct mp_map *outer, const char *key, uint64_t received_bytes,
                          uint64_t bytes)

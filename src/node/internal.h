@@ -50,6 +50,7 @@ struct node {
     struct lua_State *monitor_vm; /* derives the health report and the metrics from the status */
     struct overview *overview;
     struct buffer tables; /* the last sizes of the state's tables that monitor/stats.c has read */
+    struct buffer app_health; /* the last result of fsm_health; empty before the first */
 
     uv_timer_t timer;     /* calls host_timer */
     uint64_t deadline_us; /* when the host wants to be called; 0: never */

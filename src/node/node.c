@@ -399,6 +399,7 @@ static enum exit_status run(struct node *node, struct slice bundle)
     memory_free(node->overview);
     monitor_vm_free(node->monitor_vm);
     buffer_deinit(&node->tables);
+    buffer_deinit(&node->app_health);
     return status;
 }
 

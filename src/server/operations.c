@@ -162,12 +162,13 @@ bool server_ready(const struct server *server)
     return has_api && takes_tokens && !server->leaving && host_ready(server->host);
 }
 
-bool operation_write_report(struct server *server, enum operation_report report, struct buffer *out)
+bool operation_write_report(struct server *server, enum operation_report report, enum role role,
+                            struct buffer *out)
 {
     const struct server_ports *ports = &server->ports;
     switch (report) {
     case REPORT_STATUS: return ports->status(ports->context, out);
-    case REPORT_HEALTH: return ports->health(ports->context, out);
+    case REPORT_HEALTH: return ports->health(ports->context, role, out);
     case REPORT_STATS: return ports->stats(ports->context, out);
     case REPORT_METRICS: return ports->metrics(ports->context, out);
     case REPORT_LAST_COMMANDS: return ports->last_commands(ports->context, out);
@@ -219,6 +220,6 @@ bool operation_write_for_script(struct server *server, struct slice method, stru
     }
     if (operation == NULL || operation->does != OPERATION_REPORT || operation->role > ROLE_READ)
         return false;
-    operation_write_report(server, operation->report, out);
+    operation_write_report(server, operation->report, ROLE_READ, out);
     return true;
 }

@@ -77,9 +77,9 @@ enum operation_access operation_access(const struct operation *operation);
 enum metrics_route operation_route(const struct operation *operation);
 enum metrics_route metrics_route_of(enum request_kind kind);
 
-/* Appends the report: one msgpack value, or text for the metrics. Returns false if HTTP is to
- * answer 503. */
-bool operation_write_report(struct server *server, enum operation_report report,
+/* Appends the report for a client with this role: one msgpack value, or text for the metrics.
+ * Returns false if HTTP is to answer 503. */
+bool operation_write_report(struct server *server, enum operation_report report, enum role role,
                             struct buffer *out);
 /* Fills `out` with one of api.secrets, from the environment or --app-secrets. Returns false if it
  * is missing or empty. */

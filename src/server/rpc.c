@@ -216,7 +216,8 @@ static enum error_code report(struct rpc_client *client, uint64_t id,
         mp_write_boolean(
             &out, operation_read_secret(client->base.server, name, &client->base.server->scratch));
     else
-        operation_write_report(client->base.server, operation->report, &out);
+        operation_write_report(client->base.server, operation->report,
+                               client->base.principal.access.role, &out);
     send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
     buffer_deinit(&out);
     return ERROR_OK;

@@ -54,9 +54,9 @@ struct server_ports {
     void *context;
 
     /* Each of these appends a report: one msgpack value, or text for the metrics. False makes HTTP
-     * answer 503. */
+     * answer 503. `role` is that of the client. */
     bool (*status)(void *context, struct buffer *out);
-    bool (*health)(void *context, struct buffer *out);
+    bool (*health)(void *context, enum role role, struct buffer *out);
     bool (*stats)(void *context, struct buffer *out);
     bool (*metrics)(void *context, struct buffer *out);
     bool (*last_commands)(void *context, struct buffer *out);

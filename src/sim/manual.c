@@ -4,6 +4,8 @@
  */
 #include "sim/internal.h"
 
+#include "script/fsm/fsm.h"
+
 #include <assert.h>
 #include <string.h>
 
@@ -121,11 +123,14 @@ bool sim_settled(struct sim *sim)
     return agreement_reached(sim, false);
 }
 
-bool sim_status(struct sim *sim, unsigned number, struct buffer *out)
+bool sim_status(struct sim *sim, unsigned number, bool with_app, struct buffer *out)
 {
     const struct sim_node *node = node_at(sim, number);
     if (!node_up(node)) return false;
-    host_status(node->host, out);
+    struct mp_map map = host_status(node->host, out);
+    const uint64_t time_ms = host_readable_time_ms(node->host);
+    if (with_app && time_ms != 0)
+        fsm_health(node->machine.fsm, time_ms, mp_put(&map, "app_health"));
     return true;
 }
 

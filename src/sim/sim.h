@@ -65,9 +65,10 @@ struct sim_workload {
      * null. */
     void (*applied)(void *context, uint64_t number, uint64_t index, uint64_t time_ms);
     /* Gets the state after `index` in canonical bytes: every `state_every` commands, and at the
-     * end. Returns false if an invariant of the app is violated, and then writes "name: text" to
-     * `why`. May be null. */
-    bool (*state)(void *context, uint64_t index, struct slice state, char *why, size_t why_size);
+     * end. `health` is the result of fsm_health for that state. Returns false if an invariant of
+     * the app is violated, and then writes "name: text" to `why`. May be null. */
+    bool (*state)(void *context, uint64_t index, struct slice state, struct slice health, char *why,
+                  size_t why_size);
     uint64_t state_every; /* 0: at the end only */
 };
 
@@ -274,8 +275,10 @@ int sim_leader(struct sim *sim); /* the running leader of the highest term; -1: 
 /* Returns whether there is a leader, every running node has applied its log, and every request is
  * answered. */
 bool sim_settled(struct sim *sim);
-/* Appends the map of host_status. Returns false if the node is down. */
-bool sim_status(struct sim *sim, unsigned node, struct buffer *out);
+/* Appends the map of host_status. If the node can run the app's health functions, the map also has
+ * the result of fsm_health as `app_health`, provided that `with_app` is set. Returns false if the
+ * node is down. */
+bool sim_status(struct sim *sim, unsigned node, bool with_app, struct buffer *out);
 /* Appends the app's state in its canonical encoding. Returns false if the node has none. */
 bool sim_state(struct sim *sim, unsigned node, struct buffer *out);
 

@@ -56,7 +56,10 @@ local function supervise(position, name, body, term)
     local began = os.time()
     local fine, trace = xpcall(body, traced, setmetatable({ name = name, term = term }, Task))
     if fine then return become "done" end
-    if os.time() - began >= STEADY_S then pause_ms = 0 end
+    if os.time() - began >= STEADY_S then
+      pause_ms, row.failures_in_row = 0, 0
+    end
+    row.failures_in_row = (row.failures_in_row or 0) + 1
     pause_ms = math.min(math.max(2 * pause_ms, PAUSE_MS_MIN), PAUSE_MS_MAX)
     row.failures, row.failed_ms = row.failures + 1, os.time() * 1000
     row.error = trace:sub(1, 200):match "[^\n]*":gsub("[^ -~]", "?")

@@ -59,6 +59,19 @@ The sandbox has these parts of Lua 5.4:
 ---  `moonclave help guide/sql`
 ---@field on_deploy? fun(state: table, ctx: moonclave.context): any, any in an app with
 ---  [modules](modules.md): runs after init and in each deploy, which it may refuse
+---@field health? fun(state: table, ctx: moonclave.context): moonclave.problem[]? returns the app's
+---  [own problems](monitoring.md#the-apps-own-problems). It is read-only, and may take
+---  100,000 steps
+
+---A problem that `fsm.health` or the `health` of a module reports.
+---@class moonclave.problem
+---@field code string lower-case letters, digits and _, at most 40. It becomes a label of a metric,
+---  so use a few fixed words
+---@field message string what is wrong, and what to do. The role `read` sees it, so it must not
+---  contain the data of users
+---@field severity? "note"|"warning"|"critical" default "warning". A note leaves the cluster healthy
+---@field count? integer how many things have this problem; default 1. With 0, it is not reported
+---@field detail? string  ids or error texts, which only the role `operate` sees
 
 ---`fsm.sql`: tables that commands write with `ctx.sql`, and that only SELECTs read.
 ---@class moonclave.sql

@@ -1,10 +1,13 @@
 -- The health report, which says whether the cluster can lose a server. A node makes a report from
 -- its own status for GET /v1/health. `moonclave health` merges the problems of several reports, and
 -- evaluates the result again. guide/monitoring.md describes the keys of a report.
+--
+-- The app's problems (app.lua) have a state of their own, "app_degraded". Restarting or replacing a
+-- node cannot cure them, so they must not look like a fault of the cluster.
+local app = require "moonclave.monitor.app"
 local rules = require "moonclave.monitor.rules"
 
 local TEXT_BYTES_MAX = 320 -- the text of a problem may contain a long error message of the app
-local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 
 local M = {}
 
@@ -25,24 +28,18 @@ end
 -- Returns a list for each subject that a rule can name. In these lists, `element` is the argument
 -- of the rule, and `id` is the server that a problem is reported for ("" for the cluster).
 local function subjects_of(status)
-  local servers, peers, tasks = {}, {}, {}
+  local servers, peers = {}, {}
   for i, server in ipairs(status.configuration) do
     servers[i] = { id = server.id, element = server }
   end
   for _, peer in ipairs(status.leads and status.peers or {}) do
     if not peer.departed then peers[#peers + 1] = { id = peer.id, element = peer } end
   end
-  for _, task in ipairs(status.tasks) do
-    if task.failed_ms and status.wall_ms - task.failed_ms <= TASK_FAILURE_MS then
-      tasks[#tasks + 1] = { id = status.id, element = task }
-    end
-  end
   return {
     node = { { id = status.id } },
     cluster = { { id = "" } },
     server = servers,
     peer = peers,
-    task = tasks,
     ["node limit"] = near_limits(status, "node"),
     ["cluster limit"] = near_limits(status, "cluster"),
   }
@@ -72,6 +69,12 @@ local function find_problems(status)
       end
     end
   end
+  for _, problem in ipairs(app.problems(status)) do
+    if problem.detail and not status.shows_details then
+      problem.detail = "(needs the role operate)"
+    end
+    problems[#problems + 1] = problem
+  end
   return problems
 end
 
@@ -79,11 +82,13 @@ end
 
 -- Silence and the wait for a snapshot rank below the other problems that disable a server, because
 -- those may be their cause.
-local SYMPTOMS = { silent = 3, snapshot = 4 }
+local SYMPTOMS = { silent = 5, snapshot = 6 }
+-- Only the app's problems have a severity. They rank below the cluster's, except for notes.
+local SEVERITIES = { warning = 2, critical = 3 }
 
 local function importance(problem)
-  if problem.disables then return SYMPTOMS[problem.code] or 5 end
-  return problem.note and 1 or 2
+  if problem.disables then return SYMPTOMS[problem.code] or 7 end
+  return problem.note and 1 or SEVERITIES[problem.severity] or 4
 end
 
 local function most_important(problems)
@@ -161,10 +166,11 @@ function M.evaluate(report, null)
   local has_margin = not report.leads or (good == voters and report.survives > 0)
   report.state = unavailable and "unavailable"
     or has_margin and (not reason or reason.note) and "healthy"
+    or has_margin and reason.severity and "app_degraded"
     or "degraded"
   report.why = reason and reason.code or ""
   report.text = ("%s: %s%s"):format(
-    report.state,
+    (report.state:gsub("_", " ")),
     unavailable or describe_voters(report),
     describe_problems(report, reason)
   )

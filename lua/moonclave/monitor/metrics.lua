@@ -12,6 +12,7 @@
 -- A metric with labels also has `each` and `labels`. `each` is a path or a function that leads to a
 -- collection. Each element is one series, and `source` applies to the element. In a map, the key is
 -- the value of the only label. In a list, a label is the element's field of that name, or its `id`.
+local app = require "moonclave.monitor.app"
 
 local function roles(status)
   local has = { follower = false, ["pre-candidate"] = false, candidate = false, leader = false }
@@ -41,6 +42,25 @@ local function responses(status)
     by_class[class .. "xx"] = count
   end
   return by_class
+end
+
+-- Adds up the app's problems by code and severity. One series always exists, so that an app without
+-- problems can be told from a node that is not scraped.
+local function app_problems(status)
+  local list, by_labels = {}, {}
+  local function add(code, severity, count)
+    local labels = code .. " " .. severity
+    if not by_labels[labels] then
+      by_labels[labels] = { code = code, severity = severity, count = 0 }
+      list[#list + 1] = by_labels[labels]
+    end
+    by_labels[labels].count = by_labels[labels].count + count
+  end
+  add("health_failed", "warning", 0)
+  for _, problem in ipairs(app.problems(status)) do
+    add(problem.code, problem.severity, problem.count)
+  end
+  return list
 end
 
 local CALLS, TABLES = "measurements.app.calls", "measurements.app.tables"
@@ -189,6 +209,8 @@ return {
       each = responses, labels = "code" },
   },
   { title = "App",
+    { "app_problems", "count", "how many things have a problem that the app or a module reports",
+      each = app_problems, labels = "code,severity" },
     { "app_calls_total", "calls", "calls of a command, query or route on this node",
       each = CALLS, labels = "kind,name" },
     { "app_errors_total", "errors",

@@ -1,6 +1,6 @@
 -- The rules of the health report. Each rule finds one kind of problem in a node's status, which is
 -- the value of GET /v1/status without its nulls. health.lua applies the rules in this order, and
--- the order decides between problems of equal importance.
+-- the order decides between problems of equal importance. app.lua finds the problems of the app.
 --
 -- A rule is { code, subject, severity, check }:
 --
@@ -11,7 +11,6 @@
 --               "server"   each element of status.configuration
 --               "peer"     each element of status.peers, on the leader. Only the first problem of a
 --                          peer is reported, so these rules begin with the most serious one.
---               "task"     each task of api.lua that has failed recently
 --               "node limit", "cluster limit"
 --                          each limit that is nearly reached. The limit's name replaces the code.
 --   severity  "disables"  the server does not count towards a majority
@@ -61,10 +60,6 @@ local function worker_fault(s)
     "had a worker that %s",
     s.workers.fault
   )
-end
-
-local function task_error(task)
-  return ("had an error in task %s: %s"):format(task.name, task.error)
 end
 
 local WAL_READERS = {
@@ -192,11 +187,10 @@ return {
   { "worker", "node", "note", function(s)
     return workers_are_ready(s) and worker_fault(s)
   end },
-  { "task", "task", "degrades", function(_, task)
-    return task.state == "failed" and task_error(task)
-  end },
-  { "task", "task", "note", function(_, task)
-    return task.state ~= "failed" and task_error(task)
+  { "no_workers", "node", "note", function(s)
+    return s.leads and s.workers.api_failed and s.settings.api_workers == 0
+      and "leads, but runs no api.lua, so the app's tasks and actions do not run: start it "
+      .. "without --api-workers 0, or transfer the leadership"
   end },
 
   -- ---- lost entries and wrong states ----

@@ -32,7 +32,8 @@ local GLOBALS = setmetatable({}, {
 ---@field answered? fun(operation: moonclave.model.operation) is called with each outcome, so that
 ---  later requests can use the outcome
 ---@field model? moonclave.model
----@field invariants? table<string, fun(state: table): boolean, string?>  must hold on every node
+---@field invariants? table<string, fun(state: table, problems: table[]): boolean, string?> must
+---  hold on every node. `problems` are those that the app's health functions report for that state
 ---@field modules? table<string, true|table> the modules whose own requests the clients also send,
 ---  each with its settings
 ---@field settings? moonclave.sim.scenario_settings

@@ -5,6 +5,7 @@
 -- Time passes only in calls that wait: propose, query, request, wait, run, settle. The same calls
 -- with the same seed give the same run. Each node runs api.lua, with its handlers and tasks
 -- (front.lua).
+local app_health = require "moonclave.monitor.app"
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
@@ -678,6 +679,24 @@ function cluster:status(node)
   local status = self.box:status(number)
   if status and self.front then status.tasks = self.front:tasks(number, status) end
   return status
+end
+
+---Returns the app's problems, as `moonclave health` lists them for an operator: those of the health
+---functions, and failing timers and tasks. Waits until the node is ready.
+---@param node? string  default: the leader
+---@return { code: string, severity: string, count: integer, text: string, detail: string? }[]
+function cluster:health(node)
+  local status
+  local function has_status()
+    local number = node and node_number(self, node) or not node and self.box:leader()
+    status = number and self.box:status(number, true)
+    if not (status and status.app_health) then return false end
+    status.tasks = self.front and self.front:tasks(number, status) or {}
+    return true
+  end
+  until_true(self, has_status, (node or "a leader") .. " was not ready", 60 * 1000000)
+  status.wall_ms = status.app_health.time_ms
+  return app_health.problems(status)
 end
 
 ---Returns the app's whole state on a node as plain tables, or nil if the node is down or has no

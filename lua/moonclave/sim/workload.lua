@@ -1,5 +1,6 @@
 -- The clients of one run. They send the requests that an app's sim.lua defines and record the
 -- outcomes, which are then checked against the model.
+local app_health = require "moonclave.monitor.app"
 local model_checker = require "moonclave.linearizable.model"
 local names = require "moonclave.sim.names"
 local randoms = require "moonclave.sim.random"
@@ -31,13 +32,20 @@ local function next_request(self, random, seed, stale)
     self.scenario.user and self.scenario.user(random)
 end
 
--- Returns a function that checks the app's invariants, or nil if there are none.
+-- Returns a function that checks the app's invariants, and that its health functions work. `health`
+-- is the result of fsm_health (src/script/fsm/fsm.h).
 local function state_check(invariants)
   local list = names.of(invariants)
-  if #list == 0 then return nil end
-  return function(self, state)
+  return function(self, state, health)
+    local problems = app_health.reported(health)
+    for _, problem in ipairs(problems) do
+      if problem.code == "health_failed" then
+        self.broken = "health"
+        return false, ("%s: %s"):format(problem.text, problem.detail)
+      end
+    end
     for _, name in ipairs(list) do
-      local holds, why = invariants[name](state)
+      local holds, why = invariants[name](state, problems)
       if not holds then
         self.broken = name
         return false,
@@ -70,10 +78,8 @@ function M:attach(options)
       { number = number, kind = kind, time_us = time_us, what = what }
   end
   local holds = state_check(self.scenario.invariants or {})
-  if holds then
-    options.state = function(_, state) return holds(self, state) end
-    options.state_every = settings.state_every or STATE_EVERY
-  end
+  options.state = function(_, state, health) return holds(self, state, health) end
+  options.state_every = settings.state_every or STATE_EVERY
   options.nodes = options.nodes or settings.nodes
   options.clients = options.clients or settings.clients
   options.state_bytes_max = settings.state_bytes_max

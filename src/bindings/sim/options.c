@@ -124,14 +124,16 @@ static void on_applied(void *context, uint64_t number, uint64_t index, uint64_t 
     end_call(context, 3, 0);
 }
 
-/* state(index, state) -> true, or false and why */
-static bool on_state(void *context, uint64_t index, struct slice state, char *why, size_t why_size)
+/* state(index, state, health) -> true, or false and why */
+static bool on_state(void *context, uint64_t index, struct slice state, struct slice health,
+                     char *why, size_t why_size)
 {
     lua_State *L = begin_call(context, "state");
     if (!L) return true;
     push_u64(L, index);
     push_data(L, state);
-    if (!end_call(context, 2, 2)) return true;
+    value_push_bytes(L, health);
+    if (!end_call(context, 3, 2)) return true;
     bool holds = lua_toboolean(L, -2);
     if (!holds)
         snprintf(why, why_size, "%s",

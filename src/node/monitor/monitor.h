@@ -13,10 +13,10 @@
 
 /* For server_ports. Each appends its report: a msgpack map, or text for the metrics. */
 bool status_write(void *node, struct buffer *out);
-bool health_write(void *node, struct buffer *out); /* false: the cluster is unavailable */
+/* Returns false if the cluster is unavailable. */
+bool health_write(void *node, enum role role, struct buffer *out);
 bool stats_write(void *node, struct buffer *out);
 bool metrics_write(void *node, struct buffer *out);
-
 /* GET /v1/overview, the data of the dashboard. Free node->overview after the loop has closed its
  * timers. */
 void overview_open(struct node *node);

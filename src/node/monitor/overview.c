@@ -62,7 +62,7 @@ static void write_overview(struct node *node, struct buffer *out)
     const struct overview *overview = node->overview;
     uint64_t count = overview->taken < SAMPLES ? overview->taken : SAMPLES;
     struct mp_map whole = mp_map_begin(out);
-    health_write(node, mp_put(&whole, "health"));
+    health_write(node, ROLE_READ, mp_put(&whole, "health"));
     host_members(node->host, mp_put(&whole, "members"));
     mp_write_array(mp_put(&whole, "samples"), (uint32_t)count);
     for (uint64_t i = overview->taken - count; i < overview->taken; i++) {

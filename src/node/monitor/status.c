@@ -7,8 +7,9 @@
  * tables in lua/moonclave/monitor, so a new figure needs one line here or in its owner, and one row
  * there.
  *
- * Nothing here may wait for the disk or use the state machine, because operators need these reports
- * most when one of them is stuck.
+ * Nothing here may wait for the disk or for the state machine, because operators need these reports
+ * most when one of them is stuck. So the app's health functions run only if the machine is free,
+ * and otherwise their last results are reported.
  */
 #include "node/monitor/monitor.h"
 
@@ -126,6 +127,21 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     return map;
 }
 
+/* Writes the tree with `app_health`, for lua/moonclave/monitor/app.lua. GET /v1/status must not
+ * have that key, because it may contain the data of users. */
+static struct mp_map write_tree_with_app(struct node *node, struct buffer *out)
+{
+    struct buffer *results = &node->app_health;
+    const uint64_t time_ms = host_readable_time_ms(node->host);
+    if (time_ms != 0) {
+        buffer_clear(results);
+        fsm_health(node->fsm, time_ms, results);
+    }
+    struct mp_map map = write_tree(node, out);
+    if (results->size > 0) mp_write_raw(mp_put(&map, "app_health"), buffer_slice(results));
+    return map;
+}
+
 /* ---- what only the metrics need ---- */
 
 static uint64_t count_open_files(void)
@@ -167,13 +183,14 @@ bool status_write(void *node, struct buffer *out)
     return true;
 }
 
-bool health_write(void *context, struct buffer *out)
+bool health_write(void *context, enum role role, struct buffer *out)
 {
     struct node *node = context;
     struct buffer tree = {0};
     /* This is the only use of the disk. It lasts only until the operator corrects the mode. */
     node->exposed = node->exposed && store_is_exposed(node->options->data);
-    write_tree(node, &tree);
+    struct mp_map map = write_tree_with_app(node, &tree);
+    mp_put_boolean(&map, "shows_details", role >= ROLE_OPERATE);
     bool is_available = monitor_vm_report(node->monitor_vm, "health", buffer_slice(&tree), out);
     buffer_deinit(&tree);
     return is_available;
@@ -183,7 +200,7 @@ bool metrics_write(void *context, struct buffer *out)
 {
     struct node *node = context;
     struct buffer tree = {0};
-    struct mp_map map = write_tree(node, &tree);
+    struct mp_map map = write_tree_with_app(node, &tree);
     write_measurements(node, mp_put_map(&map, "measurements"));
     bool written = monitor_vm_report(node->monitor_vm, "metrics", buffer_slice(&tree), out);
     buffer_deinit(&tree);

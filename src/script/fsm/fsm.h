@@ -94,6 +94,16 @@ struct fsm_key_counts {
 };
 struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name);
 
+/* Runs the app's health functions with `time_ms` as ctx.time, and appends the msgpack map
+ *
+ *   {"failed_timers": {COMMAND: {"count", "failed_ms", "pending"}},
+ *    "functions": {MODULE: {"result" or "error"}}, "time_ms"}
+ *
+ * The MODULE "" is the app itself. `pending` is true if the timer that failed last will run again.
+ * The map is empty if no app is loaded, or if it is being replaced. This changes nothing, and takes
+ * at most a few milliseconds for each function. Call it only when a query could run. */
+void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);
+
 /* Returns the traceback of the last call's error (load, upgrade, apply, query): a line for each
  * frame, the innermost first. It is borrowed until the next call, and empty if no script raised the
  * error. */

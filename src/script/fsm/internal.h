@@ -52,6 +52,11 @@ struct fsm_function {
     /* the rule for its arguments, within fsm->arguments; null: none are declared */
     const struct fsm_rule *rule;
     struct stats stats;
+    /* The failures of timers that ran this command, with the id and the replicated time of the
+     * last one. They are forgotten when that timer runs again and succeeds. */
+    struct fsm_failed_timers {
+        uint64_t count, last_id, last_ms;
+    } failed_timers;
 };
 
 struct fsm_functions {
@@ -122,6 +127,9 @@ struct fsm {
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, command_table, query_table, migrate, modules;
+    /* A reference to a list of names, each followed by its health function. The first name is "",
+     * for the app itself, whose function may be nil. The others are the names of modules. */
+    int health;
     int rollback;        /* A reference to the app's table of that name, or to nil. */
     int lua51_slots[11]; /* enum lua51_slot */
     int64_t version;     /* The app's version, or 0. */
@@ -229,6 +237,13 @@ void fsm_add_selects(lua_State *L, int queries);
 /* Runs a body that begins with FSM_CONSOLE_HEAD as a query. Works like fsm_call_query. */
 enum error_code fsm_console(struct fsm *fsm, struct slice body, struct buffer *reply);
 
+/* ---- health.c ---- */
+/* Collects the health functions of the app's checked fields and of its assembly. Raises. */
+void fsm_take_health(lua_State *L, int module, int assembly);
+/* Records the outcome of a timer's command, which has run at `time_ms`. */
+void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+                    enum error_code code);
+
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */
 enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
@@ -272,8 +287,8 @@ void fsm_note_places(lua_State *L, int wrapped);
 extern const luaL_Reg fsm_control_functions[];
 /* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, also adds
  * the modules to the app, and fills the new table with init(config, ctx, state), migrate,
- * rollback, the `modules` of fsm_names, and the data for fsm_note_places. `rollback` has the app's
- * functions by version, and modules(state, the next app's fsm_names). */
+ * rollback, health, the `modules` of fsm_names, and the data for fsm_note_places. `rollback` has
+ * the app's functions by version, and modules(state, the next app's fsm_names). */
 int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's

@@ -117,6 +117,7 @@ static const struct field {
 } fields[] = {
     {"arguments", LUA_TTABLE, NULL},
     {"commands", LUA_TTABLE, "a table of functions"},
+    {"health", LUA_TFUNCTION, "a function"},
     {"init", LUA_TFUNCTION, "a function"},
     {"migrate", LUA_TFUNCTION, "a function"},
     {"on_deploy", LUA_TFUNCTION, "a function"},
@@ -253,8 +254,8 @@ static void list_functions(lua_State *L, int table, const char *kind,
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,    fsm->rollback,
-                         fsm->modules,       fsm->context,     LUA_RIDX_GLOBALS};
+    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate, fsm->rollback,
+                         fsm->modules,       fsm->context,     fsm->health,  LUA_RIDX_GLOBALS};
     fsm_freeze_environment(L);
     frozen_reject_writers(L, fsm->command_table);
     frozen_reject_writers(L, fsm->query_table);
@@ -326,6 +327,7 @@ int fsm_load_app(lua_State *L)
         lua_getfield(L, hooks, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
     lua_getfield(L, hooks, "rollback");
     fsm->rollback = luaL_ref(L, LUA_REGISTRYINDEX);
+    fsm_take_health(L, checked, assembly);
     freeze(L, module);
     if (call->config) make_first_state(L, hooks, *call->config);
     return 0;

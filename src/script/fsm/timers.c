@@ -322,6 +322,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
     fsm->timer = 0;
     fsm->entry = last;
+    fsm_note_timer(fsm, timer, entry->time_ms, code);
     if (code == ERROR_STATE_FULL) retry_later(fsm, timer, entry->time_ms);
     fsm->postponed = (struct fsm_postponed){.timer = code == ERROR_TIMEOUT, .bytes = bytes};
     return code;

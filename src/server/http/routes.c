@@ -190,7 +190,9 @@ static void report(const struct call *call)
     const struct http_header type = {slice_text("content-type"), slice_text(format)};
     bool is_text = call->operation->report == REPORT_METRICS;
     struct buffer out = {0};
-    int status = operation_write_report(call->server, call->operation->report, &out) ? 200 : 503;
+    const enum role role = call->http->access->role;
+    int status =
+        operation_write_report(call->server, call->operation->report, role, &out) ? 200 : 503;
     const struct http_response response = {
         status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out),
         NULL,   false};

@@ -14,6 +14,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
+#include "script/fsm/fsm.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -388,8 +389,12 @@ void clients_check_state(struct sim_node *node, raft_index index)
     if (!workload || !workload->state) return;
     buffer_clear(state);
     node->machine.inner.encode(node->machine.inner.context, state);
-    if (workload->state(workload->context, index, buffer_slice(state), why, sizeof why)) return;
-    violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
+    struct buffer health = {0};
+    fsm_health(node->machine.fsm, node->machine.clock_ms, &health);
+    const bool holds = workload->state(workload->context, index, buffer_slice(state),
+                                       buffer_slice(&health), why, sizeof why);
+    buffer_deinit(&health);
+    if (!holds) violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body)

@@ -44,6 +44,7 @@ local READ = {
   redis = true,
   sql = true,
   on_deploy = true,
+  health = true,
 }
 
 -- Returns the names of the fields of the table that fsm.lua returns.

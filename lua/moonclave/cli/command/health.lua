@@ -3,7 +3,7 @@ local health = require "moonclave.monitor.health"
 local view = require "moonclave.cli.shell.view"
 
 local ANSWER_S = 2.0
-local STATUS = { healthy = 0, degraded = 1, unavailable = 3 }
+local STATUS = { healthy = 0, degraded = 1, unavailable = 3, app_degraded = 4 }
 
 local function ask(cluster, address)
   return cluster.client:call("health", nil, { address = address, timeout = ANSWER_S })
@@ -87,7 +87,9 @@ local function add_answers(report, answers)
     for _, problem in
       ipairs(answer.id ~= report.id and answer.result and answer.result.problems or {})
     do
-      if problem.id == answer.id or problem.id == "" then add(report, problem) end
+      -- The app's problems are taken from one node, because the others may be behind.
+      local is_shared = problem.id == "" and not problem.severity
+      if problem.id == answer.id or is_shared then add(report, problem) end
     end
     if not answer.result and not is_listed(report, nil, answer.id) then
       if report.leads then
@@ -122,7 +124,9 @@ Asks a node, every member and then the leader. Prints one line; if there are sev
 the cluster keeps idempotency keys, a last line says how far back they reach.
 
 Exit codes: 0 healthy, 1 degraded (it serves requests, but needs attention), 3 unavailable (no leader, the leader's
-state is wrong or disputed, the leader has stopped applying, no voter is healthy, or no node answers), 2 wrong usage.
+state is wrong or disputed, the leader has stopped applying, no voter is healthy, or no node answers), 4 app degraded
+(the cluster is healthy, but the app reports a problem, such as suspended workflows), 2 wrong usage. During a rolling
+restart, it is safe to stop the next node after 0 or 4.
 
   moonclave health --addr 10.0.0.1:5001,10.0.0.2:5001 || page-somebody
 ]],
@@ -141,12 +145,13 @@ state is wrong or disputed, the leader has stopped applying, no voter is healthy
     add_answers(report, answers)
     health.evaluate(report, channel.null)
     local lines = { report.text }
-    for i, problem in ipairs(#report.problems > 1 and report.problems or {}) do
-      lines[i + 1] = ("  %s%s%s"):format(
-        problem.id,
-        problem.id ~= "" and " " or "",
-        problem.text
-      )
+    for _, problem in ipairs(report.problems) do
+      if report.problems[2] then
+        lines[#lines + 1] = "  "
+          .. (problem.id ~= "" and problem.id .. " " or "")
+          .. problem.text
+      end
+      if problem.detail then lines[#lines + 1] = "    " .. problem.detail end
     end
     lines[#lines + 1] = view.keys(report)
     return report, table.concat(lines, "\n"), STATUS[report.state]

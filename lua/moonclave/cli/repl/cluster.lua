@@ -41,9 +41,10 @@ local function add_problems(says, health)
   end
 end
 
--- Asks every member. Returns a row for each, and the leader's summary if a leader answers.
+-- Asks every member. Returns a row for each, and the leader's summary and problems if a leader
+-- answers.
 function M.health(session, members)
-  local rows, says, furthest, addresses, note = {}, {}, 0, {}, nil
+  local rows, says, furthest, addresses, note, leader_health = {}, {}, 0, {}, nil, nil
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
@@ -64,6 +65,7 @@ function M.health(session, members)
     if status and health then
       add_problems(says, health)
       note = health.leads and health.text or note
+      leader_health = health.leads and health or leader_health
     end
     rows[i] = row
   end
@@ -71,7 +73,7 @@ function M.health(session, members)
     row.behind = row.applied and furthest - row.applied
     row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
   end
-  return rows, note
+  return rows, note, leader_health and leader_health.problems or {}
 end
 
 -- ---- settings ----
@@ -201,10 +203,15 @@ function M.install(session, env)
   end
 
   function env.health()
-    local rows, note = M.health(session, session:call "members")
+    local rows, note, problems = M.health(session, session:call "members")
     local remarks = {}
     for _, row in ipairs(rows) do
       if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
+    end
+    for _, problem in ipairs(problems) do
+      if problem.severity and problem.id == "" then
+        remarks[#remarks + 1] = problem.text .. (problem.detail and " " .. problem.detail or "")
+      end
     end
     session:hint(rows, { columns = HEALTH_COLUMNS, note = note, remarks = remarks })
     return rows

@@ -28,6 +28,7 @@ function route() {
 async function refresh() {
   const [now, views, figures] = await Promise.all(["/v1/status", "/v1/overview", "/v1/app/stats"]
     .map(at => ask(at, undefined, { ms: 4000 })));
+  const detailed = await overview.details(views);
   const before = status;
   status = now;
   heardAt = Date.now();
@@ -36,7 +37,7 @@ async function refresh() {
     "This node": `${now.id}, up ${millis(now.uptime_ms)}`, Cluster: now.cluster, Version: now.version,
     ...token && { Token: `${holder} (${role})` },
   }));
-  overview.update(now, views);
+  overview.update(now, views, detailed);
   stats.update(figures, now);
   if (!before) events.listen();
   if (!before || before.app.hash !== now.app.hash) route();

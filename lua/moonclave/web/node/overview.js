@@ -7,13 +7,20 @@ import { ask, lacks } from "./http.js";
 const STATES = {
   healthy: ["Healthy", "good", "M5 13l5 5L19 7"],
   degraded: ["Degraded", "warn", "M12 4v10m0 5v.5"],
+  app_degraded: ["The app needs attention", "warn", "M12 4v10m0 5v.5"],
   unavailable: ["Unavailable", "bad", "M6 6l12 12M6 18L18 6"],
   unknown: ["No word from the leader", "warn", "M5 12h.5m6 0h.5m6 0h.5"],
 };
 const latencies = new Map(); // by time. Only a leader measures them, so they are kept when the leader changes
 let own, members;
 
-export function update(status, { leader, node }) {
+// The overview is the same for every role, so it lacks the details of the app's problems. This fetches them.
+export async function details({ leader, node }) {
+  if (lacks("operate") || !(leader ?? node).health.problems.some(one => one.detail)) return [];
+  return (await ask("/v1/health", undefined, { ms: 4000 }).catch(() => ({}))).problems ?? [];
+}
+
+export function update(status, { leader, node }, detailed) {
   const { health } = leader ?? node;
   own = node;
   members = (leader ?? node).members;
@@ -24,7 +31,7 @@ export function update(status, { leader, node }) {
   }
   for (const [key, sample] of latencies) if (sample.time_ms < node.health.wall_ms - SPAN_MS) latencies.delete(key);
 
-  showHealth(health, node.health);
+  showHealth(health, node.health, detailed);
   show($("figures"), facts({
     Leader: health.leader || "none", Term: number(status.term), "Commit index": number(status.commit_index),
     "State size": bytes(status.state_bytes), "App hash": status.app.loaded ? status.app.hash.slice(0, 8) : "none",
@@ -35,17 +42,26 @@ export function update(status, { leader, node }) {
 }
 
 // The leader knows most about the cluster, but not the problems within this node.
-function showHealth(best, local) {
-  const state = best.state !== "healthy" ? best.state : best.leads ? local.state : "unknown";
+function showHealth(best, local, detailed) {
+  const isSound = health => health.state === "healthy" || health.state === "app_degraded";
+  const state = !isSound(best) ? best.state : !best.leads ? "unknown" : isSound(local) ? best.state : local.state;
   const [word, tone, d] = STATES[state];
-  const problems = new Map([...best.problems, ...local.problems].map(one => [`${one.id} ${one.code}`, one]));
-  const summary = best.survives == null || state === "unavailable" ? best.text.replace(/^\w+: /, "")
+  // Only the app's problems have a severity, and several of them may have the same code.
+  const problems = new Map([...best.problems, ...local.problems].filter(one => !one.severity)
+    .map(one => [`${one.id} ${one.code}`, one]));
+  const ofApp = best.problems.filter(one => one.severity).map(one => {
+    const at = detailed.findIndex(other => other.code === one.code);
+    return { ...one, detail: at < 0 ? lacks("operate") && one.detail : detailed.splice(at, 1)[0].detail };
+  });
+  const summary = best.survives == null || state === "unavailable" ? best.text.replace(/^[\w ]+: /, "")
     : `${best.voters_good} of ${best.voters} voters in service. The cluster ` +
       (best.survives > 0 ? `survives the loss of ${best.survives}.` : "stops if a voter is lost.");
   document.title = `${word} · ${local.id} · Moonclave`;
   show($("health"), h(`svg.sign.${tone}`, { viewBox: "0 0 24 24", "aria-hidden": true }, h("path", { d })),
     h("div", {}, h("h1", { "aria-live": "polite" }, word), h("p.soft", {}, summary),
-      [...problems.values()].map(one => h(one.note ? "p.soft" : "p.warn", {}, `${one.id} ${one.text}`))));
+      [...problems.values(), ...ofApp].map(one =>
+        h(one.note ? "p.soft" : one.severity === "critical" ? "p.bad" : "p.warn", {}, `${one.id} ${one.text}`,
+          one.detail && [h("br", {}), h("small", {}, one.detail)]))));
 }
 
 function row(member, health, self) {

@@ -1,0 +1,195 @@
+-- The problems of the app, as opposed to those of the cluster: what its health functions report,
+-- and timers and tasks that fail. guide/monitoring.md describes them.
+--
+-- `status.app_health` is the result of fsm_health (src/script/fsm/fsm.h). It contains whatever the
+-- app has returned, so everything in it is checked here. An error in this file would make
+-- /v1/health answer 503, and the app must not be able to cause that.
+--
+-- A problem has the fields of health.lua's problems, and also `severity`, `count` and perhaps
+-- `detail`. Only `detail` may contain the data of users.
+local M = {}
+
+local PROBLEMS_MAX = 20 -- of one health function
+local CODE_BYTES_MAX, TEXT_BYTES_MAX = 40, 400
+local COUNT_MAX = 1 << 53
+local TIMER_FAILURE_MS = 600000 -- a failed timer that does not run again is reported for this long
+local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
+local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
+local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
+local DELAYED_MS = 10000 -- results of health functions that are older get a note
+
+local FIELDS = { code = true, count = true, detail = true, message = true, severity = true }
+local SEVERITIES = { note = true, warning = true, critical = true }
+
+-- Returns the text as one line of valid UTF-8 with a limited length, which is safe for a terminal.
+local function printable(text)
+  if #text > TEXT_BYTES_MAX then
+    text = text:sub(1, TEXT_BYTES_MAX + 1):gsub("[^\x80-\xbf]?[\x80-\xbf]*$", "", 1) .. "..."
+  end
+  if not utf8.len(text) then text = text:gsub("[\x80-\xff]", "?") end
+  return (text:gsub("[\0-\31\127]", " "):gsub("\xc2[\x80-\x9f]", " "))
+end
+
+local function add(problems, code, severity, count, text, detail)
+  problems[#problems + 1] = {
+    code = code,
+    id = "",
+    severity = severity,
+    count = count,
+    text = text,
+    detail = detail and printable(detail),
+    disables = false,
+    note = severity == "note",
+  }
+  return problems[#problems]
+end
+
+local function sorted_keys(map)
+  local keys = {}
+  for name in pairs(map or {}) do
+    keys[#keys + 1] = name
+  end
+  table.sort(keys)
+  return keys
+end
+
+-- ---- the results of health functions ----
+
+-- Returns what is wrong with one element of a function's result, or nil.
+local function objection_to(problem)
+  if type(problem) ~= "table" then return "is a " .. type(problem) .. ", not a table" end
+  for field in pairs(problem) do
+    if not FIELDS[field] then
+      return "may have only the fields code, message, severity, count and detail"
+    end
+  end
+  local code, count = problem.code, problem.count
+  if type(code) ~= "string" or #code > CODE_BYTES_MAX or not code:find "^[a-z][a-z0-9_]*$" then
+    return "needs a `code` of up to 40 lower-case letters, digits and _"
+  elseif type(problem.message) ~= "string" then
+    return "needs a `message`, which is a string"
+  elseif problem.severity ~= nil and not SEVERITIES[problem.severity] then
+    return 'has a `severity` other than "note", "warning" or "critical"'
+  elseif problem.detail and type(problem.detail) ~= "string" then
+    return "has a `detail` that is not a string"
+  end
+  count = count == nil and 1 or type(count) == "number" and math.tointeger(count)
+  if not count or count < 0 or count > COUNT_MAX then
+    return "has a `count` that is not a whole number from 0 to 2^53"
+  end
+end
+
+-- Returns why a function's result is not a list of problems, or nil if it is one.
+local function objection_to_list(result)
+  if type(result) ~= "table" then
+    return ("it must return a list of problems, not a %s"):format(type(result))
+  end
+  local size = 0
+  for _ in pairs(result) do
+    size = size + 1
+  end
+  for i = 1, size do
+    if result[i] == nil then return "it must return a list of problems: { { code = ... } }" end
+    local objection = objection_to(result[i])
+    if objection then return ("problem %d %s"):format(i, objection) end
+  end
+end
+
+local function add_results(problems, owner, outcome)
+  local result = outcome.result or {}
+  local failure = outcome.error or objection_to_list(result)
+  if failure == "it was interrupted" then
+    failure = "it reads or returns too much of the state"
+  end
+  if failure then
+    local text =
+      "%s: the health function fails, so problems may be hidden: correct it, and deploy"
+    return add(problems, "health_failed", "warning", 1, text:format(owner), failure)
+  end
+  -- The most severe problems come first, so that the limit cannot hide them.
+  local listed = 0
+  for _, severity in ipairs { "critical", "warning", "note" } do
+    for _, one in ipairs(result) do
+      local count = math.tointeger(one.count or 1)
+      if (one.severity or "warning") == severity and count > 0 and listed < PROBLEMS_MAX then
+        local text = ("%s: %s"):format(owner, printable(one.message))
+        if count > 1 then text = ("%s (%d)"):format(text, count) end
+        add(problems, owner .. "." .. one.code, severity, count, text, one.detail)
+        listed = listed + 1
+      end
+    end
+  end
+end
+
+---Returns the problems that the health functions have reported, and `health_failed` for each
+---function that has failed.
+---@param app_health table  the result of fsm_health, without its nulls
+function M.reported(app_health)
+  local problems = {}
+  for _, name in ipairs(sorted_keys(app_health.functions)) do
+    add_results(problems, name == "" and "app" or name, app_health.functions[name])
+  end
+  return problems
+end
+
+-- ---- timers and tasks ----
+
+local function add_failed_timers(problems, app_health)
+  for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
+    local failed = app_health.failed_timers[command]
+    local age_ms = math.abs(app_health.time_ms - failed.failed_ms)
+    if failed.pending or age_ms <= TIMER_FAILURE_MS then
+      local text = ("a timer's command %s has failed %s%d s ago%s"):format(
+        printable(command),
+        failed.count > 1 and failed.count .. " times, last " or "",
+        age_ms // 1000,
+        failed.pending and "" or ", and that timer does not run again"
+      )
+      local remedy = ": `moonclave events --type timer_failed` and the log have the error"
+      add(problems, "timer_failed", "warning", failed.count, text .. remedy)
+    end
+  end
+end
+
+local function add_late_timers(problems, status)
+  local late_ms = status.ready and status.timers.late_ms or 0
+  if late_ms < TIMERS_LATE_MS then return end
+  local text = "timers run %d s late, because their commands need more time than there is: find "
+    .. "the busiest command with `moonclave top`, and make it cheaper or less frequent"
+  local severity = late_ms >= TIMERS_CRITICAL_MS and "critical" or "warning"
+  add(problems, "timers_late", severity, 1, text:format(late_ms // 1000))
+end
+
+-- On a cluster with a secret, the node has already removed the text of a task's error.
+local function add_failed_tasks(problems, status)
+  for _, task in ipairs(status.tasks) do
+    if task.failed_ms and status.wall_ms - task.failed_ms <= TASK_FAILURE_MS then
+      local is_failing = task.state == "failed"
+        or task.state == "running" and (task.failures_in_row or 0) >= TASK_FAILURES_IN_ROW
+      local text = printable(("had an error in task %s: %s"):format(task.name, task.error))
+      add(problems, "task", is_failing and "warning" or "note", 1, text).id = status.id
+    end
+  end
+end
+
+-- While a long call keeps the machine busy, the node has only the results of an earlier report.
+local function add_old_results(problems, status, app_health)
+  if not status.ready or status.time_ms - (app_health.time_ms or 0) < DELAYED_MS then return end
+  local text = "is busy with a long call, so the app's problems may be out of date: ask again"
+  add(problems, "health_delayed", "note", 1, text).id = status.id
+end
+
+---Returns all problems of the app.
+---@param status table  the node's status without its nulls, and `app_health` if that is known
+function M.problems(status)
+  -- The state of a node that is not ready may be out of date.
+  local app_health = status.ready and status.app_health or {}
+  local problems = M.reported(app_health)
+  add_failed_timers(problems, app_health)
+  add_late_timers(problems, status)
+  add_failed_tasks(problems, status)
+  add_old_results(problems, status, app_health)
+  return problems
+end
+
+return M
