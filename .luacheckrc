@@ -22,7 +22,7 @@ files["lua/moonclave/app.lua"] = { std = "fsm", read_globals = { debug = { field
 for _, module in ipairs { "limiter", "locks", "queue", "scheduler" } do
   files["lua/moonclave/" .. module .. "/init.lua"] = { std = "fsm" }
 end
-for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/workflows", "timezones/init", "timezones/rules" } do
+for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/webhooks", "scheduler/workflows", "timezones/init", "timezones/rules" } do
   files["lua/moonclave/" .. file .. ".lua"] = { std = "fsm" }
 end
 files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }

@@ -188,7 +188,7 @@ return fsm]]
     )
     assert.equal(
       403,
-      c:request { path = "/v1/command/scheduler.called", json = { name = "a", time = 1 } }.status
+      c:request { path = "/v1/command/scheduler.work", json = { take = 1 } }.status
     )
   end)
 

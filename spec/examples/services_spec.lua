@@ -136,19 +136,19 @@ describe("the queue example", function()
     function()
       local c <close> = sim.cluster { app = "examples/queue" }
       local id = c:propose("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
-      local function comes_after(seconds, attempt)
+      local function comes_after(seconds, jitter, attempt)
         c:run(seconds - 1)
         assert.same({}, { c:propose("queue.take", {}) })
-        c:run(1.1)
+        c:run(1.1 + jitter)
         assert.same({ id = id, attempt = attempt, body = "x" }, c:propose("queue.take", {}))
       end
-      comes_after(10, 1)
       c:crash(c:leader())
-      comes_after(30 + 10, 2)
-      assert.equal("not_taken", refusal(c:propose("queue.ack", { id = id, attempt = 1 })))
-      assert.equal("bad_request", refusal(c:propose("queue.wake", id)))
+      comes_after(10, 0, 1)
+      comes_after(30 + 10, 2.5, 2)
+      assert.equal("not_taken", refusal(c:propose("queue.fail", { id = id, attempt = 1 })))
+      assert.equal("bad_request", refusal(c:propose("queue.end_lease", tostring(id))))
       assert.equal("delayed", c:propose("queue.fail", { id = id, attempt = 2 }))
-      comes_after(20, 3)
+      comes_after(20, 5, 3)
       assert.equal("dead", c:propose("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
       c:run(100)
       assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("queue.dead", {}))
@@ -157,6 +157,23 @@ describe("the queue example", function()
       assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
     end
   )
+
+  it("keeps a job with a worker that renews its lease, and accepts a late ack", function()
+    local c <close> = sim.cluster { app = "examples/queue" }
+    local attempt = { id = c:propose("queue.push", { attempts = 1 }), attempt = 1 }
+    c:propose("queue.take", {})
+    assert(c:propose("queue.release", attempt))
+    attempt.attempt = c:propose("queue.take", { lease_ms = 5000 }).attempt
+    for _ = 1, 3 do
+      c:run(4)
+      assert(c:propose("queue.renew", attempt))
+    end
+    c:run(6)
+    assert.equal("not_taken", refusal(c:propose("queue.renew", attempt)))
+    assert.equal(1, c:query("queue.counts", {}).dead)
+    assert(c:propose("queue.ack", attempt))
+    assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
+  end)
 
   it("discards a dead letter", function()
     local c <close> = sim.cluster { app = "examples/queue" }
@@ -184,8 +201,9 @@ describe("the queue example", function()
       "not_taken",
       refusal(c:propose("queue.ack", { id = taken.id, attempt = taken.attempt }))
     )
+    assert(c:propose("queue.release", { id = taken.id, attempt = taken.attempt }))
     assert.same({ pushed = 3, ready = 0, dead = 0, done = 3 }, c:query("queue.counts", {}))
-    assert.same({}, c:state(c:leader()).queue.jobs)
+    assert.same({}, c:state(c:leader()).queue.calls)
     assert.equal(0, c:status(c:leader()).timers.pending)
   end)
 

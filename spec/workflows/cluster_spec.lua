@@ -31,7 +31,7 @@ describe("api.actions", function()
         host = function() return cluster.propose "missing" end,
         refuses = function() return cluster.propose("note", { text = "a", refuse = "no" }) end,
         large = function() return ("x"):rep(300000) end,
-        long = function(call) for _ = 1, 3 do sleep(1000) call.renew() end return call.attempt end,
+        long = function(call) sleep(3000) return call.attempt end,
         slow = function() running = running + 1 sleep(1000) return running end,
       }
       return { actions = { act = function(kind, call) return kinds[kind](call) end } }]]

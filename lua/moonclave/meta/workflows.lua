@@ -28,26 +28,29 @@ through a step are JSON of at most 256 KiB.
 ---@field rate? integer how many attempts of one group may begin within any `per_ms`; default: no
 ---  limit
 ---@field per_ms? integer    default 1,000
----@field attempts? integer after so many failures the step raises `call_failed`; default: no
+---@field attempts? integer after so many failed attempts the step raises `call_failed`; default: no
 ---  limit
----@field lease_ms? integer  an attempt without an answer has failed after this time; default 30,000
----@field retry_ms? integer the pause after the first failure, which doubles up to a minute; default
----  500
+---@field timeout_ms? integer an attempt is stopped and has failed after this time; default 600,000
+---@field lease_ms? integer a worker outside the cluster must answer or renew within this time;
+---  default 30,000
+---@field retry_ms? integer the pause after the first failure, which doubles up to a minute, or to
+---  120 times this value if that is more; default 500
 
 ---The options of one call. They replace those of its action.
 ---@class moonclave.workflows.call_options
 ---@field group? string the limits of the action count for each group on its own, such as a customer
 ---@field attempts? integer
+---@field timeout_ms? integer
 ---@field lease_ms? integer
 ---@field retry_ms? integer
 
 ---The second argument of a function in `api.actions`.
 ---@class moonclave.workflows.call
 ---@field key string 32 hexadecimal digits, the same in all attempts: use it as an idempotency key
----@field attempt integer   from 1
----@field id string         of the workflow
----@field lease_ms integer  how long this attempt may take
----@field renew fun()       starts the lease again
+---@field attempt integer     from 1. It also counts attempts that were released or lost
+---@field failures integer    how many earlier attempts count towards the option `attempts`
+---@field id string|integer   of the workflow, or of the job in a queue
+---@field timeout_ms integer  how long this attempt may take
 
 ---What a workflow gets as its first argument. Each method is a step.
 ---@class moonclave.flow

@@ -1,146 +1,207 @@
--- A job queue. A job is delayed, ready, taken or dead, until a worker acknowledges it.
-local M =
-  { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.queue.sim" }
+-- A job queue. A job is a call of the runner (../runner/calls.lua) until it is done, or has used up
+-- its attempts. Outside workers run jobs with `take` and `ack`. With the option `action`, that
+-- function of api.actions runs them.
+--
+--   state.calls[tostring(id)]  a job that is delayed, ready or taken
+--   state.dead[id]             a dead letter: the job's last record, with the `reason`
+local calls = require "moonclave.runner.calls"
+local options = require "moonclave.runner.options"
+local runner = require "moonclave.runner"
+local values = require "moonclave.runner.values"
 
+local ACTION = "job" -- the runner's name for all jobs, whichever function runs them
+local DEFAULTS = { attempts = 3, retry_ms = 1000 }
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
--- `ready` and `dead` are sets of ids, so the oldest job comes first.
-function M.init() return { jobs = {}, ready = {}, dead = {}, pushed = 0, done = 0 } end
+local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
 
-local function integer(default, min, max)
-  return { type = "integer", default = default, min = min, max = max }
-end
+local function integer(min, max) return { type = "integer", min = min, max = max } end
 local NUMBER = { type = "integer", required = true }
 
-M.arguments = {
+local ARGUMENTS = {
   push = {
     body = "any",
-    delay_ms = integer(0, 0, YEAR_MS),
-    attempts = integer(3, 1, 20),
-    retry_ms = integer(1000, 0, 3600000),
+    delay_ms = integer(0, YEAR_MS),
+    attempts = integer(1),
+    retry_ms = integer(0, YEAR_MS),
+    timeout_ms = integer(1, YEAR_MS),
+    group = { type = "string", max = 255 },
   },
-  take = { timeout_ms = integer(30000, 1, YEAR_MS) },
+  take = { lease_ms = integer(1, YEAR_MS) },
+  renew = { id = NUMBER, attempt = NUMBER },
+  release = { id = NUMBER, attempt = NUMBER },
   ack = { id = NUMBER, attempt = NUMBER },
-  fail = { id = NUMBER, attempt = NUMBER, reason = { type = "string", default = "failed" } },
+  fail = {
+    id = NUMBER,
+    attempt = NUMBER,
+    reason = { type = "string", default = "failed" },
+    retry_after_ms = "integer",
+  },
   revive = { id = NUMBER },
   discard = { id = NUMBER },
   dead = { after = "integer" },
 }
 
-local function enqueue(state, id, job, delay_ms, ctx)
-  if delay_ms > 0 then
-    job.status, job.timer = "delayed", ctx.after(delay_ms, "wake", id)
-  else
-    job.status, job.timer, state.ready[id] = "ready", nil, true
+local function reject(code, message) error { code = code, message = message } end
+
+local function reason_of(ending)
+  local err = values.decode(ending.error)
+  if not err then return ending.failure end
+  return values.cut(err.message and ("%s: %s"):format(err.code, err.message) or err.code)
+end
+
+local function on_end(world, endings)
+  local state = world.state
+  for _, ending in ipairs(endings) do
+    local job, reason = ending.call, reason_of(ending)
+    if reason then
+      job.reason, state.dead[job.id] = reason, job
+    else
+      state.done = state.done + 1
+    end
   end
 end
 
--- The pause doubles with each failed attempt. After the last one the job is a dead letter.
-local function retry(state, id, job, reason, ctx)
-  job.reason = reason
-  if job.attempt < job.attempts then
-    return enqueue(state, id, job, job.retry_ms << (job.attempt - 1), ctx)
-  end
-  job.status, job.timer, state.dead[id] = "dead", nil, true
+-- Returns the job on which a worker reports, unless it is done or was discarded.
+local function open_job(state, id)
+  local job = state.calls[tostring(id)]
+  return job and not job.dropped and job or nil
 end
 
--- Ends the attempt that a worker reports on, unless it has timed out.
-local function finish(state, command, ctx)
-  local job = state.jobs[command.id]
-  if not job or job.status ~= "taken" or job.attempt ~= command.attempt then
-    error { code = "not_taken", message = "this attempt is over, or there is no such job" }
-  end
-  ctx.cancel(job.timer)
-  return job
-end
-
--- Adds a job, and returns its id. No other job gets that id, even after a restore.
-function M.commands.push(state, command, ctx)
-  local id, job =
-    ctx.new_id(), {
-      body = command.body,
-      status = "new",
-      attempt = 0,
-      attempts = command.attempts,
-      retry_ms = command.retry_ms,
-    }
-  enqueue(state, id, job, command.delay_ms, ctx)
-  state.jobs[id], state.pushed = job, state.pushed + 1
-  return id
-end
-
--- Takes the oldest ready job, if there is one. No other worker gets it for timeout_ms.
-function M.commands.take(state, command, ctx)
-  local id = at(state.ready, 1)
-  if not id then return nil end
-  local job = state.jobs[id]
-  state.ready[id] = nil
-  job.status, job.attempt, job.timer =
-    "taken", job.attempt + 1, ctx.after(command.timeout_ms, "wake", id)
-  return { id = id, attempt = job.attempt, body = job.body }
-end
-
--- The job is done.
-function M.commands.ack(state, command, ctx)
-  finish(state, command, ctx)
-  state.jobs[command.id], state.done = nil, state.done + 1
+-- Passes a worker's report to the runner, and rejects the command if the report does not count.
+local function report(world, command, answer)
+  answer.key, answer.attempt = tostring(command.id), command.attempt
+  local ending, code, message = calls.answer(world, answer)
+  if code == "timed_out" then reject(code, message) end
+  if code then reject("not_taken", "this attempt is over, or there is no such job") end
+  on_end(world, { ending })
   return true
 end
 
--- The attempt has failed. Returns the job's new status.
-function M.commands.fail(state, command, ctx)
-  local job = finish(state, command, ctx)
-  retry(state, command.id, job, command.reason, ctx)
-  return job.status
+local function check_open(state, id)
+  if not open_job(state, id) then reject("not_taken", "the job is done, dead or discarded") end
 end
 
--- Gives a dead letter one more attempt.
-function M.commands.revive(state, command, ctx)
-  if not state.dead[command.id] then
-    error { code = "not_found", message = "there is no such dead letter" }
-  end
-  state.dead[command.id] = nil
-  enqueue(state, command.id, state.jobs[command.id], 0, ctx)
-  return true
-end
+return function(name, given)
+  local place = ('fsm.use("%s")'):format(name)
+  local limits = options.complete_action(place, given, DEFAULTS, { action = options.TEXT })
+  local all_limits = { actions = { [ACTION] = limits } }
+  local function world(state, ctx) return { state = state, ctx = ctx, options = all_limits } end
 
--- Deletes a job, whatever its status. It then counts as done.
-function M.commands.discard(state, command, ctx)
-  local id = command.id
-  local job = state.jobs[id] or error { code = "not_found", message = "there is no such job" }
-  if job.timer then ctx.cancel(job.timer) end
-  state.jobs[id], state.ready[id], state.dead[id] = nil, nil, nil
-  state.done = state.done + 1
-  return true
-end
-
--- A job's timer: its delay or its timeout is over.
-function M.commands.wake(state, id, ctx)
-  local job = ctx.timer and state.jobs[id]
-  if not job or job.timer ~= ctx.timer then
-    return nil, { code = "bad_request", message = "only the timer of a job calls this command" }
-  end
-  if job.status == "taken" then return retry(state, id, job, "timed out", ctx) end
-  enqueue(state, id, job, 0, ctx)
-end
-
--- Workers follow this query live, and take jobs while `ready` is above 0.
-function M.queries.counts(state)
-  return {
-    pushed = state.pushed,
-    ready = count(state.ready),
-    dead = count(state.dead),
-    done = state.done,
+  local M = {
+    version = 1,
+    init = init,
+    arguments = copy(ARGUMENTS),
+    commands = {},
+    queries = {},
+    api = limits.action and "moonclave.queue.api",
+    access = limits.action and { work = "internal" },
+    sim = "moonclave.queue.sim",
   }
-end
-
--- The first 100 dead letters after an id.
-function M.queries.dead(state, query)
-  local list = {}
-  for id in range(state.dead, { after = query.after, limit = 100 }) do
-    list[#list + 1] = { id = id, body = state.jobs[id].body, reason = state.jobs[id].reason }
+  if limits.action then
+    runner.mount(M, world, on_end)
+  else
+    runner.add_timers(M, world, on_end)
   end
-  return list
-end
 
-return M
+  function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
+
+  -- Adds a job, and returns its id. No other job gets that id, even after a restore.
+  function M.commands.push(state, command, ctx)
+    if limits.action then
+      local _, wrong, code = values.encode(command.body)
+      if wrong then reject(code, "the body " .. wrong) end
+    end
+    local id = ctx.new_id()
+    calls.add(
+      world(state, ctx),
+      tostring(id),
+      ACTION,
+      { id = id, input = command.body },
+      command
+    )
+    state.pushed = state.pushed + 1
+    return id
+  end
+
+  -- Takes the job that has been ready for longest, if there is one. No other worker gets it until
+  -- its lease ends.
+  function M.commands.take(state, command, ctx)
+    local call = calls.take_one(world(state, ctx), ACTION, command)
+    return call and { id = call.id, attempt = call.attempt, body = call.input }
+  end
+
+  -- Starts the lease of an attempt again. If this is rejected, the worker should stop the job.
+  function M.commands.renew(state, command, ctx)
+    return report(world(state, ctx), command, { renew = true })
+  end
+
+  -- Gives a job back unfinished. It is ready again at once, and has not used up an attempt.
+  function M.commands.release(state, command, ctx)
+    return report(world(state, ctx), command, { release = true })
+  end
+
+  -- The job is done. This also counts after the lease has ended.
+  function M.commands.ack(state, command, ctx)
+    local dead = state.dead[command.id]
+    if dead and command.attempt >= 1 and command.attempt <= dead.attempt then
+      state.dead[command.id], state.done = nil, state.done + 1
+      return true
+    end
+    check_open(state, command.id)
+    return report(world(state, ctx), command, {})
+  end
+
+  -- The attempt has failed. Returns the job's new status: "delayed", "ready" or "dead".
+  function M.commands.fail(state, command, ctx)
+    check_open(state, command.id)
+    local answer = { failure = command.reason, retry_after_ms = command.retry_after_ms }
+    report(world(state, ctx), command, answer)
+    local job = open_job(state, command.id)
+    return not job and "dead" or job.ticket and "ready" or "delayed"
+  end
+
+  -- Gives a dead letter one more attempt.
+  function M.commands.revive(state, command, ctx)
+    local id = command.id
+    local dead = copy(state.dead[id]) or reject("not_found", "there is no such dead letter")
+    local job = { id = id, input = dead.input, attempt = dead.attempt }
+    local own =
+      { attempts = 1, timeout_ms = dead.timeout_ms, group = select(2, unkey(dead.lane)) }
+    state.dead[id] = nil
+    calls.add(world(state, ctx), tostring(id), ACTION, job, own)
+    return true
+  end
+
+  -- Deletes a job, whatever its status. It then counts as done.
+  function M.commands.discard(state, command, ctx)
+    local id = command.id
+    if not state.dead[id] and not open_job(state, id) then
+      reject("not_found", "there is no such job")
+    end
+    calls.drop(world(state, ctx), tostring(id))
+    state.dead[id], state.done = nil, state.done + 1
+    return true
+  end
+
+  -- Counts the jobs that were pushed, and those that are ready, dead and done.
+  function M.queries.counts(state)
+    return {
+      pushed = state.pushed,
+      ready = count(state.queue),
+      dead = count(state.dead),
+      done = state.done,
+    }
+  end
+
+  -- The first 100 dead letters after an id.
+  function M.queries.dead(state, query)
+    local list = {}
+    for id, job in range(state.dead, { after = query.after, limit = 100 }) do
+      list[#list + 1] = { id = id, body = job.input, reason = job.reason }
+    end
+    return list
+  end
+
+  return M
+end

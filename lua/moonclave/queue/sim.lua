@@ -2,27 +2,28 @@
 local INVARIANTS = {
   accounted = function(state)
     local jobs = 0
-    for _ in pairs(state.jobs) do
+    for _, job in pairs(state.calls) do
+      jobs = jobs + (job.dropped and 0 or 1)
+    end
+    for _ in pairs(state.dead) do
       jobs = jobs + 1
     end
     return state.pushed == state.done + jobs,
       ("%d pushed, %d done, %d left"):format(state.pushed, state.done, jobs)
   end,
   one_place = function(state)
-    for id, job in pairs(state.jobs) do
-      local places = (state.ready[id] and 1 or 0)
-        + (state.dead[id] and 1 or 0)
-        + (job.timer and 1 or 0)
-      if places ~= 1 then
-        return false, ("the %s job %d is in %d places"):format(job.status, id, places)
+    local listed = {}
+    for _, job_key in pairs(state.queue) do
+      if not state.calls[job_key] then
+        return false, ("job %s is done, but still listed"):format(job_key)
       end
+      listed[job_key] = (listed[job_key] or 0) + 1
     end
-    for _, set in ipairs { state.ready, state.dead } do
-      for id in pairs(set) do
-        if not state.jobs[id] then
-          return false, ("job %d is done, but still listed"):format(id)
-        end
-      end
+    for job_key, job in pairs(state.calls) do
+      local places = (listed[job_key] or 0)
+        + (state.dead[job.id] and 1 or 0)
+        + (job.timer and 1 or 0)
+      if places ~= 1 then return false, ("job %s is in %d places"):format(job_key, places) end
     end
     return true
   end,
@@ -52,7 +53,9 @@ return function()
           retry_ms = 20,
         }
       end,
-      take = function(random) return { timeout_ms = random(500) } end,
+      take = function(random) return { lease_ms = random(500) } end,
+      renew = report,
+      release = report,
       ack = report,
       fail = report,
       revive = dead_letter,
@@ -62,6 +65,8 @@ return function()
     weights = {
       push = 2,
       take = 5,
+      renew = 1,
+      release = 1,
       ack = 5,
       fail = 2,
       revive = 2,

@@ -32,6 +32,8 @@ return function(action, call)
   local answer = { key = call.key, attempt = call.attempt }
   local fine, result, err = pcall(action, call.input, call)
   if not fine then
+    -- The data of the process may be half changed, so the process must end.
+    if result == "not enough memory" then error(result, 0) end
     result, err = nil, result or "nil was raised"
   end
   local field = "result"

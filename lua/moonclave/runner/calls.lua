@@ -229,6 +229,7 @@ function M.take_one(world, action, worker)
     input = input,
     lease_ms = lease_ms,
     timeout_ms = call.timeout_ms or limits.timeout_ms,
+    limited = limits.concurrency < math.maxinteger or nil,
   }
 end
 

@@ -1,30 +1,29 @@
--- The task that calls webhooks. It runs only on the leader, and restarts after an error or a change
--- of leader.
+-- The task that calls webhooks.
 local http = require "moonclave.http"
+local worker = require "moonclave.runner.worker"
 
--- Returns why the call failed, or nothing.
-local function post(call)
+local HTTP_TIMEOUT_MS_MAX = (1 << 31) - 1
+
+-- Any answer other than a success is a failure, which the runner repeats.
+local function webhook(run, call)
   local response, err = http.request {
-    url = call.url,
+    url = run.url,
     method = "POST",
-    json = { name = call.name, time = call.time },
-    timeout_ms = 5000,
+    headers = { ["idempotency-key"] = call.key },
+    json = { name = run.name, time = run.time },
+    timeout_ms = math.min(call.timeout_ms, HTTP_TIMEOUT_MS_MAX),
   }
-  if not response then return err.message end
-  if response.status >= 300 then return "status " .. response.status end
+  if not response then return nil, err.message end
+  if response.status >= 200 and response.status < 300 then return true end
+  local seconds = tonumber(response.headers["retry-after"])
+  return nil,
+    {
+      code = "status " .. response.status,
+      status = 502,
+      retry_after_ms = seconds and seconds * 1000.0,
+    }
 end
 
 return function(name)
-  local function webhooks(task)
-    for call in task:live(name .. ".due") do
-      if call then
-        local _, err = task:propose(
-          name .. ".called",
-          { name = call.name, time = call.time, failure = post(call) }
-        )
-        if err then error(err.message) end
-      end
-    end
-  end
-  return { tasks = { webhooks = webhooks } }
+  return { tasks = { webhooks = worker.task(name, { webhook = webhook }, { inline = true }) } }
 end

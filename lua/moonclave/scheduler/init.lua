@@ -1,19 +1,17 @@
 -- Runs commands of the app, starts workflows, or calls webhooks, by cron lines. The option
 -- `commands` lists the commands that a schedule may run. With the option `webhooks`, a schedule may
--- have a URL, which the task in api.lua calls. With the option `timezones`, it may have a zone.
+-- have a URL, which webhooks.lua calls. With the option `timezones`, it may have a zone.
 local times = require "moonclave.scheduler.times"
+local webhooks = require "moonclave.scheduler.webhooks"
 local workflows = require "moonclave.scheduler.workflows"
 
 local commands, queries = {}, {}
 
-local ATTEMPTS = 5
 -- The app passes this module as an option. If this file had its name in quotes, every app with a
 -- scheduler would be deployed with the rules of all zones.
 local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
 
--- A webhook has at most one call in progress. `due` has the names of those whose call can be made
--- now, oldest first.
-local function init() return { schedules = {}, due = {} } end
+local function init() return webhooks.init { schedules = {} } end
 
 local TEXT = { type = "string", required = true }
 local ARGUMENTS = {
@@ -28,7 +26,6 @@ local ARGUMENTS = {
     overlap = { type = "string", one_of = { "wait", "allow", "replace" } },
   },
   remove = { name = TEXT },
-  called = { name = TEXT, time = { type = "integer", required = true }, failure = "string" },
 }
 
 local function refuse(message) error { code = "bad_request", message = message } end
@@ -68,7 +65,6 @@ end
 
 -- Ends a run, and sets the timer for the next one.
 local function plan(name, schedule, ctx)
-  schedule.attempt = 1
   times.advance(schedule, ctx)
   set_timer(name, schedule, ctx)
 end
@@ -83,7 +79,7 @@ function commands.remove(state, command, ctx)
   local schedule = state.schedules[command.name]
   if not schedule then return false end
   ctx.cancel(schedule.timer)
-  state.due[key(schedule.time, command.name)] = nil
+  webhooks.cancel(state, ctx, schedule)
   state.schedules[command.name] = nil
   return true
 end
@@ -130,7 +126,6 @@ function commands.set(state, command, ctx)
       cron = command.cron,
       timezone = command.timezone,
       calls = 0,
-      attempt = 1,
       workflow = workflow,
     }
     times.set_after(schedule, ctx.time, ctx)
@@ -175,9 +170,10 @@ function commands.wake(state, command, ctx)
   if not schedule or schedule.timer ~= ctx.timer then
     refuse "only the timer of a schedule calls this command"
   end
-  if schedule.attempt == 1 and not runs_now(command.name, schedule, ctx) then return end
+  if not runs_now(command.name, schedule, ctx) then return end
   if schedule.url then
-    schedule.timer, state.due[key(schedule.time, command.name)] = nil, command.name
+    schedule.timer = nil
+    webhooks.start(state, ctx, command.name, schedule)
   else
     schedule.failure = "the command has not ended"
     ctx.at(schedule.time, "run", command)
@@ -200,29 +196,9 @@ function commands.run(state, command, ctx)
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
 end
 
--- The task reports the call of a webhook. A failed one is tried again after 1, 2, 4 and 8 seconds.
--- Returns false if the call is no longer due.
-function commands.called(state, command, ctx)
-  local due_key = key(command.time, command.name)
-  local schedule = state.due[due_key] and state.schedules[command.name]
-  if not schedule then return false end
-  state.due[due_key] = nil
-  record(schedule, command.failure)
-  if command.failure and schedule.attempt < ATTEMPTS then
-    schedule.timer = ctx.after(500 << schedule.attempt, "wake", { name = command.name })
-    schedule.attempt = schedule.attempt + 1
-  else
-    plan(command.name, schedule, ctx)
-  end
-  return true
-end
-
--- Returns the call of a webhook that has been due for longest, or false.
-function queries.due(state)
-  local _, name = at(state.due, 1)
-  if not name then return false end
-  local schedule = state.schedules[name]
-  return { name = name, url = schedule.url, time = schedule.time, attempt = schedule.attempt }
+local function on_webhook_end(name, schedule, failure, ctx)
+  record(schedule, failure)
+  plan(name, schedule, ctx)
 end
 
 -- All schedules, by name.
@@ -263,6 +239,7 @@ local function on_deploy(state, ctx)
     end
     schedule.invalid = objection
   end
+  webhooks.on_deploy(state, ctx)
 end
 
 return function(name, options)
@@ -278,17 +255,19 @@ return function(name, options)
   if options.timezones ~= nil and type(options.timezones) ~= "table" then
     error(("the module %s needs its option in the form %s"):format(name, TIMEZONES_OPTION), 3)
   end
-  return {
+  local module = {
     version = 1,
     init = init,
     on_deploy = on_deploy,
-    commands = commands,
-    queries = queries,
-    arguments = ARGUMENTS,
+    commands = copy(commands),
+    queries = copy(queries),
+    arguments = copy(ARGUMENTS),
     options = { "commands", "timezones", "webhooks" },
     sim = "moonclave.scheduler.sim",
     api = options.webhooks and "moonclave.scheduler.api" or nil,
-    access = options.webhooks and { called = "internal", run = "internal", wake = "internal" }
+    access = options.webhooks and { run = "internal", wake = "internal", work = "internal" }
       or nil,
   }
+  webhooks.mount(module, name, options, on_webhook_end)
+  return module
 end

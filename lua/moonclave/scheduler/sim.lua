@@ -1,17 +1,15 @@
--- The scheduler in the simulator. With webhooks, the clients take the place of the task: they
--- report the calls that they found due.
+-- The scheduler in the simulator. With webhooks, the clients take the place of the worker: they
+-- take calls, and answer them.
 
--- Each schedule either waits for its timer, or is due once.
+-- Each schedule either waits for its timer, or has one call.
 local function alive(state)
-  local due = {}
-  for _, name in pairs(state.due) do
-    if due[name] or not state.schedules[name] then
-      return false, name .. " has a call too many"
+  for call_key, call in pairs(state.calls) do
+    if not call.dropped and (state.schedules[call.id] or {}).call ~= call_key then
+      return false, call.id .. " has a call too many"
     end
-    due[name] = true
   end
   for name, schedule in pairs(state.schedules) do
-    if (not due[name]) == not schedule.timer then
+    if (not state.calls[schedule.call or ""]) == not schedule.timer then
       return false, name .. " must be either due or waiting"
     end
   end
@@ -19,7 +17,7 @@ local function alive(state)
 end
 
 return function(_, options)
-  local call = { name = "a", time = 0 }
+  local taken = {}
 
   local function set(random)
     return {
@@ -30,11 +28,13 @@ return function(_, options)
     }
   end
 
-  local function called(random)
+  local function work(random)
+    local call = table.remove(taken)
+    local failure = random(3) == 1 and "status 500" or nil
     return {
-      name = call.name,
-      time = call.time,
-      failure = random(3) == 1 and "status 500" or nil,
+      answers = { call and { key = call.key, attempt = call.attempt, failure = failure } },
+      actions = { "webhook" },
+      lease_ms = random(50, 1000),
     }
   end
 
@@ -42,15 +42,18 @@ return function(_, options)
     commands = {
       set = set,
       remove = function(random) return { name = random:key() } end,
-      called = called,
+      work = options.webhooks and work or nil,
     },
-    queries = { due = function() return {} end, schedules = function() return {} end },
+    queries = { schedules = function() return {} end },
     weights = {
       set = 3,
-      called = options.webhooks and 10 or 0,
-      due = options.webhooks and 15 or 0,
+      work = options.webhooks and 10 or nil,
     },
-    answered = function(operation) call = operation.name == "due" and operation.result or call end,
+    answered = function(operation)
+      if operation.name == "work" and operation.result then
+        taken[#taken + 1] = operation.result.calls[1]
+      end
+    end,
     invariants = { alive = alive },
   }
 end

@@ -127,7 +127,6 @@ local function workers_of(settings)
       if is_late or random:boolean(REPEATED) then held[#held + 1] = text end
       if not is_late and not random:boolean(DIES) then
         local call = json.decode(text)
-        function call.renew() end
         local answer = run_action(actions[call.action], call)
         if problem then error(problem, 0) end
         if not random:boolean(UNANSWERED) then answers[#answers + 1] = answer end

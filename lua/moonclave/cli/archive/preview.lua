@@ -83,8 +83,8 @@ end
 -- recognised, the key of its open work, and what happens to that work.
 local MODULES = {
   { { "runs", "lanes" }, "calls", "call", "of workflows will be made, even if made since" },
-  { { "ready", "dead" }, "jobs", "job", "will be given to workers, even if done since" },
-  { { "due" }, "schedules", "schedule", "will go on, and each that is overdue runs at once" },
+  { { "lanes", "dead" }, "calls", "job", "will be given to workers, even if done since" },
+  { { "lanes" }, "schedules", "schedule", "will go on, and each that is overdue runs at once" },
 }
 local OPEN_WORKFLOWS = { "running", "undoing" }
 
@@ -99,7 +99,6 @@ local function find_open_work(machine, state)
       for _, key in ipairs(row[1]) do
         open = count(key) and open
       end
-      if open and row[2] == "jobs" then open = open - count "dead" end
       if open and open > 0 then
         list[#list + 1] = { module = name, kind = row[3], count = open }
       end

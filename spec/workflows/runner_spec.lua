@@ -1,0 +1,225 @@
+-- The runner's worker in simulated clusters, with slow, hanging and failing functions. Workflows,
+-- the queue and the scheduler's webhooks share it.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local FSM = [[
+local fsm = require "moonclave.app" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows", {
+  actions = { single = { concurrency = 1 } },
+})
+fsm.use("jobs", require "moonclave.queue", { action = "job", attempts = 2 })
+function flows.define.main(flow, plan)
+  local function call()
+    return flow:call(plan.action or "nap", plan.ms, { attempts = 1, timeout_ms = plan.timeout_ms })
+  end
+  if not plan.patience_ms then return call() end
+  return (flow:first { call, function() flow:sleep(plan.patience_ms) end })
+end
+return fsm]]
+
+-- Each attempt logs when it begins, and when it ends or is stopped.
+local API = [[
+local function nap(ms, call)
+  print(("<%s %d"):format(call.id, call.attempt))
+  local _ <close> = setmetatable({}, {
+    __close = function() print((">%s %d"):format(call.id, call.attempt)) end,
+  })
+  sleep(ms)
+  return call.attempt
+end
+local function job(body, call)
+  if body == "fails" then error("no ink", 0) end
+  if body == "rejects" then return nil, { code = "no_address" } end
+  return nap(body, call)
+end
+return { actions = { nap = nap, single = nap, other = nap, job = job } }]]
+
+local FOREVER_MS = 1e9
+
+local folder, cluster
+
+local function start(id, plan)
+  assert(cluster:propose("flows.start", { id = id, name = "main", input = plan }))
+end
+
+local function get(id) return assert(cluster:query("flows.get", { id = id })) end
+
+-- Returns the beginnings and the ends of the attempts on all nodes, in the order of their times.
+local function attempts()
+  local log, found = cluster:log(), {}
+  for mark in (type(log) == "table" and table.concat(log, "\n") or log):gmatch "[<>]%w+ %d+" do
+    found[#found + 1] = mark
+  end
+  return table.concat(found, " ")
+end
+
+local function with_app()
+  before_each(function()
+    folder = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", FSM)
+    shell.write(folder.path .. "/api.lua", API)
+    cluster = sim.cluster { app = folder.path }
+  end)
+
+  after_each(function()
+    local _ <close>, closing = folder, cluster
+    closing:close()
+  end)
+end
+
+describe("a function of api.actions", function()
+  with_app()
+
+  it("may run for longer than a lease, and keeps its place under `concurrency`", function()
+    start("a", { action = "single", ms = 45000 })
+    start("b", { action = "single", ms = 1 })
+    cluster:run(47)
+    assert.same({ 1, 1 }, { get "a".result, get "b".result })
+    assert.equal("<a 1 >a 1 <b 1 >b 1", attempts())
+  end)
+
+  it("is stopped at its timeout, which counts as a failure", function()
+    start("a", { ms = FOREVER_MS, timeout_ms = 3000 })
+    cluster:run(4)
+    assert.matches("timed out after 3000 ms", get "a".error.message)
+    assert.equal("<a 1 >a 1", attempts())
+  end)
+
+  it("is stopped by a forced cancel, and when its branch loses in flow:first", function()
+    start("a", { action = "single", ms = FOREVER_MS })
+    start("b", { action = "single", ms = FOREVER_MS, patience_ms = 8000 })
+    cluster:run(1)
+    assert(cluster:propose("flows.cancel", { id = "a", force = true }))
+    cluster:run(11)
+    assert.same({ "cancelled", 2 }, { get "a".status, get "b".result })
+    assert.equal("<a 1 >a 1 <b 1 >b 1", attempts())
+    assert.equal(0, cluster:query("flows.counts", {}).calls)
+  end)
+
+  it("runs although more attempts of another action hang than a worker may hold", function()
+    for i = 1, 300 do
+      cluster:start_propose(
+        "flows.start",
+        { id = "h" .. i, name = "main", input = { ms = 1e9 } }
+      )
+      if i % 20 == 0 then cluster:run(0.1) end
+    end
+    cluster:run(2)
+    assert.equal(300 - 256, cluster:query("flows.counts", {}).queued)
+    start("a", { action = "other", ms = 1 })
+    cluster:run(1)
+    assert.equal(1, get "a".result)
+  end)
+
+  it("does not use up its only attempt when its node crashes", function()
+    start("a", { ms = 2000 })
+    cluster:run(1)
+    cluster:crash(cluster:leader())
+    cluster:run(20)
+    assert.equal(2, get "a".result)
+  end)
+
+  it("stops on a leader that is cut off, before the next leader repeats it", function()
+    start("a", { action = "single", ms = 30000 })
+    cluster:run(3)
+    cluster:isolate(cluster:leader())
+    cluster:run(50)
+    assert.equal("<a 1 >a 1 <a 2 >a 2", attempts())
+    assert.equal(2, get "a".result)
+  end)
+
+  it("goes on through an outage if no limit forbids that, and its result counts", function()
+    start("a", { ms = 12000 })
+    cluster:run(1)
+    cluster:partition({ "n1" }, { "n2" }, { "n3" })
+    cluster:run(20)
+    cluster:heal()
+    cluster:run(10)
+    assert.equal(1, get "a".result)
+  end)
+
+  it("finishes after a deploy, or is repeated without using up its only attempt", function()
+    start("a", { ms = 2000 })
+    start("b", { ms = 40000 })
+    cluster:run(1)
+    shell.write(folder.path .. "/api.lua", API .. "\n-- another version")
+    assert(cluster:deploy(folder.path))
+    cluster:run(80)
+    assert.same({ 1, "done" }, { get "a".result, get "b".status })
+  end)
+end)
+
+describe("a queue with the option `action`", function()
+  with_app()
+
+  it("runs its jobs, and keeps those that fail or are rejected as dead letters", function()
+    local ids = {}
+    for i, body in ipairs { 40000, "fails", "rejects" } do
+      ids[i] = assert(cluster:propose("jobs.push", { body = body }))
+    end
+    cluster:run(42)
+    assert.same({ pushed = 3, ready = 0, dead = 2, done = 1 }, cluster:query("jobs.counts", {}))
+    assert.same({
+      { id = ids[2], body = "fails", reason = "no ink" },
+      { id = ids[3], body = "rejects", reason = "no_address" },
+    }, cluster:query("jobs.dead", {}))
+    assert.equal(("<%d 1 >%d 1"):format(ids[1], ids[1]), attempts())
+  end)
+
+  it("stops a job that is discarded", function()
+    local id = cluster:propose("jobs.push", { body = FOREVER_MS })
+    cluster:run(1)
+    assert(cluster:propose("jobs.discard", { id = id }))
+    cluster:run(3)
+    assert.equal(("<%d 1 >%d 1"):format(id, id), attempts())
+    assert.same({}, cluster:state(cluster:leader()).jobs.calls)
+  end)
+
+  it("rejects a body that a worker could not receive", function()
+    local _, err = cluster:propose("jobs.push", { body = ("x"):rep(300000) })
+    assert.equal("too_large", err.code)
+  end)
+end)
+
+describe("a webhook", function()
+  local function scheduler(names, cron, http)
+    local c = sim.cluster { app = "examples/scheduler", http = http }
+    for _, name in ipairs(names) do
+      assert(
+        c:propose("scheduler.set", { name = name, cron = cron, url = "http://a/" .. name })
+      )
+    end
+    return c
+  end
+
+  it("is called on time while three others never answer", function()
+    local calls = 0
+    local c <close> = scheduler({ "a", "b", "c", "healthy" }, "* * * * * *", function(call)
+      if call:json().name ~= "healthy" then return { seconds = 3600 } end
+      calls = calls + 1
+      return { status = 204 }
+    end)
+    c:run(15.5)
+    assert.is_true(calls >= 15, calls)
+  end)
+
+  it("is repeated under one key after Retry-After, and its schedule outlives it", function()
+    local runs, c = {}, nil
+    local _ <close> = setmetatable({}, { __close = function() c:close() end })
+    c = scheduler({ "a" }, "0 */2 * * * *", function(call)
+      local key = call.headers["idempotency-key"]
+      if not runs[key] then
+        runs[key] = {}
+        runs[#runs + 1] = runs[key]
+      end
+      table.insert(runs[key], c:now())
+      return { status = 429, headers = { ["retry-after"] = "10" } }
+    end)
+    c:run(245)
+    assert.equal(5, #runs[1])
+    assert.is_true(runs[1][2] - runs[1][1] >= 10)
+    assert.is_table(runs[2])
+    assert.equal("status 429", c:query("scheduler.schedules", {}).a.failure)
+  end)
+end)
