@@ -12,6 +12,9 @@ function flows.define.ask(flow)
   local answer = flow:wait("answer") -- <img src=//evil.test/line>
   return answer.text:upper()
 end
+function flows.define.survey(flow)
+  flow:map("ask", { 1, 2, 3 }, { concurrency = 2 })
+end
 function fsm.init()
   for i = 1, 60 do flows.start { id = ("a%02d"):format(i), name = "ask" } end
   return {}

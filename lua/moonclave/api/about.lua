@@ -87,7 +87,8 @@ end
 -- Returns the source lines at which a workflow can wait, indexed by "FILE:LINE". No other source is
 -- disclosed, and no line of a file that only api.lua uses.
 local function waiting_lines()
-  local WAITS, found = { call = true, sleep = true, wait = true }, object()
+  local WAITS, found =
+    { call = true, child = true, map = true, sleep = true, wait = true }, object()
   for path, text in pairs(add_required("fsm", {})) do
     for number, line in ipairs(lines_of(text)) do
       for method in line:gmatch ":([%w_]+)" do

@@ -110,6 +110,24 @@ function flow:all(branches) end
 ---@return any result
 function flow:first(branches) end
 
+---Runs the workflow `name` as a child, and returns its result. Raises its error, with the child's
+---id in `child`. The child is cancelled with this workflow, and its undos run if this workflow
+---fails.
+---@param name string
+---@param input? any
+---@param options? { id: string? }  by default, the id is derived from that of this workflow
+---@return any
+function flow:child(name, input, options) end
+
+---Runs the workflow `name` as a child for each of up to 20,000 items, and returns the results in
+---the order of the items, with null for nil. If a child fails, the others are cancelled, and this
+---raises its error.
+---@param name string
+---@param items any[]
+---@param options? { concurrency: integer? }  how many children may be open at once; default 10
+---@return any[]
+function flow:map(name, items, options) end
+
 ---Begins the workflow again under the same id, in its newest version, without its steps and undos.
 ---Unread signals stay. It does not return.
 ---@param input? any

@@ -36,7 +36,8 @@ local DEFAULTS = {
   timeout_ms = 600000,
 }
 
-local function objection(given, known)
+---Returns the reason why the options `given` are invalid, or nil. `known` has the type of each.
+function M.objection(given, known)
   if type(given) ~= "table" then
     return ("the options must be a table, not a %s"):format(type(given))
   end
@@ -65,7 +66,7 @@ end
 ---Returns the options `given` with their `defaults`. `known` has the kind of each option. Raises an
 ---error that begins with `place` if an option is invalid.
 function M.complete(place, given, known, defaults)
-  local wrong = objection(given, known)
+  local wrong = M.objection(given, known)
   if wrong then error(("%s: %s"):format(place, wrong), 0) end
   return merged(defaults, given)
 end
@@ -80,6 +81,6 @@ end
 function M.of_action(options, action) return options.actions[action] or DEFAULTS end
 
 ---Returns the reason why the options of a single call are invalid, or nil.
-function M.call_objection(given) return objection(given, CALL) end
+function M.call_objection(given) return M.objection(given, CALL) end
 
 return M

@@ -1,6 +1,7 @@
 -- The module's commands. Each takes `world` (init.lua) and its arguments. guide/workflows.md
 -- describes them.
 local calls = require "moonclave.workflows.calls"
+local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
@@ -110,6 +111,13 @@ local function skip_undo(world, run)
   local steps = history.decode(run.steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
+    if children.is_step(step) and children.progress(world.state, run, step) then
+      refuse(
+        "conflict",
+        "the workflow %s waits for its children: skip the child's undo",
+        run.id
+      )
+    end
     if compensations.is_open(step) then
       calls.drop(world, calls.key(run, step))
       step.dropped = true
@@ -152,6 +160,15 @@ function clients.retry(world, command)
   if run.status == "done" then
     refuse("ended", "the workflow %s is done: start another", run.id)
   end
+  if run.ended and run.parent then
+    refuse(
+      "ended",
+      "the workflow %s has reported its end to its parent: retry %s instead",
+      run.id,
+      run.parent
+    )
+  end
+  children.resume(world, run)
   if command.accept then accept_inputs(run, command.accept) end
   if command.skip then skip_undo(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
@@ -177,8 +194,15 @@ function clients.delete(world, command)
       run.id,
       run.status
     )
+  elseif run.held then
+    refuse(
+      "conflict",
+      "the workflow %s keeps its undos for its parent: delete it when %s has ended",
+      run.id,
+      run.parent
+    )
   end
-  runs.remove(world.state, run)
+  runs.delete(world, run)
   return true
 end
 

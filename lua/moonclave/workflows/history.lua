@@ -105,6 +105,8 @@ function M.is_pending(step)
   return step.kind == "call"
     or step.kind == "wait"
     or step.kind == "sleep"
+    or step.kind == "child"
+    or step.kind == "map"
     or step.calling
     or false
 end
@@ -147,8 +149,12 @@ function M.precedes(step, other)
   return other_numbers() ~= nil
 end
 
----Completes a step with the event's result or error.
+---Completes a step with the event's result or error, or drops it if the event says so.
 function M.finish(step, event)
+  if event.dropped then
+    step.dropped = true
+    return
+  end
   step.done, step.result, step.error, step.timer = true, event.result, event.error, nil
 end
 

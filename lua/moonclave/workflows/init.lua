@@ -7,6 +7,7 @@ local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
 local runner = require "moonclave.runner"
 local runs = require "moonclave.workflows.runs"
+local supervisor = require "moonclave.workflows.supervisor"
 local values = require "moonclave.workflows.values"
 
 local NAME = { type = "string", required = true, min = 1, max = 255 }
@@ -32,6 +33,7 @@ local ARGUMENTS = {
     min_age_ms = AGE,
     max_age_ms = AGE,
     order = { type = "string", one_of = { "oldest", "newest" } },
+    parent = "string",
     prefix = "string",
     after = "string",
     limit = { type = "integer", default = 50, min = 1, max = 500 },
@@ -47,6 +49,8 @@ local function init()
     rounds = {},
     origins = {},
     events = {},
+    groups = {},
+    children = {},
   }
   for _, status in ipairs(runs.STATUSES) do
     state.runs[status], state.by_age[status] = {}, {}
@@ -89,9 +93,13 @@ return function(name, given)
     end,
   }
   function module.on_deploy(state, ctx) return deploy(world(state, ctx)) end
-  for own, body in pairs(commands.timers) do
-    module.commands[own] = function(state, command, ctx) return body(world(state, ctx), command) end
-    module.access[own] = "internal"
+  for _, timers in ipairs { commands.timers, supervisor } do
+    for own, body in pairs(timers) do
+      module.commands[own] = function(state, command, ctx)
+        return body(world(state, ctx), command)
+      end
+      module.access[own] = "internal"
+    end
   end
   runner.mount(module, world, commands.on_calls_ended)
 

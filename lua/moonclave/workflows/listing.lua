@@ -130,6 +130,19 @@ local function merge(sources, reverse)
   end
 end
 
+-- Returns an iterator over the ids of a workflow's children. It checks the status of each child, so
+-- its cost depends on their number.
+local function children_of(state, query)
+  local after = query.after and key(query.parent, query.after)
+  local step = range(state.children, { prefix = key(query.parent), after = after })
+  return function()
+    for entry in step do
+      local _, id = unkey(entry)
+      if not query.status or state.runs[query.status][id] then return id end
+    end
+  end
+end
+
 ---Returns an iterator over the ids of the workflows that have one of `statuses`, and match the
 ---other arguments of flows.list in `query`. Rejects arguments that contradict each other.
 function M.ids(world, statuses, query)
@@ -141,6 +154,10 @@ function M.ids(world, statuses, query)
       message = "`prefix` searches in the order of the ids, so it can only be combined with `status`",
     }
   end
+  if query.parent and (window or query.prefix) then
+    error { code = "bad_request", message = "`parent` can only be combined with `status`" }
+  end
+  if query.parent then return children_of(state, query) end
   for _, status in ipairs(statuses) do
     local index = state.by_age[status]
     if query.failing then index = failing_index(state, status) end

@@ -4,6 +4,10 @@ local runner = require "moonclave.runner.options"
 local M = {}
 
 local COUNT, TABLE, TEXT = runner.COUNT, runner.TABLE, runner.TEXT
+local ID = {
+  function(value) return type(value) == "string" and #value >= 1 and #value <= 255 end,
+  "a string of 1 to 255 bytes",
+}
 local MODULE = {
   actions = TABLE,
   check_max = COUNT,
@@ -12,6 +16,7 @@ local MODULE = {
   keep_ms = COUNT,
   steps_max = COUNT,
 }
+local CHILDREN = { child = { id = ID }, map = { concurrency = COUNT } }
 local MODULE_DEFAULTS =
   { check_max = 100000, instructions_max = 8000000, keep_ms = 86400000, steps_max = 1000 }
 
@@ -29,5 +34,9 @@ end
 
 ---Returns the reason why the options of flow:call or flow:undo are invalid, or nil.
 M.call_objection = runner.call_objection
+
+---Returns the reason why the options of flow:child or flow:map are invalid, or nil. `kind` is the
+---name of the method.
+function M.children_objection(kind, given) return runner.objection(given, CHILDREN[kind]) end
 
 return M

@@ -1,6 +1,7 @@
 -- The module's queries. Each takes `world` (init.lua) and its arguments. guide/workflows.md
 -- describes them.
 local calls = require "moonclave.workflows.calls"
+local children = require "moonclave.workflows.children"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
 local replay = require "moonclave.workflows.replay"
@@ -32,8 +33,13 @@ local function waits_of(world, run, steps)
     end
   end
   for _, step in ipairs(steps) do
-    if history.is_pending(step) then
+    local progress, ids
+    if children.is_step(step) then
+      progress, ids = children.progress(world.state, run, step)
+    end
+    if progress or history.is_pending(step) then
       local wait, at = runs.show_step(step), lines[step.place]
+      wait.progress, wait.children, wait.result = progress, ids, nil
       local call_key = (step.kind == "call" or step.calling) and calls.key(run, step)
       local call = call_key and world.state.calls[call_key]
       if at then
@@ -65,6 +71,8 @@ function queries.get(world, query)
     signals[i] = { name = event.signal, value = values.decode(event.result) }
   end
   shown.waits, shown.signals = waits, signals
+  local total = count(world.state.children, { prefix = key(run.id) })
+  shown.children = total > 0 and total or nil
   return shown
 end
 

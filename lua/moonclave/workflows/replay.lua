@@ -10,6 +10,7 @@
 -- already happened. It runs commands only while `seeks_undo` is set, which is from the result of a
 -- call until the next flow:undo.
 local calls = require "moonclave.workflows.calls"
+local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
@@ -20,6 +21,8 @@ local Flow = {}
 
 local WHILE_DRAINING = { undo = true, now = true, random = true, query = true }
 local NO_OPTIONS = {}
+local SHARED_VARIABLE = ". Branches must not share a variable, such as a counter: to work through "
+  .. "a list with limited concurrency, use flow:map"
 local MS_MAX = 1 << 48
 
 -- ---- stopping ----
@@ -82,7 +85,8 @@ local function compare_input(pass, step, fingerprint)
   local accepted = pass.run.accepted
   if not (accepted and accepted[step.name or step.kind]) then
     local change = history.describe_change(step.fingerprint, fingerprint)
-    bug(pass, "step %s, %s, %s", step.place, history.title(step), change)
+    local advice = pass.branch ~= "" and SHARED_VARIABLE or ""
+    bug(pass, "step %s, %s, %s%s", step.place, history.title(step), change, advice)
   end
   step.fingerprint = fingerprint
 end
@@ -156,13 +160,17 @@ local function outcome(pass, step)
 end
 
 ---Drops the pending steps whose places begin with `prefix`. Without `force`, calls that have begun
----are kept, because their effect may need compensation. Returns true if any step was kept.
+---are kept, because their effect may need compensation, and so are steps whose children are now
+---being cancelled. Returns true if any step was kept.
 function M.drop(world, run, steps, prefix, force)
   local kept = false
   for _, step in ipairs(steps) do
     if history.is_pending(step) and step.place:sub(1, #prefix) == prefix then
       local call_key = step.kind == "call" and calls.key(run, step)
-      if call_key and not force and calls.has_begun(world, call_key) then
+      if children.is_step(step) then
+        children.cancel(world, run, step, force)
+        step.dropped, kept = force or nil, kept or not force
+      elseif call_key and not force and calls.has_begun(world, call_key) then
         kept = true
       else
         if call_key then
@@ -289,6 +297,64 @@ function Flow:restart(input)
   pass.restart = { input = encode(pass, step, "input", input) }
   stop(pass)
 end
+
+-- ---- children ----
+
+local function too_many_items(pass)
+  bug(
+    pass,
+    "flow:map takes at most %d items with %d bytes of JSON: let each item name a batch, "
+      .. "which its child maps in turn",
+    children.ITEMS_MAX,
+    children.BYTES_MAX
+  )
+end
+
+-- Returns the JSON text of each item of a flow:map.
+local function encode_items(pass, step, items)
+  local inputs, bytes = {}, 0
+  if type(items) ~= "table" then
+    bug(pass, "flow:map takes a workflow's name, and then a list")
+  end
+  if #items > children.ITEMS_MAX then too_many_items(pass) end
+  for _ in pairs(items) do
+    local position = #inputs + 1
+    if items[position] == nil then bug(pass, "flow:map takes a list without names or gaps") end
+    local text, wrong = values.encode(items[position])
+    if wrong then bug(pass, "item %d of %s %s", position, history.title(step), wrong) end
+    inputs[position] = text or "null"
+    bytes = bytes + #inputs[position]
+    if bytes > children.BYTES_MAX then too_many_items(pass) end
+  end
+  return inputs
+end
+
+local function children_step(flow, kind, name, input, given)
+  local pass, step, is_new = named_step(flow, kind, name, input)
+  if history.is_pending(step) and not pass.world.define[name] then
+    bug(pass, "the app defines no workflow %s", name)
+  end
+  if is_new then
+    local wrong = given ~= nil and options.children_objection(kind, given)
+    if wrong then bug(pass, "%s: %s", history.title(step), wrong) end
+    if pass.run.depth == children.DEPTH_MAX then
+      bug(
+        pass,
+        "children are nested more than %d deep: call flow:restart in place of a recursion",
+        children.DEPTH_MAX
+      )
+    end
+    local inputs = kind == "map" and encode_items(pass, step, input)
+      or { encode(pass, step, "input", input) or "null" }
+    children.add(pass.world, pass.run, step, inputs, given or NO_OPTIONS)
+  end
+  pass.seeks_undo = not step.error
+  return outcome(pass, step)
+end
+
+function Flow:child(name, input, given) return children_step(self, "child", name, input, given) end
+
+function Flow:map(name, items, given) return children_step(self, "map", name, items, given) end
 
 -- ---- branches ----
 

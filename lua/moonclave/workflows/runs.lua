@@ -3,11 +3,13 @@
 --   state.runs[status][id]         a workflow: one flat record, with its history in `steps`
 --   state.busy                     set during a wake-up, whose steps may call the module's commands
 --   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
+--                                  ({ place, dropped } if the step's children were cancelled)
 --
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
 -- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
 -- savepoint, so a bug leaves the history and the events unchanged.
 local calls = require "moonclave.workflows.calls"
+local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
@@ -29,8 +31,8 @@ local MERGED_TIMERS_MAX = 100
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
 M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
-  .. "flow:restart, or return less from the steps. If there is an endless loop or recursion, the "
-  .. "node's log names the line"
+  .. "flow:restart, return less from the steps, or give flow:map fewer or smaller items. If there "
+  .. "is an endless loop or recursion, the node's log names the line"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
 
 ---Returns the workflow with this id, or nil.
@@ -153,6 +155,7 @@ end
 ---Restarts a workflow with an empty history, in its newest version. Returns the new record. The
 ---caller wakes the workflow.
 function M.begin_again(world, run, input)
+  children.release(world, run)
   run = move(world.state, run, "running")
   for position, event in M.events(world.state, run.id) do
     if event.place then world.state.events[position] = nil end
@@ -161,6 +164,33 @@ function M.begin_again(world, run, input)
   run.steps, run.length, run.error, run.ended, run.cancel, run.unread =
     nil, nil, nil, nil, nil, nil
   return run
+end
+
+---Makes a child that is done run its compensations, as if it had been cancelled. Returns the new
+---record.
+function M.reopen(world, run)
+  run = move(world.state, run, "undoing")
+  run.held, run.ended, run.result, run.error, run.cancel = nil, nil, nil, CANCELLED, "wait"
+  return M.wake_later(world, run)
+end
+
+---Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted.
+function M.expire(world, run)
+  if run.is_orphan then return M.delete(world, run) end
+  local state, time = world.state, world.ctx.time + world.options.keep_ms
+  expire(state.runs[run.status], run.id, time)
+  listing.expire(state, run, time)
+  if run.parent then expire(state.children, key(run.parent, run.id), time) end
+end
+
+---Deletes an ended workflow. Its children are deleted soon afterwards.
+function M.delete(world, run)
+  local state = world.state
+  if run.parent then state.children[key(run.parent, run.id)] = nil end
+  if count(state.children, { prefix = key(run.id) }) > 0 then
+    world.ctx.after(0, "delete_children", { id = run.id, ended = run.ended })
+  end
+  M.remove(state, run)
 end
 
 ---Stores a history. Raises a bug if it is too large.
@@ -201,6 +231,7 @@ function M.show(run, steps)
     version = run.version,
     started = run.started,
     ended = run.ended,
+    parent = run.parent,
     problem = run.problem,
     failing_calls = run.failing_calls,
     cancelling = not run.ended and run.cancel and true or nil,
@@ -235,14 +266,16 @@ local function finish(world, run, steps, status)
     if event.signal then run.unread = (run.unread or 0) + 1 end
     state.events[position] = nil
   end
-  if status == "done" then
-    run.steps, run.length = nil, nil
+  local kept = children.report(world, run, steps) or status ~= "done" and steps
+  if kept then
+    M.save(run, kept)
   else
-    M.save(run, steps)
+    run.steps, run.length = nil, nil
+    children.release(world, run)
   end
-  expire(state.runs[status], run.id, ctx.time + world.options.keep_ms)
-  listing.expire(state, run, ctx.time + world.options.keep_ms)
-  rounds.remember(state, run)
+  if not run.held then M.expire(world, run) end
+  -- The origin of a child contains its parent's round, so it is never used again.
+  if not run.parent then rounds.remember(state, run) end
   if not hook then return run end
   local _, err = ctx.try(hook, M.show(run, steps))
   if not err then return run end
@@ -254,13 +287,17 @@ end
 
 -- ---- waking ----
 
--- Runs the compensations, newest first, until one has to wait for a worker. If a compensation
--- fails, those that ran before it remain completed.
+-- Runs the compensations, newest first, until one has to wait for a worker or for children. If a
+-- compensation fails, those that ran before it remain completed.
 local function undo(world, run, steps)
   run = move(world.state, run, "undoing")
   apply_event(world, run.id, steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
+    if children.is_step(step) and children.compensate(world, run, step) then
+      M.save(run, steps)
+      return run
+    end
     if step.kind == "undo" and not step.dropped then
       local err = values.decode(step.error)
       if not step.done and not step.options then

@@ -160,9 +160,16 @@ local function none_forgotten(state)
   for _, call in pairs(state.calls) do
     if not call.dropped then has_call[call.id] = true end
   end
+  local has_children = {}
+  for _, group in pairs(state.groups) do
+    local is_awaited = not group.settled or group.fate == "compensate"
+    if is_awaited and (group.timer or next(group.open)) then
+      has_children[group.parent] = true
+    end
+  end
   for _, status in ipairs { "running", "undoing" } do
     for id, run in pairs(state.runs[status]) do
-      local waits = run.guard or has_call[id]
+      local waits = run.guard or has_call[id] or has_children[id]
       for _, step in ipairs(not waits and history.decode(run.steps) or {}) do
         waits = waits or history.is_pending(step) and (step.kind == "wait" or step.timer)
       end
@@ -189,6 +196,37 @@ local function all_listed(state)
     end
   end
   return failing_calls == #names.of(state.retrying), "the failing calls are counted wrongly"
+end
+
+-- Returns the reason why a group of children (children.lua) does not fit the workflows, or nil.
+local function group_objection(runs, group)
+  local function find_open(id) return runs.running[id] or runs.undoing[id] or runs.parked[id] end
+  local parent, open = find_open(group.parent), 0
+  for _, id in pairs(group.open) do
+    local child = find_open(id)
+    open = open + 1
+    if open > group.concurrency then return "more children than its concurrency" end
+    if not child then return "a child that has ended without a report" end
+    if not (parent and not group.settled or group.timer or child.cancel or child.error) then
+      return "a child that nobody waits for, and that was not cancelled"
+    end
+  end
+  for _, id in pairs(group.held) do
+    if not (runs.done[id] or {}).held then return "a child that has lost its undos" end
+  end
+  if not (parent or (runs.done[group.parent] or {}).held or group.fate == "release") then
+    return "children that it has neither compensated nor released"
+  end
+end
+
+local function children_supervised(state)
+  for _, group in pairs(state.groups) do
+    local why = group_objection(state.runs, group)
+    if why then
+      return false, ("step %s of %s has %s"):format(group.place, group.parent, why)
+    end
+  end
+  return true
 end
 
 local function ended_well(holds)
@@ -248,6 +286,7 @@ return function(name, _, settings)
       none_parked = none_parked,
       none_forgotten = none_forgotten,
       all_listed = all_listed,
+      children_supervised = children_supervised,
       ended = ended_well(settings.ended),
     },
   }

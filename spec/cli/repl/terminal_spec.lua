@@ -444,6 +444,11 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       )
       shows('flows.cancel{ id = "a01" }.status', '\n"cancelled"')
       shows('flows.retry{ id = "a01" }.status', '\n"running"')
+      shows('flows.start{ id = "poll", name = "survey" }', 'status = "running"')
+      shows(
+        'flows.get{ id = "poll" }',
+        "\nwaits at +fsm.lua:13 [^\n]*\n +0 of 3 done, %d open\n"
+      )
       shows("flows.cancel", "force = boolean, id = string.*\nStops a workflow")
       shows('help "flows"', 'flows.retry{ id = "w1" }')
       screen:type "live flows.counts{}\n"

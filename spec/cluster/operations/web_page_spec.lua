@@ -302,6 +302,13 @@ describe("the dashboard #extra", function()
         page:choose "Retry"
         page:sees("#call", 'needs a token with the role write.*"id":"' .. EVIL)
 
+        send("flows.start", '{"id":"Poll","name":"survey"}')
+        page:eval 'location.hash = "#/workflows/flows/all/Poll"'
+        page:sees("#run", "0 of 3 done, 2 open Children Poll/1%-%x+%.1 running ")
+        fits()
+        page:choose "Poll/1-"
+        page:sees("#run", " Parent Poll ")
+
         assert.same({}, page.errors)
         for _, url in ipairs(page.requests) do
           assert.not_matches("evil", url:match "^[^#]*")

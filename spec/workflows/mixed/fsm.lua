@@ -1,5 +1,5 @@
 -- A workflow that follows the plan in its input. `taken` counts, for each workflow, the steps that
--- were executed and not compensated.
+-- it and its children have executed and not compensated.
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", {
   actions = {
@@ -20,8 +20,9 @@ local function follow(flow, plan)
     parts[i] = function() return follow(flow, part) end
   end
   if kind == "take" then
-    flow:command("add", { id = flow.id, by = 1 })
-    flow:undo("add", { id = flow.id, by = -1 })
+    local root = flow.id:match "^[^/]+"
+    flow:command("add", { id = root, by = 1 })
+    flow:undo("add", { id = root, by = -1 })
   elseif kind == "call" then
     flow:call(
       "work",
@@ -35,6 +36,10 @@ local function follow(flow, plan)
     flow:wait("go", plan.number * 10)
   elseif kind == "fail" then
     error { code = "planned" }
+  elseif kind == "child" then
+    flow:child("mixed", plan.parts[1])
+  elseif kind == "map" then
+    flow:map("mixed", plan.parts, { concurrency = 2 })
   elseif kind == "caught" then
     pcall(parts[1])
   elseif kind == "each" then

@@ -1,5 +1,5 @@
 local LEAVES = { "take", "take", "call", "call", "call", "sleep", "wait", "fail" }
-local GROUPS = { "each", "each", "all", "first", "caught" }
+local GROUPS = { "each", "each", "all", "first", "caught", "child", "map" }
 
 local function plan(random, depth)
   if depth == 0 or random(5) == 1 then

@@ -528,7 +528,7 @@ local WORKFLOWS = {
   {
     "list{}",
     "list workflows, and the lines at which they wait; takes status, name, min_age_ms, "
-      .. "max_age_ms, failing, order, prefix, after and limit",
+      .. "max_age_ms, failing, order, parent, prefix, after and limit",
   },
   { 'get{ id = "w1" }', "show a workflow's steps, and its result or traceback" },
   { "counts{}", "count the workflows of each status" },

@@ -46,6 +46,11 @@ local function position(app, wait)
   )
 end
 
+local function progress(wait)
+  local numbers = wait.progress
+  return ("%d of %d done, %d open"):format(numbers.done, numbers.total, numbers.open)
+end
+
 local function list_text(module, app, query, page, style)
   local rows = {}
   for _, run in ipairs(page.workflows) do
@@ -114,11 +119,12 @@ local function steps_text(run, style)
   })
 end
 
-local function run_text(app, _, run, style)
+local function run_text(module, app, _, run, style)
   local lines = {
     ("%s: %s, version %d, %s"):format(safe(run.id), safe(run.name), run.version, status(run)),
   }
   local function add(label, text) lines[#lines + 1] = ("%-9s %s"):format(label, text) end
+  if run.parent then add("parent", safe(run.parent)) end
   add("started", date(run.started))
   if run.ended then add("ended", date(run.ended)) end
   for _, field in ipairs { "input", "result", "error", "unread" } do
@@ -132,11 +138,21 @@ local function run_text(app, _, run, style)
   for _, wait in ipairs(run.waits) do
     add("waits at", position(app, wait))
     if wait.due then add("", "until " .. date(wait.due)) end
+    if wait.progress then add("", progress(wait)) end
+    for _, id in ipairs(wait.children or {}) do
+      add("", "child " .. safe(id))
+    end
     if wait.leased then add("", ("a worker has attempt %d"):format(wait.attempt)) end
     if wait.key and not wait.leased then
       add("", ("attempt %d has not begun"):format(wait.attempt + 1))
     end
     if wait.failure then add("", "last failure: " .. safe(wait.failure)) end
+  end
+  if run.children then
+    add(
+      "children",
+      ("%d: %s.list{ parent = %s }"):format(run.children, module, printer.quote(run.id))
+    )
   end
   if run.problem then
     add("problem", printer.painter(style.colours)(safe(run.problem), "error"))
@@ -174,7 +190,12 @@ function M.install(session, env, app)
       module .. ".list",
       function(...) return list_text(module, ...) end
     )
-    show_as(session, env.query, module .. ".get", run_text)
+    show_as(
+      session,
+      env.query,
+      module .. ".get",
+      function(...) return run_text(module, ...) end
+    )
   end
 end
 

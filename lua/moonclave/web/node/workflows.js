@@ -6,6 +6,7 @@ import { $, badge, clock, coloured, counted, facts, h, link, number, show } from
 import { ask, sleep } from "./http.js";
 
 const SHOWN = 20000, FOLDED = 160; // characters of a value
+const CHILDREN_SHOWN = 20;
 const TONES = { running: "accent", undoing: "warn", parked: "bad", done: "good", failed: "bad", cancelled: "soft" };
 let lines, module, status; // `lines` has the source text by "FILE:LINE"
 let listed, filters = {}, trail, latest; // `trail` has the `after` of each page up to the shown one
@@ -14,6 +15,7 @@ let refresh; // asks once, and returns whether to ask again
 const query = (name, body) => ask(`/v1/query/${module}.${name}`, body, { ms: 10000 });
 const time = ms => `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
 const title = step => step.name ? `${step.kind} ${JSON.stringify(step.name)}` : step.kind;
+const linkTo = id => h("a", { href: link("workflows", module, status, id) }, id);
 const statusOf = run => [badge(TONES[run.status], run.status), run.cancelling && [" ", badge("warn", "cancelling")],
   run.failing_calls && [" ", badge("warn", "failing")]];
 
@@ -25,6 +27,7 @@ function json(value, indent) {
 function position(wait) {
   const at = wait.line && `${wait.file}:${wait.line}`;
   const notes = [at, wait.due && `until ${time(wait.due)}`,
+    wait.progress && `${wait.progress.done} of ${wait.progress.total} done, ${wait.progress.open} open`,
     wait.key && (wait.leased ? `a worker has attempt ${wait.attempt}` : `attempt ${wait.attempt + 1} has not begun`)];
   return h("div", {}, h("code", {}, lines[at] ?? title(wait)), h("small", {}, notes.filter(Boolean).join(" · ")),
     wait.failure && h("p.warn", {}, `Last failure: ${wait.failure}`));
@@ -32,7 +35,7 @@ function position(wait) {
 
 // ---- the list ----
 
-const row = run => h("tr", {}, h("td", {}, h("a", { href: link("workflows", module, status, run.id) }, run.id)),
+const row = run => h("tr", {}, h("td", {}, linkTo(run.id)),
   h("td.wide", {}, run.name), h("td", {}, statusOf(run)),
   h("td", {}, run.problem ? h("code.bad", {}, run.problem) : run.waits.map(position)),
   h("td.wide", {}, h("time", {}, time(run.started))));
@@ -69,8 +72,25 @@ function stepRow(step, wait) {
       : h("details", {}, h("summary", {}, text.slice(0, 60), "…"), h("code", {}, json(value))))));
 }
 
-function showRun(run) {
-  const commands = run.status === "done" ? ["delete"] : run.ended ? ["retry", "delete"]
+function childrenCard(run, children) {
+  return h("div.card", {}, h("div.head", {}, h("h2", {}, "Children"), children.length < run.children &&
+    h("small", {}, `${children.length} of ${number(run.children)}, beginning with those that have not succeeded.`)),
+  h("table", {}, h("tbody", {}, children.map(row))));
+}
+
+// Returns a workflow and some of its children. Those that need attention must not get lost among thousands of others.
+async function askRun(id) {
+  const run = await query("get", { id }), children = new Map();
+  for (const status of ["parked", "failed", "undoing", "running", "cancelled", "done"]) {
+    const limit = Math.min(run.children ?? 0, CHILDREN_SHOWN) - children.size;
+    if (limit <= 0) break;
+    for (const child of (await query("list", { parent: id, status, limit })).workflows) children.set(child.id, child);
+  }
+  return [run, [...children.values()]];
+}
+
+function showRun([run, children]) {
+  const commands = run.status === "done" || run.ended && run.parent ? ["delete"] : run.ended ? ["retry", "delete"]
     : ["signal", "cancel", "retry"];
   const part = (name, ...body) => h("div", {}, h("small", {}, name), body);
   $("run").onclick = () => { // the links lead to the commands' forms
@@ -83,10 +103,12 @@ function showRun(run) {
         h("a", { href: link("app", "command", `${module}.${name}`) }, name[0].toUpperCase(), name.slice(1), "…"))),
       h("dl", {}, facts({ Workflow: run.name, Version: run.version, Started: time(run.started),
         ...run.ended && { Ended: time(run.ended) }, ...run.unread && { "Unread signals": run.unread } })),
+      run.parent && part("Parent", h("div", {}, linkTo(run.parent))),
       run.problem && part("Problem", h("pre.bad", {}, run.problem, run.traceback && `\n${run.traceback}`)),
       run.waits.length > 0 && part("Waits at", run.waits.map(position)),
       Object.entries({ Input: run.input, Result: run.result, Error: run.error, "Unread signals": run.signals[0] &&
         run.signals }).map(([name, value]) => value !== undefined && part(name, h("pre", {}, json(value, 2))))),
+    children.length > 0 && childrenCard(run, children),
     h("div.card", {}, h("div.head", {}, h("h2", {}, "Steps"),
       run.status === "done" && h("small", {}, "A workflow that is done keeps no steps.")),
     run.steps.length > 0 && h("table", {},
@@ -121,7 +143,7 @@ export async function open([name, wanted, id], signal) {
   refresh = async () => {
     const mine = latest = {}, isCurrent = () => latest === mine && !signal.aborted;
     try {
-      const answer = await (id !== undefined ? query("get", { id }) : Promise.all([query("counts", {}),
+      const answer = await (id !== undefined ? askRun(id) : Promise.all([query("counts", {}),
         query("list", { status: TONES[status] && status, failing: status === "failing", ...filters,
           after: trail.at(-1) })]));
       if (!isCurrent()) return true;
