@@ -1,21 +1,34 @@
 -- The outside work. A call may be repeated, so the payment service gets its key.
+-- luacheck: read globals null
 local http = require "moonclave.http"
 local api = { actions = {} }
 api.access =
   { hold = "internal", release = "internal", sell = "internal", ["flows.start"] = "internal" }
 local PAY = os.getenv "PAY_URL" or "http://127.0.0.1:8000"
 
+-- Returns a successful response. Only a 402 proves that no money has moved, so only a 402 ends the
+-- call. After any other response, this attempt or an earlier one may have had its effect: a 409
+-- means that an earlier one is still running. The call is then repeated until the outcome is known.
 local function post(path, body, call)
   local reply = assert(
     http.request { url = PAY .. path, json = body, headers = { ["idempotency-key"] = call.key } }
   )
-  -- a 5xx is tried again
-  if reply.status ~= 200 then error { code = "payment_refused", status = reply.status } end
-  return assert(reply:json())
+  if reply.status // 100 == 2 then return reply end
+  if reply.status == 402 then error { code = "payment_refused" } end
+  error {
+    code = "payment_unknown",
+    status = 503, -- "try again"
+    message = "the payment service answered " .. reply.status,
+    retry_after_ms = 1000 * (math.tointeger(tonumber(reply.headers["retry-after"] or "")) or 0),
+  }
 end
 
-function api.actions.charge(order, call) return post("/charges", order, call) end
+function api.actions.charge(order, call)
+  local payment = assert(post("/charges", order, call):json())
+  assert(payment.receipt and payment.receipt ~= null, "the response has no receipt")
+  return payment
+end
 
-function api.actions.refund(payment, call) return post("/refunds", payment, call) end
+function api.actions.refund(payment, call) post("/refunds", payment, call) end
 
 return api

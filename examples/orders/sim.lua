@@ -7,17 +7,25 @@ local function serve(path, body)
   if path == "/refunds" then
     local order = charges[body.receipt]
     paid[order.id] = paid[order.id] - 1
-    return { json = {} }
+    return { status = 204 }
   end
   if body.cents % 10 == 0 then return { status = 402 } end
   charges[#charges + 1], paid[body.id] = body, (paid[body.id] or 0) + 1
-  return { json = { receipt = #charges } }
+  return { status = 201, json = { receipt = #charges } }
 end
+
+-- Real services and their proxies send such responses, also for a request that has had its effect.
+local MISHAPS = {
+  { status = 409 }, -- an earlier request with this key is still running
+  { status = 429, headers = { ["retry-after"] = "1" } },
+  { status = 502, body = "<html>Bad Gateway</html>" },
+  { status = 303, headers = { location = "/charges/1" } },
+}
 
 local function payment_service(call)
   local once = call.headers["idempotency-key"] or {}
   replies[once] = replies[once] or serve(call.url:match "/%a+$", call:json())
-  return replies[once]
+  return MISHAPS[math.random(5 * #MISHAPS)] or replies[once]
 end
 
 return {

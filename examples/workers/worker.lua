@@ -13,11 +13,11 @@ local client = moonclave.new {
 }
 http.TIMEOUT = 2 -- the calls of a batch run one after another, and all must fit into the lease
 
--- Returns "result" or "error", and its value. A call may be repeated, so the payment service gets
--- its key.
+-- Returns the fields of the answer to a call. A call may be repeated, so the payment service gets
+-- its key. Only a 402 proves that no money has moved: any other error is a failure, and is retried.
 local function pay(call)
   local body, pieces = json.encode(call.input, "the input"), {}
-  local _, status = assert(http.request {
+  local _, status, headers = assert(http.request {
     method = "POST",
     url = PAY .. PATHS[call.action],
     headers = {
@@ -28,20 +28,29 @@ local function pay(call)
     source = ltn12.source.string(body),
     sink = ltn12.sink.table(pieces),
   })
-  if status < 300 then return "result", json.decode(table.concat(pieces)) end
+  if status == 402 then return { error = { code = "payment_refused" } } end
+  if status < 200 or status > 299 then
+    local seconds =
+      tonumber((headers and headers["retry-after"] or ""):match "^%d%d?%d?%d?$" or 0)
+    return {
+      failure = "the payment service answered " .. status,
+      retry_after_ms = 1000 * seconds,
+    }
+  end
+  if call.action == "refund" then return {} end
+  local payment = json.decode(table.concat(pieces))
   assert(
-    status < 500 and status ~= 408 and status ~= 429,
-    "the payment service answered " .. status
+    payment.receipt and payment.receipt ~= json.null,
+    "the payment service has sent no receipt"
   )
-  return "error", { code = "payment_refused", status = status }
+  return { result = payment }
 end
 
 local function perform(call)
-  local fine, field, value = pcall(pay, call)
-  if not fine then
-    field, value = "failure", tostring(field)
-  end
-  return { key = call.key, attempt = call.attempt, [field] = value }
+  local fine, answer = pcall(pay, call)
+  if not fine then answer = { failure = tostring(answer) } end
+  answer.key, answer.attempt = call.key, call.attempt
+  return answer
 end
 
 -- The client tries the nodes in turn for some seconds. An answer that is sent twice counts once.

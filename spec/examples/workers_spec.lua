@@ -23,7 +23,8 @@ describe("the workers in Lua, Python and Node #extra", function()
       serve(1) -- the payment service fails its first attempt
       c:kill(leader)
       serve(19)
-      s:dismiss(name)
+      -- Lua cannot handle signals.
+      assert.equal(name == "Lua" and 128 + 15 or 0, s:dismiss(name, "sigterm"))
       c:start(leader)
       assert.is_true(s.requests[name] >= 21)
     end

@@ -2,8 +2,8 @@
 -- examples/workers, and an audit.
 --
 -- An order's fate follows from its number: the payment service rejects some, some are large and are
--- approved or not, and some ask for an item that is sold out. The service also fails some first
--- attempts, after it has charged.
+-- approved or not, and some ask for an item that is sold out. The service also gives some first
+-- attempts the answers in MISHAPS, after it has charged.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local uv = require "luv"
@@ -20,6 +20,25 @@ local WORKERS = {
 local AGENTS = { LuaSocket = "Lua", Python = "Python", node = "Node", undici = "Node" }
 local FATES =
   { [3] = "payment_refused", [7] = "approved", [11] = "not_approved", [13] = "sold_out" }
+
+-- By the order's number modulo 20: the status and the headers of a response, and its body.
+local MISHAPS = {
+  [1] = { "503 X" },
+  [2] = { "409 X" },
+  [4] = { "429 X\r\nretry-after: 1" },
+  [5] = { "303 X\r\nlocation: /elsewhere" },
+  [6] = { "200 X", "<html>We will be back soon.</html>" },
+  [8] = { "202 X", '{"receipt":null}' },
+  [9] = { "401 X" },
+}
+
+local function response_of(status, body)
+  return ("HTTP/1.1 %s\r\ncontent-length: %d\r\n\r\n%s"):format(
+    status,
+    #(body or ""),
+    body or ""
+  )
+end
 
 local function fate_of(number) return FATES[number % 20] or "sold" end
 
@@ -42,10 +61,15 @@ function shop:book(path, body)
   keys[number] = (keys[number] or 0) + 1
   if fate_of(number) == "payment_refused" then return 402, "{}", number end
   self.cents = self.cents + (path == "/charges" and body.cents or -body.cents)
-  return 200, json.encode { receipt = "r" .. number, cents = body.cents }, number
+  if path == "/refunds" then return 204, "", number end
+  return 201, json.encode { receipt = "r" .. number, cents = body.cents }, number
 end
 
 function shop:respond(head, body)
+  if head:find "^GET" then
+    self.redirected = true
+    return response_of("200 X", "{}")
+  end
   local key, worker =
     head:lower():match "\nidempotency%-key: (%x+)",
     AGENTS[head:match "\n[Uu]ser%-[Aa]gent: (%a+)"]
@@ -55,12 +79,9 @@ function shop:respond(head, body)
     return self.replies[key]
   end
   local status, text, number = self:book(head:match "^POST (%S+)", json.decode(body))
-  self.replies[key] = ("HTTP/1.1 %d X\r\ncontent-length: %d\r\n\r\n%s"):format(
-    status,
-    #text,
-    text
-  )
-  return number % 20 == 1 and "HTTP/1.1 503 X\r\ncontent-length: 0\r\n\r\n" or self.replies[key]
+  self.replies[key] = response_of(status .. " X", text)
+  local mishap = MISHAPS[number % 20]
+  return mishap and response_of(table.unpack(mishap)) or self.replies[key]
 end
 
 function shop:accept()
@@ -74,7 +95,7 @@ function shop:accept()
     end
     buffer = buffer .. bytes
     local head, body = buffer:match "^(.-)\r\n\r\n(.*)"
-    if not head or #body < tonumber(head:lower():match "\ncontent%-length: (%d+)") then
+    if not head or #body < tonumber(head:lower():match "\ncontent%-length: (%d+)" or 0) then
       return
     end
     buffer = ""
@@ -134,10 +155,12 @@ function shop:hire(name, first)
     cluster.process(WORKERS[name][1], arguments, { log = ("%s/%s.log"):format(c.folder, name) })
 end
 
-function shop:dismiss(name)
-  cluster.signal(self.workers[name], "sigkill")
-  cluster.wait(self.workers[name])
+---Ends a worker with a signal (default "sigkill"), and returns its exit code.
+function shop:dismiss(name, signal)
+  cluster.signal(self.workers[name], signal or "sigkill")
+  local code = cluster.wait(self.workers[name])
   self.workers[name] = nil
+  return code
 end
 
 ---Raises if a worker has ended.
@@ -228,6 +251,7 @@ function shop:audit(count)
     end
   end
   local totals = self:ask("query/totals", {})
+  expect("a worker has followed a redirect", self.redirected or false, false)
   expect("items sold", totals.sold, sold)
   expect("items held", totals.held, 0)
   expect("items left", totals.left.tea, self.stocked - sold)

@@ -175,9 +175,9 @@ describe("examples/orders", function()
     end
   )
 
-  it("has at most 75 lines, and passes `sim` and `check`", function()
+  it("has at most 90 lines, and passes `sim` and `check`", function()
     assert.is_true(
-      tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) <= 75
+      tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) <= 90
     )
     sim.check("examples/orders", { first = 2, seeds = 1 })
     local code, findings = shell.moonclave { "check", "examples/orders", "--entries=200" }

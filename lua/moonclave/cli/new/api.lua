@@ -57,7 +57,8 @@ function api.tasks.report(task)
     local response = assert(
       http.request { url = summary.webhook, method = "POST", json = { kinds = summary.kinds } }
     )
-    assert(response.status < 300, "the webhook has refused the report")
+    -- Any 2xx is a success. After an error the task starts again, and reports the current number.
+    assert(response.status // 100 == 2, "the webhook answered " .. response.status)
   end
 end
 
