@@ -106,6 +106,31 @@ describe("moonclave deploy", function()
     assert.matches('"deployed":false.*"same":true', select(2, deploy(c.app, "--json", "--yes")))
   end)
 
+  it("shows a change of tzdata, and warns if this machine's is older", function()
+    local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
+    local tzdata = require "support.tzdata"
+    local function bundle_with(release)
+      local zones <close> = require "support.shell".folder()
+      tzdata.make(zones.path, "Z Test 1 - TEST\n", "slim", release)
+      local _ <close> = tzdata.use(zones.path)
+      return fsm.bundle { ["fsm.lua"] = 'require "moonclave.timezones"' }
+    end
+    local function text(from, to)
+      local found = {
+        report = { warnings = {} },
+        app = { bundle = bundle_with(from) },
+        bundle = bundle_with(to),
+        trial = { refused = "only the files are compared" },
+      }
+      found.contents = fsm.files(found.bundle)
+      report.complete(found)
+      return report.text(found)
+    end
+    assert.matches("\ntzdata    2030c %-> 2031a$", text("2030c", "2031a"))
+    assert.matches("tzdata 2030c is older than the cluster's 2031a", text("2031a", "2030c"))
+    assert.is_nil(text("2031a", "2031a"):find "tzdata")
+  end)
+
   it("shows a table whose JSON type changes, and warns of lost expiries", function()
     local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
     local function machine(body)

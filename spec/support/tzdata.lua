@@ -5,8 +5,8 @@ local uv = require "luv"
 local M = {}
 
 --- Makes a database in a folder from the input of zic. `size` is "fat" or "slim" (the default).
-function M.make(folder, source, size)
-  shell.write(folder .. "/tzdata.zi", "# version test\n" .. source)
+function M.make(folder, source, size, release)
+  shell.write(folder .. "/tzdata.zi", ("# version %s\n%s"):format(release or "test", source))
   local command = "cd %s && PATH=$PATH:/usr/sbin zic -b %s -d . tzdata.zi"
   shell.must(command, shell.quote(folder), size or "slim")
 end

@@ -91,11 +91,28 @@ local function check_forward(report, trial)
   table.insert(report.warnings, "rolling back and then forward again would change " .. text)
 end
 
+-- Returns the release of tzdata in an app's files (../../timezones/compile.lua), or nil.
+local function tzdata_of(contents)
+  local source = contents["lua_modules/share/lua/5.4/moonclave/timezones/data.lua"]
+  return source and source:match '^return {version="(.-)"'
+end
+
+-- The rules of time zones come from the machine that deploys, so they can change unintentionally.
+local function compare_tzdata(report, from, to)
+  if not from or not to or from == to then return end
+  report.tzdata = { from = from, to = to }
+  if to > from then return end
+  local text =
+    "this machine's tzdata %s is older than the cluster's %s: update the package tzdata"
+  table.insert(report.warnings, text:format(to, from))
+end
+
 -- Fills the table after the trial.
 function M.complete(found)
   local report, trial = found.report, found.trial
-  report.files, report.logged =
-    files.compare((fsm.files(found.app.bundle)), found.contents), trial.logged
+  local running = fsm.files(found.app.bundle)
+  report.files, report.logged = files.compare(running, found.contents), trial.logged
+  compare_tzdata(report, tzdata_of(running), tzdata_of(found.contents))
   report.refused, report.traceback = trial.refused, trial.traceback
   if trial.had_app then report.version = { from = trial.from, to = trial.to } end
   if trial.refused then return end
@@ -283,6 +300,9 @@ function M.text(found)
     )
   end
   if report.files then add_files(lines, report) end
+  if report.tzdata then
+    add(lines, "tzdata    %s -> %s", report.tzdata.from, report.tzdata.to)
+  end
   if report.left_out then add(lines, "left out  %s", report.left_out) end
   if report.state then
     add_names(lines, "commands", report.commands)
