@@ -118,27 +118,75 @@ describe("a cluster with timers", function()
     end
   )
 
+  -- Sets timers that are all due 10 ms before a lease ends, and waits until the first has run.
+  local function begin_burst(count)
+    c:propose("lease", { ms = 1000, expires = true })
+    c:propose("set", { how = "at", ms = c:query("state").ends - 10, count = count })
+    repeat
+      c:run(0.001)
+    until c:state(c:leader()).rung > 0
+  end
+  local function await_timers()
+    for _ = 1, 600 do
+      if status().timers.pending == 0 then return c:settle() end
+      c:run(0.1)
+    end
+    error "the timers do not end"
+  end
+
   it(
-    "begins a snapshot between two bursts of timers, and writes it during the second",
+    "runs the timers that are due before a command, while they are within their budget",
     function()
-      local leader, due = c:leader(), c:query "time" + 1000
-      for _, ms in ipairs { due, due + 100 } do
-        c:propose("set", { how = "at", ms = ms, count = 15000 })
-      end
-      repeat
-        c:run(0.001)
-      until c:state(leader).rung > 7500
-      c:start_propose "raise" -- its entry brings the second burst
-      assert(c:snapshot(leader))
-      local rung = c:state(leader).rung
-      assert.is_true(rung > 15000 and rung < 30000, rung)
-      c:crash(leader)
-      c:restart(leader)
-      c:run(3)
-      c:settle()
-      assert.same({ 30000, c:query "state" }, { c:state(leader).rung, c:state(leader) })
+      c:propose("set", { ms = 0, count = 400 })
+      local first, second =
+        c:start_propose("set", { ms = 0, count = 50 }), c:start_propose "look"
+      assert.same({ nil, 450 }, { c:wait(first), c:wait(second).rung })
     end
   )
+
+  it(
+    "serves commands and queries during a burst of timers, and lets keys expire on time",
+    function()
+      begin_burst(20000)
+      c:run(0.02)
+      local seen, read = c:propose "look", c:query "state"
+      assert.same({ false, {} }, { seen.held, read.leases })
+      assert.is_true(seen.rung > 0 and read.rung < 20000, read.rung)
+      assert.is_true(status().timers.late_ms >= 20)
+      await_timers()
+      assert.same({ 20000, 0 }, { c:query("state").rung, status().timers.late_ms })
+    end
+  )
+
+  it("does not run a slow periodic timer before each command", function()
+    c:propose("set", { how = "every", ms = 1, name = "work" })
+    c:run(0.01)
+    local leader, asked = c:leader(), {}
+    for _, node in ipairs(NODES) do
+      if node ~= leader then c:pause(node, 0.3) end
+    end
+    for i = 1, 50 do -- Each of these entries has its own time, and they are committed together.
+      asked[i] = c:start_propose("look", nil, { node = leader, client = i })
+      c:run(0.002)
+    end
+    assert.is_true(c:wait(asked[50]).rung - c:wait(asked[1]).rung <= 1)
+  end)
+
+  it("keeps the budget of timers in a snapshot that is taken during a burst", function()
+    begin_burst(20000)
+    local leader = c:leader()
+    local follower = leader == "n1" and "n2" or "n1"
+    for i = 1, 100 do -- The entry after the snapshot is most likely one of these commands.
+      c:start_propose("look", nil, { client = i })
+      c:run(0.0005)
+      if i == 50 then assert(c:snapshot(follower)) end
+    end
+    assert.is_true(c:state(follower).rung < 20000)
+    c:crash(follower)
+    c:restart(follower)
+    await_timers()
+    assert.same({ 20000, c:query "state" }, { c:state(follower).rung, c:state(follower) })
+  end)
 
   it(
     "runs 100,000 timers of one millisecond identically on all nodes, even if a node crashes",
@@ -155,8 +203,8 @@ describe("a cluster with timers", function()
       assert.is_true(c:state(victim).rung < 100000)
       c:crash(victim)
       c:restart(victim)
-      local state = assert(c:query("state", {}, { timeout = 60 }))
-      c:settle()
+      await_timers()
+      local state = assert(c:query "state")
       assert.same({ 100000, term, state }, { state.rung, status().term, c:state(victim) })
     end
   )

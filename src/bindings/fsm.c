@@ -115,14 +115,15 @@ static int machine_apply(lua_State *L)
 }
 
 /* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies
- * the entry. Returns the timers, as a list of { command, code, reply }. */
+ * the entry, but without a limit on the timers. Returns the timers, as a list of { command, code,
+ * reply }. */
 static int machine_advance(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
     lua_newtable(L);
     while (entry.time_ms != MACHINE_NEVER &&
-           self->machine.advance(self->fsm, entry.time_ms) <= entry.time_ms) {
+           self->machine.advance(self->fsm, entry.time_ms, 0) <= entry.time_ms) {
         struct machine_timer timer;
         struct buffer reply = {0};
         enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);

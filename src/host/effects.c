@@ -37,6 +37,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
         host->counters.append_entries += message.append.entry_count;
     } else if (message.type == RAFT_APPEND_RESULT) {
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
+        message.append_result.state_index = host->applied;
         message.append_result.eager = host->requests->live != NULL;
         message.append_result.declines |=
             state_diverged(host) || host->lacks_rows || host->stop.stage != STOP_NONE;

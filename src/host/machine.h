@@ -52,11 +52,13 @@ struct machine_timer {
     uint64_t id; /* 0: a key has expired, or rows of the SQL table that `command` names */
     uint64_t due_ms;
     struct slice command, body; /* the name, and [name, argument] */
+    uint64_t steps;             /* that the timer's command has taken */
 };
 
 struct machine_pending {
     uint64_t timers, expiries;
-    uint64_t last_id; /* the highest id so far, of a timer or from ctx.new_id */
+    uint64_t last_id;  /* the highest id so far, of a timer or from ctx.new_id */
+    uint64_t first_ms; /* when the first timer is due, if there are timers */
 };
 
 /* The highest use of each budget by one successful command or query. */
@@ -137,10 +139,12 @@ struct machine {
      * functions null.
      *
      * advance sets the time that queries see, and returns the time at which the first timer or
-     * expiry is due, or MACHINE_NEVER. fire runs that timer or expiry before `entry` is applied,
-     * and replies like apply. With `skip`, a timer's command fails without running. saw returns
+     * expiry is due, or MACHINE_NEVER. No timer counts as due before `timers_from_ms`.
+     *
+     * fire runs one expiry before `entry` is applied, or the first timer if no expiry is due, and
+     * replies like apply. With `skip`, a timer's command fails without running. saw returns
      * whether the last query read the given field of ctx. */
-    uint64_t (*advance)(void *context, uint64_t time_ms);
+    uint64_t (*advance)(void *context, uint64_t time_ms, uint64_t timers_from_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip,
                             struct machine_timer *timer, struct buffer *reply);
     /* Moves the time back by `back_ms`, and all timers and expiries by the same amount. */

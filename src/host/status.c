@@ -26,6 +26,8 @@ static void write_timers(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "expired", host->counters.keys_expired);
     mp_put_u64(&map, "expiring", machine_figures(host).pending.expiries);
     mp_put_u64(&map, "failed", host->counters.timers_failed);
+    const uint64_t now_ms = clock_ms(host), first_ms = timers_first_ms(host);
+    mp_put_u64(&map, "late_ms", now_ms > first_ms ? now_ms - first_ms : 0);
     if (host->timers_due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->timers_due_ms);
     mp_put_u64(&map, "pending", machine_figures(host).pending.timers);
     mp_put_u64(&map, "run", host->counters.timers_run);

@@ -305,9 +305,10 @@ struct raft_append_result {
     raft_index last_index; /* of the follower's log */
     /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
     raft_term conflict_term;
-    raft_index conflict_index;         /* the first index known to differ from the leader's */
-    uint64_t round;                    /* echo */
-    uint64_t state_index, state_chain; /* the follower's, as in raft_append */
+    raft_index conflict_index; /* the first index known to differ from the leader's */
+    uint64_t round;            /* echo */
+    uint64_t state_index;      /* the follower's applied index, set and read by the core's owner */
+    uint64_t state_chain;      /* the follower's, as in raft_append */
     /* For this long after that round, the follower supports no other candidate. 0: no promise. */
     uint64_t promise_us;
     uint64_t clock_ms; /* the follower's wall clock, set and read by the core's owner; 0: unknown */

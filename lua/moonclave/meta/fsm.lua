@@ -129,8 +129,8 @@ The sandbox has these parts of Lua 5.4:
 local ctx = {}
 
 ---Sets a timer: the command runs once, with a copy of the argument, at that time or as soon as
----possible after it. If the command fails or refuses, that goes to the log and the events. Also for
----init and migrate.
+---possible after it. Under load, commands and queries may overtake a timer that is due. If the
+---command fails or is rejected, that goes to the log and the events. Also for init and migrate.
 ---@param time integer  milliseconds since 1970
 ---@param command string
 ---@param argument? any
@@ -144,8 +144,8 @@ function ctx.at(time, command, argument) end
 ---@return integer id
 function ctx.after(ms, command, argument) end
 
----Runs the command every `ms` from now, until the timer is cancelled. After a pause it runs once
----for all missed times.
+---Runs the command every `ms` from now, until the timer is cancelled. After a pause or a slow run,
+---it runs once for all missed times.
 ---@param ms integer
 ---@param command string
 ---@param argument? any

@@ -178,6 +178,7 @@ return {
   },
   { title = "Timers",
     { "timers_pending", "timers.pending", "timers that the app has set" },
+    { "timers_late_seconds", "timers.late_ms", "how long the oldest timer is overdue here" },
     { "expiries_pending", "timers.expiring", "keys of the state that will expire" },
     { "timers_run_total", "timers.run", "commands that timers have run here" },
     { "timers_failed_total", "timers.failed", "commands of timers that failed or were rejected" },

@@ -91,6 +91,20 @@ return {
     "(!ON && ...)",
   },
   {
+    "timers_unbounded",
+    "commands wait for all timers that are due, however many or slow",
+    "if (`timer->id != 0`) charge(",
+    "!ON && ...",
+    killed_by = "does not run a slow periodic timer before each command",
+  },
+  {
+    "timer_budget_forgotten",
+    "a node that starts from a snapshot has a full budget for timers",
+    'put_unless_zero(system, "timers_from_ms", `system->timers_from_ms`);',
+    "ON ? 0 : ...",
+    killed_by = "keeps the budget of timers in a snapshot",
+  },
+  {
     "every_storms",
     "a periodic timer makes up for each time that it has missed",
     "uint64_t next_ms = `now_ms` + period_ms",

@@ -1,5 +1,6 @@
 -- Timers in real processes, and how operators can observe them.
 local cluster = require "support.cluster"
+local shell = require "support.shell"
 local shim = require "support.shim"
 
 local APP = "spec/sim/timed/alarms.lua"
@@ -62,6 +63,31 @@ describe("timers in a cluster", function()
     assert.same({ "false", 1 }, { get(c, "/v1/query/held"), number(c:status "n1", "pending") })
   end)
 
+  cluster.it("leave time for commands and a deploy, even if each takes many periods", function()
+    local c <close> = cluster.started { nodes = 1, app = APP }
+    command(c, "set", '{"ms":1,"how":"every","name":"work"}')
+    local function rung() return number(get(c, "/v1/query/state"), "rung") end
+    cluster.eventually("the timer runs", function() return rung() > 0 end)
+    local clients = {}
+    for i = 1, 16 do
+      clients[i] = function()
+        for _ = 1, 10 do
+          command(c, "look", "{}")
+          cluster.sleep(i)
+        end
+      end
+    end
+    cluster.all(clients)
+    local fixed = c.folder .. "/fixed.lua"
+    local cancel = "function fsm.commands.work(_, _, ctx) ctx.cancel(ctx.timer) end return fsm"
+    shell.write(fixed, (shell.read(APP):gsub("return fsm", cancel)))
+    has(at(c, "deploy", fixed, "--yes"), "deployed at index")
+    cluster.eventually(
+      "the timer ends",
+      function() return number(c:status "n1", "pending") == 0 end
+    )
+  end)
+
   cluster.it("let a follower answer the queries that do not depend on time", function()
     local c <close> = cluster.started { app = APP, flags = { "--follower-reads=1" } }
     command(c, "set", '{"ms":3600000}')
@@ -93,6 +119,6 @@ describe("timers in a cluster", function()
       function() return (c:status "n1" or ""):match 'halted_at":([1-9])' end
     )
     has(at(c, "repair", "skip", index, "--yes"), "is skipped")
-    has(c:status "n1", '"failed":2,"pending":0')
+    has(c:status "n1", '"failed":2,"late_ms":0,"pending":0')
   end)
 end)

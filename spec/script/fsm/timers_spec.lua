@@ -199,6 +199,7 @@ describe("an expiry", function()
     ["state.u = { state.t, copy(state.t) }"] = { t = {}, u = { {}, { k = { 1 } } } },
     ["local t = state.t state.t = nil state.u = t"] = { u = {} },
     ["ctx.at(2000, 'run', 'state.n = count(state.t)')"] = { t = {}, n = 0 },
+    ["ctx.at(1500, 'run', 'state.n = count(state.t)')"] = { t = {}, n = 0 },
   } do
     it("deletes the right keys after " .. code, function()
       run(code)

@@ -20,6 +20,14 @@ function fsm.commands.again(state, _, ctx)
   ctx.after(0, "again")
 end
 
+function fsm.commands.work(state)
+  for _ = 1, 2000000 do
+  end
+  state.rung = state.rung + 1
+end
+
+function fsm.commands.look(state) return { rung = state.rung, held = state.leases.a or false } end
+
 function fsm.commands.raise() error "out of order" end
 
 function fsm.commands.doom(_, _, ctx)

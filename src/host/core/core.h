@@ -168,11 +168,12 @@ struct host {
     bool restoring;         /* a snapshot is being restored: nothing is applied and no query runs */
     bool halted;            /* the next entry has crashed this node, so it is not applied */
     bool timers_firing;     /* timers have fired before the next entry, which is not applied yet */
-    uint64_t timers_due_ms; /* when the first timer or expiry is due; MACHINE_NEVER: none */
-    bool time_known;        /* this leader knows the replicated time, and may stamp commands */
-    raft_index purging;     /* the PURGE entry whose work is not complete here; 0: none */
-    raft_index purged;      /* the last PURGE entry whose work is complete here; 0: none */
-    struct system *system;  /* the replicated data besides the app's state (replica/system.h) */
+    /* when the first expiry is due, or the first timer that has budget; MACHINE_NEVER: none */
+    uint64_t timers_due_ms;
+    bool time_known;       /* this leader knows the replicated time, and may stamp commands */
+    raft_index purging;    /* the PURGE entry whose work is not complete here; 0: none */
+    raft_index purged;     /* the last PURGE entry whose work is complete here; 0: none */
+    struct system *system; /* the replicated data besides the app's state (replica/system.h) */
 
     /* members/ */
     struct member *members; /* the servers of the effective configuration (members/members.h) */

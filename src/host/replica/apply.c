@@ -415,6 +415,7 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
         /* This comes first, so that the entry's timers also see the new offsets. */
         if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry);
         system_advance(host->system, &host->settings, entry->time_ms);
+        if (entry->type == RAFT_NOOP) timers_refill(host, entry);
         if (restore_is_staged(host)) restore_expire(host);
         if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
     }

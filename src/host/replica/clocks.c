@@ -140,6 +140,7 @@ void clocks_begin_leading(struct host *host)
 {
     host->time_known = host->clock->asked = false;
     host->clock->far_since_us = 0;
+    host->apply->timers.refill = 0;
     for (size_t i = 0; i < host->member_count; i++)
         host->members[i].clock = (struct clock_reading){0};
 }
@@ -156,6 +157,7 @@ void clocks_on_result(struct host *host, const struct raft_message *message)
     struct member *member = member_find(host, message->from.text);
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;
     read_clock(host, member, message->append_result.clock_ms);
+    timers_note_follower(host, message->append_result.state_index);
 }
 
 void clocks_on_append(struct host *host, const struct raft_message *message)

@@ -13,9 +13,23 @@ struct timers {
     struct machine_timer fired; /* the last timer that fired */
     bool skips; /* the timer that is firing fails without running, because its entry is skipped */
     uint64_t reports, reports_second; /* the number of failures in the second `reports_second` */
+    uint64_t began_us; /* when the first timer or expiry of the current entry fired */
+
+    /* The leader uses these to decide when to refill the timers' budget. */
+    uint64_t rest_until_us;
+    raft_index refill; /* the last entry that it has proposed for that in its term; 0: none */
+    /* Two entries with timers that this node has applied: `mark` at mark_us, and old_mark at least
+     * an election timeout before that. */
+    raft_index mark, old_mark;
+    uint64_t mark_us;
+    uint64_t slow_until_us; /* until then, a follower counts as unable to keep up */
 };
 
-/* Fires the first timer due at this entry. */
+/* Refills the timers' budget if the NOOP entry asks for that. */
+void timers_refill(struct host *host, const struct raft_entry *entry);
+/* Notes how far a follower has applied the log. */
+void timers_note_follower(struct host *host, raft_index applied);
+/* Fires the first timer or expiry that is due at this entry. */
 void timers_fire(struct host *host, const struct raft_entry *entry);
 /* Continues after a timer has fired: the `then` of apply_call. */
 enum error_code timers_fired(struct host *host, const struct raft_entry *entry,

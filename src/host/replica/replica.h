@@ -17,6 +17,8 @@
 /* Returns the index of a pending entry whose time is at least min_ms, which must not be in the
  * future. Proposes a clock entry if there is none. Returns 0 if this node cannot propose now. */
 raft_index propose_time(struct host *host, uint64_t min_ms);
+/* Returns the timestamp at which the first timer is or was due, or MACHINE_NEVER. */
+uint64_t timers_first_ms(const struct host *host);
 
 /* ---- apply.c ---- */
 struct machine_figures machine_figures(const struct host *host); /* All zero without an app. */

@@ -424,6 +424,12 @@ bool system_has_learner(const struct system *system, const char *id, uint64_t in
     return learners != NULL && get_u64_of(learners, id, &known) && known == incarnation;
 }
 
+static void put_unless_zero(struct system *system, const char *key, uint64_t value)
+{
+    put(system, state_root(system->tree), key,
+        value != 0 ? state_integer((int64_t)value) : state_nil());
+}
+
 uint64_t system_seal(struct system *system, uint64_t sessions)
 {
     struct state_table *root = state_root(system->tree);
@@ -433,6 +439,7 @@ uint64_t system_seal(struct system *system, uint64_t sessions)
     put(system, root, "fence_offset", state_integer((int64_t)system->fence_offset));
     put(system, root, "session_offset", state_integer((int64_t)system->session_offset));
     put(system, root, "sessions", state_integer((int64_t)sessions));
+    put_unless_zero(system, "timers_from_ms", system->timers_from_ms);
     put_entry(system, root, &system->entry);
     state_commit(system->tree);
     return state_hash(system->tree);
@@ -509,6 +516,7 @@ enum error_code system_restored(struct system *system, const struct settings *ow
         !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
         return error_set(error, ERROR_CORRUPT, "its first tree lacks a part");
     get_u64_of(root, "rewind_ms", &system->rewind_ms);
+    get_u64_of(root, "timers_from_ms", &system->timers_from_ms);
     get_u64_of(root, "purge_index", &system->purge_index);
     system->initialised = true;
     if (own == NULL) return ERROR_OK;

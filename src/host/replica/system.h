@@ -50,6 +50,8 @@ struct system {
     uint64_t rewind_ms; /* how far the replicated time is behind the timestamps (rewind.c) */
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
     uint64_t fence_offset, session_offset; /* host/backup/offsets.h */
+    /* the timestamp before which no timer runs, because timers have used their budget (timers.c) */
+    uint64_t timers_from_ms;
     uint64_t app_hash;
     /* the entry that installed the app: INIT, DEPLOY or the commit of a restore */
     raft_index app_index;

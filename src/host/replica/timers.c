@@ -2,10 +2,22 @@
  * The app's timers and expiries. The machine keeps them in its state; this file decides when they
  * fire.
  *
- * Everything that is due at the time of an entry fires before that entry, whatever its type. That
+ * Timers and expiries fire before an entry whose time has reached theirs, whatever its type. That
  * may take many iterations. Meanwhile the entry remains the next one to apply, Raft keeps running,
  * no query runs, and no snapshot begins. So the outcome depends on the log alone. When no other
  * entry comes, the leader proposes a clock entry: a NOOP with the time.
+ *
+ * Expiries always fire on time. Each one was paid for by the command that set it, and cannot cause
+ * another. Timers can cause any amount of work, so they share a budget, which is a token bucket
+ * counted in milliseconds of the replicated time. A timer costs 1 ms, plus 1 ms for each
+ * STEPS_PER_MS steps, and the bucket holds BUDGET_MS. While the bucket is empty, due timers wait,
+ * and commands and queries overtake them. The bucket is replicated, as system->timers_from_ms.
+ *
+ * The time alone fills the bucket slowly enough for any machine. The leader lets timers use more
+ * by proposing a NOOP with the payload {refill: 1}, which fills the bucket at once. It proposes one
+ * at a time, and first rests for as long as the previous timers took, or SLOW_REST times as long if
+ * a follower is falling behind. So the speed of the nodes decides only what is in the log, and an
+ * entry waits for at most one bucket of timers and one more timer.
  */
 #include "host/replica/internal.h"
 
@@ -20,6 +32,12 @@
 /* the minimum sleep, as the replicated time may run slower than this node's clock */
 #define NEARLY_US   200
 #define MESSAGE_MAX 400
+
+/* Changing one of these two changes the outcome of entries. */
+#define STEPS_PER_MS 1000
+#define BUDGET_MS    500
+
+#define SLOW_REST 9 /* enough for a follower that is ten times slower than the leader */
 
 /* ---- on every node ---- */
 
@@ -59,11 +77,26 @@ static enum error_code run_timer(struct host *host)
                               &apply->timers.fired, &host->reply);
 }
 
+static void charge(struct system *system, uint64_t steps)
+{
+    if (system->timers_from_ms + BUDGET_MS < system->clock_ms)
+        system->timers_from_ms = system->clock_ms - BUDGET_MS;
+    system->timers_from_ms += 1 + steps / STEPS_PER_MS;
+}
+
+void timers_refill(struct host *host, const struct raft_entry *entry)
+{
+    if (!mp_get_u64(entry->payload.bytes, "refill", &(uint64_t){0})) return;
+    host->system->timers_from_ms = 0;
+    timers_update(host);
+}
+
 enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
                              enum error_code code)
 {
     const struct machine_timer *timer = &host->apply->timers.fired;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
+    if (timer->id != 0) charge(host->system, timer->steps);
     host->counters.timers_run += timer->id != 0;
     host->counters.keys_expired += timer->id == 0 && timer->command.size == 0;
     if (code != ERROR_OK) report_failure(host, entry->index, timer);
@@ -78,28 +111,85 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
 {
     assert(host->timers_due_ms <= host->system->clock_ms);
     host->apply->timers.hash = host_applied(host).state_hash;
+    if (!host->timers_firing) host->apply->timers.began_us = host->now_us;
     host->timers_firing = true;
     host->apply->timers.skips = skip_due(host, entry->index);
     buffer_clear(&host->reply);
     apply_call(host, entry, run_timer, timers_fired);
 }
 
+/* Sets the rest after the timers of an entry. Only a leader heeds it. */
+static void begin_rest(struct host *host)
+{
+    struct timers *timers = &host->apply->timers;
+    uint64_t rest_us = host->now_us - timers->began_us;
+    if (host->now_us < timers->slow_until_us) rest_us *= SLOW_REST;
+    if (timers->rest_until_us < host->now_us + rest_us)
+        timers->rest_until_us = host->now_us + rest_us;
+    if (host->now_us < timers->mark_us + timeouts_us(host, 1)) return;
+    timers->old_mark = timers->mark;
+    timers->mark = host->applied;
+    timers->mark_us = host->now_us;
+}
+
 /* The entry counts as being applied until this point. Otherwise each timer that succeeds would
  * reset the crash marker. */
 void timers_end(struct host *host)
 {
-    if (host->timers_firing) report_applying(host, 0);
+    if (!host->timers_firing) return;
+    report_applying(host, 0);
+    begin_rest(host);
     host->timers_firing = false;
 }
 
 void timers_update(struct host *host)
 {
     if (host->machine.advance == NULL || !host->app_loaded) return;
-    uint64_t due_ms = host->machine.advance(host->machine.context, system_now_ms(host->system));
+    const struct system *system = host->system;
+    uint64_t due_ms = host->machine.advance(host->machine.context, system_now_ms(system),
+                                            system_time_ms(system, system->timers_from_ms));
     host->timers_due_ms = due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
 }
 
+uint64_t timers_first_ms(const struct host *host)
+{
+    const struct machine_pending pending = machine_figures(host).pending;
+    return pending.timers > 0 ? pending.first_ms + host->system->rewind_ms : MACHINE_NEVER;
+}
+
 /* ---- on the leader ---- */
+
+void timers_note_follower(struct host *host, raft_index applied)
+{
+    struct timers *timers = &host->apply->timers;
+    if (applied < timers->old_mark) timers->slow_until_us = host->now_us + timeouts_us(host, 1);
+}
+
+/* Returns the timestamp at which to refill the budget, or MACHINE_NEVER if no timer waits for
+ * that. */
+static uint64_t refill_due_ms(const struct host *host, uint64_t now_ms)
+{
+    const struct timers *timers = &host->apply->timers;
+    if (host->system->timers_from_ms <= host->system->clock_ms || host->timers_firing ||
+        timers->refill > host->applied)
+        return MACHINE_NEVER;
+    uint64_t first_ms = timers_first_ms(host), rested_ms = now_ms;
+    if (first_ms >= host->system->timers_from_ms) return MACHINE_NEVER;
+    if (timers->rest_until_us > host->now_us)
+        rested_ms += (timers->rest_until_us - host->now_us) / 1000;
+    return first_ms > rested_ms ? first_ms : rested_ms;
+}
+
+static bool propose_refill(struct host *host)
+{
+    struct mp_map payload = scratch_map(host);
+    mp_put_u64(&payload, "refill", 1);
+    if (!host_runs(host) || propose_one(host, RAFT_NOOP, buffer_slice(&host->scratch)) != ERROR_OK)
+        return false;
+    host->counters.clock_entries++;
+    host->apply->timers.refill = host->batch->last;
+    return true;
+}
 
 raft_index propose_time(struct host *host, uint64_t min_ms)
 {
@@ -131,9 +221,12 @@ uint64_t timers_poll(struct host *host)
 {
     if (host->role != RAFT_LEADER) return 0;
     uint64_t now_ms = clock_ms(host), due_ms = entry_due_ms(host, now_ms);
+    uint64_t refill_ms = refill_due_ms(host, now_ms);
+    if (refill_ms < due_ms) due_ms = refill_ms;
     if (due_ms == MACHINE_NEVER) return 0;
     const struct clock *clock = host->clock;
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
+    if (refill_ms <= now_ms) return propose_refill(host) ? 0 : retry_at(host);
     if (due_ms <= now_ms) return propose_time(host, due_ms) != 0 ? 0 : retry_at(host);
     if (due_ms - now_ms > SLEEP_MS) due_ms = now_ms - now_ms % SLEEP_MS + SLEEP_MS;
     uint64_t at_us = clock->since_us + (due_ms - clock->time_ms) * 1000 - clock->part_us;

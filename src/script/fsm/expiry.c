@@ -75,9 +75,9 @@ static struct state_table *expiries_of(const struct fsm *fsm, struct slice path)
 static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
                     struct state_value value)
 {
-    uint8_t head[9] = {[8] = 'K'};
+    uint8_t head[9] = {'K'};
     if (time.type == STATE_NIL || is_detached(path)) return;
-    put_sorted(head, (uint64_t)time.integer);
+    put_sorted(head + 1, (uint64_t)time.integer);
     buffer_clear(&fsm->scratch);
     buffer_append(&fsm->scratch, head, sizeof head);
     buffer_append_slice(&fsm->scratch, path);

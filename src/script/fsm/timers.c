@@ -3,7 +3,7 @@
  * one queue with the expiries (expiry.c), in the system root of the state. That root is a list.
  * Snapshots contain it, so its format must not change:
  *
- *   1  queue      time, 'K', path -> true;  time, 'T', id -> due, period, [command, argument]
+ *   1  queue      time, 'T', id -> due, period, [command, argument];  'K', time, path -> true
  *   2  timers     -id -> time
  *   3  expiries   path -> time
  *   4  the last id, of a timer or from ctx.new_id
@@ -12,8 +12,10 @@
  *   6  the hash of all changes of SQL tables, if the app has ever had any (rows.c)
  *   7  marks      table -> time -> index, with 6
  *
- * Numbers in strings have 8 bytes, big-endian. So the queue is sorted by time. Within a millisecond
- * keys expire first, and then timers run in the order in which they were set.
+ * Numbers in strings have 8 bytes, big-endian, and the first byte of a time is 0. So the queue has
+ * all timers, by time and then by id, and after them all expiries, by time. Keys can therefore
+ * expire on time while timers are late (host/replica/timers.c). Everything that has expired is
+ * removed before a timer runs.
  */
 #include "script/fsm/internal.h"
 
@@ -90,15 +92,27 @@ static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_v
               value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
 }
 
-/* Gets the first element of the queue and returns its time, or returns MACHINE_NEVER. */
-static uint64_t peek(const struct fsm *fsm, struct state_key *key, struct state_value *value)
+/* An element of the queue. If there is none, it is due at MACHINE_NEVER. */
+struct queued {
+    uint64_t due_ms;
+    struct slice key; /* borrowed from the queue */
+};
+
+static struct queued first_timer(const struct fsm *fsm)
+{
+    if (state_count(timers_part(fsm, PART_TIMERS)) == 0)
+        return (struct queued){.due_ms = MACHINE_NEVER};
+    const struct slice key = state_key_at(timers_part(fsm, PART_QUEUE), 0).string;
+    return (struct queued){timers_shown_ms(fsm, get_sorted(key.data)), key};
+}
+
+static struct queued first_expiry(const struct fsm *fsm)
 {
     const struct state_table *queue = timers_part(fsm, PART_QUEUE);
-    struct state_cursor cursor;
-    if (!queue) return MACHINE_NEVER;
-    state_scan(&cursor, queue, NULL);
-    return state_scan_next(&cursor, key, value) ? timers_shown_ms(fsm, get_sorted(key->string.data))
-                                                : MACHINE_NEVER;
+    const uint64_t timers = state_count(timers_part(fsm, PART_TIMERS));
+    if (state_count(queue) == timers) return (struct queued){.due_ms = MACHINE_NEVER};
+    const struct slice key = state_key_at(queue, timers).string;
+    return (struct queued){timers_shown_ms(fsm, get_sorted(key.data + 1)), key};
 }
 
 /* ---- for scripts ---- */
@@ -306,8 +320,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
 /* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
  * before that. */
 static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *entry,
-                                 const struct machine_timer *timer, uint64_t bytes,
-                                 struct buffer *reply)
+                                 struct machine_timer *timer, uint64_t bytes, struct buffer *reply)
 {
     /* Queries must see the entry that snapshots keep. */
     const struct machine_entry last = fsm->entry;
@@ -320,6 +333,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
     fsm->timer = timer->id;
     fsm->due_ms = timer->due_ms;
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
+    timer->steps = fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
     fsm->timer = 0;
     fsm->entry = last;
     fsm_note_timer(fsm, timer, entry->time_ms, code);
@@ -333,27 +347,27 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
                                     struct machine_timer *timer, struct buffer *reply)
 {
     struct fsm *fsm = context;
-    struct state_key key;
-    struct state_value value;
     uint64_t bytes = state_bytes(fsm->state);
-    bool done = true;
     if (fsm->postponed.timer) return run_timer(fsm, entry, timer, fsm->postponed.bytes, reply);
-    *timer = (struct machine_timer){.due_ms = peek(fsm, &key, &value)};
-    if (rows_due_ms(fsm) < timer->due_ms) {
+    if (rows_due_ms(fsm) <= entry->time_ms) {
         rows_expire(fsm, entry->index, timer);
         return ERROR_OK;
     }
-    if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
-    state_begin(fsm->state);
-    if (value.type == STATE_STRING)
-        take_timer(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
-    else
-        done = expiry_fire(fsm, slice_of(key.string.data + 9, key.string.size - 9));
-    state_commit(fsm->state);
-    if (timer->id == 0) {
+    const struct queued expiry = first_expiry(fsm), first = first_timer(fsm);
+    *timer = (struct machine_timer){.due_ms = expiry.due_ms};
+    if (expiry.due_ms <= entry->time_ms) {
+        state_begin(fsm->state);
+        bool done = expiry_fire(fsm, slice_of(expiry.key.data + 9, expiry.key.size - 9));
+        state_commit(fsm->state);
         state_pack(fsm->state, RECORDS_UNPACKED);
         return done ? ERROR_OK : ERROR_TIMEOUT;
     }
+    if (first.due_ms == MACHINE_NEVER) return ERROR_OK;
+    const struct slice value =
+        state_get(timers_part(fsm, PART_QUEUE), state_key_string(first.key)).string;
+    state_begin(fsm->state);
+    take_timer(fsm, first.key, value, skip ? MACHINE_NEVER : entry->time_ms, timer);
+    state_commit(fsm->state);
     if (skip) {
         reply_write_error(reply, ERROR_COMMAND_FAILED,
                           "an operator skipped the entry, which ends this timer");
@@ -375,15 +389,15 @@ enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry
     return run_timer(fsm, entry, &timer, state_bytes(fsm->state), reply);
 }
 
-static uint64_t machine_advance(void *context, uint64_t time_ms)
+static uint64_t machine_advance(void *context, uint64_t time_ms, uint64_t timers_from_ms)
 {
     struct fsm *fsm = context;
-    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
     fsm->entry.time_ms = time_ms;
-    if (!queue) return MACHINE_NEVER;
-    const uint64_t rows_ms = rows_due_ms(fsm);
-    if (state_count(queue) == 0) return rows_ms;
-    const uint64_t due_ms = timers_shown_ms(fsm, get_sorted(state_key_at(queue, 0).string.data));
+    if (!state_system_root(fsm->state)) return MACHINE_NEVER;
+    const uint64_t rows_ms = rows_due_ms(fsm), keys_ms = first_expiry(fsm).due_ms;
+    uint64_t due_ms = first_timer(fsm).due_ms;
+    if (due_ms < timers_from_ms) due_ms = timers_from_ms;
+    if (due_ms > keys_ms) due_ms = keys_ms;
     return due_ms < rows_ms ? due_ms : rows_ms;
 }
 
@@ -411,7 +425,8 @@ static struct machine_pending machine_pending(void *context)
     if (!root) return (struct machine_pending){0};
     return (struct machine_pending){
         state_count(timers_part(fsm, PART_TIMERS)), state_count(timers_part(fsm, PART_EXPIRIES)),
-        (uint64_t)state_get(root, state_key_integer(PART_LAST_ID)).integer};
+        (uint64_t)state_get(root, state_key_integer(PART_LAST_ID)).integer,
+        first_timer(fsm).due_ms};
 }
 
 void fsm_machine_timers(struct machine *machine)

@@ -11,8 +11,8 @@ local M = {}
 
 -- The positions of the parts of the system root (src/script/fsm/timers.c).
 local QUEUE, SHIFT, MARKS = 1, 5, 7
--- A key of the queue has a time and a letter before its path. A stored timer has two times before
--- the list of its command and its argument.
+-- In the queue, the key of a timer begins with its time, and the key of an expiry has a letter and
+-- a time before its path. A stored timer has two times before the list of its command and argument.
 local PATH_AT, CALL_AT = 10, 17
 local GROUPS_SHOWN = 10
 
@@ -57,14 +57,18 @@ local function find_overdue(machine, timers, sql_tables, now_ms)
   local overdue = { timers = fsm.object {}, expiries = fsm.object {}, rows = fsm.object {} }
   local shift, names = find(machine, timers, SHIFT) or 0, {}
   for key, timer in entries(machine, timers, QUEUE) do
-    if string.unpack(">i8", key) - shift > now_ms then break end
-    local counts, name = overdue.timers, timer ~= true and first_key(timer, CALL_AT + 1)
-    if not name then
-      local top = first_key(key, PATH_AT)
-      names[top] = names[top] or printer.path { "state", top }
-      counts, name = overdue.expiries, names[top]
+    local is_expiry = timer == true
+    if string.unpack(">i8", key, is_expiry and 2 or 1) - shift <= now_ms then
+      local counts, name = overdue.timers, not is_expiry and first_key(timer, CALL_AT + 1)
+      if is_expiry then
+        local top = first_key(key, PATH_AT)
+        names[top] = names[top] or printer.path { "state", top }
+        counts, name = overdue.expiries, names[top]
+      end
+      counts[name] = (counts[name] or 0) + 1
+    elseif is_expiry then
+      break -- The expiries come after all timers.
     end
-    counts[name] = (counts[name] or 0) + 1
   end
   for name, declared in pairs(sql_tables) do
     for time_ms, index in entries(machine, timers, MARKS, name) do

@@ -46,7 +46,9 @@ local function add_timers(lines, status)
     timers.pending,
     timers.failed,
     timers.expiring,
-    timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000) or ""
+    timers.late_ms >= 1000 and ("; timers are %d s late"):format(timers.late_ms // 1000)
+      or timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000)
+      or ""
   )
 end
 
