@@ -44,6 +44,11 @@ through a step are JSON of at most 256 KiB.
 ---@field lease_ms? integer
 ---@field retry_ms? integer
 
+---The options of a compensation. For an action, they include the options of its call.
+---@class moonclave.workflows.undo_options: moonclave.workflows.call_options
+---@field compensates? string the name of the command, call or child that it reverses, if other such
+---  steps stand in between
+
 ---The second argument of a function in `api.actions`.
 ---@class moonclave.workflows.call
 ---@field key string 32 hexadecimal digits, the same in all attempts: use it as an idempotency key
@@ -83,7 +88,7 @@ function flow:call(action, input, options) end
 ---name, or else an action.
 ---@param name string
 ---@param input? any
----@param options? moonclave.workflows.call_options  for an action
+---@param options? moonclave.workflows.undo_options
 function flow:undo(name, input, options) end
 
 ---Waits for so many milliseconds.

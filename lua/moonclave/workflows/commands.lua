@@ -108,6 +108,10 @@ local function skip_undo(world, run)
   if not run.error or run.ended or world.state.busy then
     refuse("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
   end
+  if run.looks_ahead then -- leave out the compensations in doubt that are not accepted
+    run.accepted = run.accepted or {}
+    return
+  end
   local steps = history.decode(run.steps)
   for i = #steps, 1, -1 do
     local step = steps[i]

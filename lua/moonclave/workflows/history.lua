@@ -3,7 +3,8 @@
 -- faster to read than JSON. A step has these fields:
 --
 --   kind, name      the method of `flow`, and its first argument if that is a name
---   place           "3" is the third step, and "3.2.1" the first step in its second branch
+--   place           "3" is the third step, and "3.2.1" the first step in its second branch.
+--                   "+3" is a compensation that was found by lookahead.lua
 --   fingerprint     identifies the step's input, so that a replay can compare it (M.fingerprint)
 --   done            the step has its `result` or `error`
 --   dropped         the step will never complete
@@ -98,6 +99,9 @@ function M.describe_change(before, after)
     after == "" and "nil" or after
   )
 end
+
+---Returns true for a compensation that a replay does not reach. Its place begins with a sign.
+function M.is_detached(step) return not step.place:find "^%d" end
 
 ---Returns true if the workflow is waiting for this step.
 function M.is_pending(step)

@@ -32,8 +32,19 @@ function M.of_module(name, given)
   return options
 end
 
----Returns the reason why the options of flow:call or flow:undo are invalid, or nil.
+---Returns the reason why the options of flow:call are invalid, or nil.
 M.call_objection = runner.call_objection
+
+---Returns the reason why the options of flow:undo are invalid, or nil.
+function M.undo_objection(given)
+  if type(given) ~= "table" or given.compensates == nil then return M.call_objection(given) end
+  if type(given.compensates) ~= "string" then
+    return "the option compensates must be the name of a step"
+  end
+  local of_call = copy(given)
+  of_call.compensates = nil
+  return M.call_objection(of_call)
+end
 
 ---Returns the reason why the options of flow:child or flow:map are invalid, or nil. `kind` is the
 ---name of the method.

@@ -229,8 +229,8 @@ function Flow:random(...)
   return outcome(pass, step)
 end
 
-local function check_options(pass, step, given)
-  local wrong = given ~= nil and options.call_objection(given)
+local function check_options(pass, step, given, objection)
+  local wrong = given ~= nil and objection(given)
   if wrong then bug(pass, "%s: %s", history.title(step), wrong) end
   return given or NO_OPTIONS
 end
@@ -244,9 +244,8 @@ function Flow:undo(name, input, given)
   end
   if not is_new then return end
   step.input = encode(pass, step, "input", input)
-  if pass.world.ctx.has(name) ~= "command" then
-    step.options = values.encode(check_options(pass, step, given))
-  end
+  given = check_options(pass, step, given, options.undo_objection)
+  step.options = pass.world.ctx.has(name) ~= "command" and values.encode(given) or nil
   local why = compensations.objection_to(pass.world, step)
   if why then bug(pass, "%s", why) end
 end
@@ -261,7 +260,7 @@ function Flow:call(name, input, given)
       pass.run,
       step,
       encode(pass, step, "input", input),
-      check_options(pass, step, given)
+      check_options(pass, step, given, options.call_objection)
     )
   end
   pass.seeks_undo = not step.error
@@ -449,6 +448,11 @@ local NOTING = {
   end,
 }
 
+---Returns the flow.version of a workflow. After a rollback, one that has started in a later version
+---continues in the running version if its history fits. The caller stores that version with the new
+---steps, because they are the steps of that version.
+function M.version(world, run) return math.min(run.version, world.versions[run.name] or 1) end
+
 ---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
@@ -459,16 +463,14 @@ local NOTING = {
 function M.run(world, run, steps, dry)
   local recorded, known = {}, #steps
   for i = 1, known do
-    recorded[steps[i].place] = steps[i]
+    recorded[steps[i].place] = not history.is_detached(steps[i]) and steps[i]
   end
   local pass = {
     world = world,
     run = run,
     steps = steps,
     recorded = recorded,
-    -- After a rollback, a workflow that has started in a later version continues in the running
-    -- one if its history fits. Its new steps are those of that version, also in later replays.
-    version = math.min(run.version, world.versions[run.name] or 1),
+    version = M.version(world, run),
     branch = "",
     position = 0,
     stopped = false,

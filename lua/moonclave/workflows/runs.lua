@@ -14,6 +14,7 @@ local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
+local lookahead = require "moonclave.workflows.lookahead"
 local replay = require "moonclave.workflows.replay"
 local rounds = require "moonclave.workflows.rounds"
 local values = require "moonclave.workflows.values"
@@ -287,10 +288,66 @@ end
 
 -- ---- waking ----
 
+-- Returns the budget of a pass that must leave a part of the wake-up's budget if it never ends.
+local function most_instructions(world)
+  return math.max(world.options.instructions_max // 10 * 9, 1000)
+end
+
+local function describe_doubt(found)
+  return ("%s may reverse %s, which has happened, or %s, which has not"):format(
+    history.title(found.step),
+    history.title(found.owner),
+    history.title(found.rival)
+  )
+end
+
+-- Appends the compensations that lookahead.lua finds. After a failure, a compensation in doubt
+-- belongs to the skipped step, because that is the usual case of a rejected call with its
+-- compensation behind it. After a cancel, the operator decides (run.accepted); until then, this
+-- appends nothing and returns a bug.
+local function look_ahead(world, run, steps)
+  local found, unsure = lookahead.search(world, run, steps, most_instructions(world))
+  local is_cancelled, accepted = run.error == CANCELLED, run.accepted
+  for _, one in ipairs(found) do
+    if one.rival and one.owner.kind == "call" and is_cancelled and not accepted then
+      return {
+        message = describe_doubt(one)
+          .. ": give it the option compensates, or call flows.retry with accept to run it, or with "
+          .. "skip to leave it out",
+      }
+    end
+  end
+  for _, one in ipairs(found) do
+    if not one.rival or accepted and accepted[one.step.name] then
+      one.step.place = "+" .. one.step.place
+      steps[#steps + 1] = one.step
+    elseif not accepted then
+      unsure = unsure or one
+    end
+  end
+  if unsure and is_cancelled then
+    log(
+      ("warning: the cancelled workflow %s (%s) leaves out a compensation that lacks the option compensates: %s"):format(
+        run.id,
+        run.name,
+        describe_doubt(unsure)
+      )
+    )
+  end
+  run.looks_ahead = nil
+end
+
 -- Runs the compensations, newest first, until one has to wait for a worker or for children. If a
 -- compensation fails, those that ran before it remain completed.
 local function undo(world, run, steps)
   run = move(world.state, run, "undoing")
+  if run.looks_ahead then
+    M.save(run, steps)
+    if world.replayed > INLINE_BYTES then return M.wake_later(world, run) end
+    world.replayed = world.replayed + M.size(run)
+    local doubt = look_ahead(world, run, steps)
+    if doubt then return M.park(world, run, doubt) end
+  end
   apply_event(world, run.id, steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
@@ -353,7 +410,7 @@ local function advance(world, run)
     return finish(world, run, steps, "done")
   end
   if pass.ended or pass.restart or cancel and not replay.drop(world, run, steps, "") then
-    run.error = pass.error or CANCELLED
+    run.error, run.looks_ahead = pass.error or CANCELLED, cancel ~= "force" or nil
     return undo(world, run, steps)
   end
   local unfit = was_parked and not cancel and compensations.objection(world, steps)
@@ -377,7 +434,7 @@ function M.wake_now(world, run)
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
   if fine then
-    if outcome.accepted then outcome.accepted = nil end
+    if outcome.accepted and not outcome.looks_ahead then outcome.accepted = nil end
     return outcome
   end
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end

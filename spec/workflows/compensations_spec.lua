@@ -1,0 +1,130 @@
+-- Compensations that a workflow has not reached, that nobody takes, or that meet a flow:restart.
+local apps = require "workflows.support"
+
+local function source(body) return "function flows.define.main(flow, order) " .. body .. " end" end
+
+local CHARGE = 'local payment = flow:call("charge", order) '
+local REFUND = ' flow:undo("note", { text = payment.id })'
+
+-- Starts a workflow, and completes its first call, "charge".
+local function charged(body)
+  local app = apps.new(source(CHARGE .. body))
+  app:start("w", { item = "tea" })
+  app:answer(app:take "charge"[1], { result = { id = "p1", item = "tea" } })
+  return app
+end
+
+local function cancel(app)
+  app:must("flows.cancel", { id = "w" })
+  app:pass()
+  return { app:get "w".status, app:notes() }
+end
+
+describe("a cancel runs a compensation that stands behind", function()
+  for what, body in pairs {
+    ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end flow:undo("note", { text = "p1" })',
+    ["a sleep and a query"] = 'flow:sleep(1000) flow:undo("note", { text = "p" .. #flow:query "notes" + 1 })',
+    ["a race of waits"] = 'flow:first { function() flow:wait "a" end, function() flow:sleep(50) end } flow:undo("note", { text = "p1" })',
+    ["another call"] = 'flow:call("ship", order)' .. REFUND,
+    ["calls in branches"] = 'flow:all { function() flow:call "a" end, function() flow:call "b" end }'
+      .. REFUND,
+    ["another call and its compensation"] = 'local parcel = flow:call "ship" flow:undo("note", { text = parcel.id })'
+      .. REFUND,
+    ["a call that it does not name"] = 'flow:call("mail", payment) flow:undo("note", { text = "p1" }, { compensates = "charge" })',
+  } do
+    it(what, function()
+      local app = charged(body)
+      assert.same({ "cancelled", "p1" }, cancel(app))
+      app:assert_no_calls()
+    end)
+  end
+
+  it("another call, also if the first call was still running", function()
+    local app = apps.new(source(CHARGE .. 'flow:call "ship" flow:undo("refund", payment)'))
+    app:start "w"
+    local call = app:take "charge"[1]
+    cancel(app)
+    app:answer(call, { result = 17 })
+    local calls = app:take("ship", "refund")
+    assert.same({ 1, "refund", 17 }, { #calls, calls[1].action, calls[1].input })
+    app:answer(calls[1], {})
+    assert.equal("cancelled", app:get "w".status)
+  end)
+
+  it("a wait, in a history that is too large to replay twice in one command", function()
+    local app = charged('flow:wait "a" flow:wait "b"' .. REFUND)
+    app:signal("w", "a", ("x"):rep(100000))
+    app:must("flows.signal", { id = "w", name = "c" })
+    assert.same({ "cancelled", "p1" }, cancel(app))
+  end)
+end)
+
+describe("a cancel does not run the compensation", function()
+  for what, body in pairs {
+    ["of a step that has not happened"] = 'flow:call("ship", order) flow:undo("note", { text = order.item })',
+    ["that precedes a later step"] = 'flow:undo("note", {}) flow:wait "ok" flow:undo("note", { text = "x" }) flow:call "ship"',
+    ["that names a step that has not happened"] = 'flow:call("ship", payment) flow:undo("note", { text = payment.id }, { compensates = "ship" })',
+    ["of a later round of an endless loop"] = 'while true do flow:call "charge" flow:undo("note", { text = "x" }, { compensates = "charge" }) end',
+    ["of another branch"] = 'flow:undo("note", {}) flow:all { function() flow:command("note", {}) end, function() flow:wait "ok" flow:undo("note", { text = "x" }) end }',
+    ["behind a loop that never ends for a placeholder"] = 'local node = flow:wait "list" while node do node = node.next end'
+      .. REFUND,
+  } do
+    it(what, function() assert.same({ "cancelled", "" }, cancel(charged(body))) end)
+  end
+
+  it("without a warning if an earlier call has no compensation", function()
+    local app = charged 'flow:call("ship", order) flow:undo("note", order)'
+    cancel(app)
+    assert.matches('warning: .* undo "note" may reverse call "charge"', app.machine:logged())
+  end)
+end)
+
+describe("a compensation that may belong to either of two calls", function()
+  local BODY = 'flow:call("receipt", payment)' .. REFUND
+
+  it("suspends a cancelled workflow until the operator or a deploy decides", function()
+    for notes, decide in pairs {
+      p1 = function(app) app:must("flows.retry", { id = "w", accept = { "note" } }) end,
+      [""] = function(app) app:must("flows.retry", { id = "w", skip = true }) end,
+      named = function(app)
+        assert(
+          app:deploy(
+            source(
+              CHARGE
+                .. 'flow:call("receipt", payment) flow:undo("note", { text = "named" }, { compensates = "charge" })'
+            )
+          )
+        )
+      end,
+    } do
+      local app = charged(BODY)
+      assert.same({ "parked", "" }, cancel(app))
+      assert.matches(
+        'may reverse call "charge", which has happened',
+        app:must("flows.retry", { id = "w" }).problem
+      )
+      app:assert_no_calls()
+      decide(app)
+      assert.same({ "cancelled", notes }, { app:get "w".status, app:notes() })
+    end
+  end)
+
+  it("belongs to the second call if that is rejected", function()
+    local app = charged(BODY)
+    app:answer(app:take "receipt"[1], { error = { code = "no" } })
+    assert.same({ "failed", "" }, { app:get "w".status, app:notes() })
+  end)
+end)
+
+describe("a failure runs a compensation that stands behind", function()
+  for what, body in pairs {
+    ["the rejected call"] = 'flow:call "ship"',
+    ["the rejected branch"] = 'flow:all { function() flow:call "ship" end, function() flow:wait "ok" end }',
+  } do
+    it(what, function()
+      local app = charged(body .. REFUND)
+      app:answer(app:take "ship"[1], { error = { code = "no" } })
+      assert.same({ "failed", "p1" }, { app:get "w".status, app:notes() })
+    end)
+  end
+end)
