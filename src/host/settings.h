@@ -46,7 +46,7 @@
     X(compare_states,          1, 0, 1, "0 or 1", NODE, true, "1: check this node's state against its hash and against the other nodes, and repair it if it differs") \
     X(events_max,              1024, 16, 65536, "events", NODE, false, "how many of the newest events are kept for clients") \
     X(request_timeout_ms,      5000, 1, 600000, "ms", NODE, true, "how long a request waits before its outcome is reported as unknown") \
-    X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long a graceful stop may take") \
+    X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long running actions may go on after SIGTERM or a deploy, and then how long a graceful stop may take") \
     X(stop_delay_ms,           0, 0, 600000, "ms", NODE, true, "after SIGTERM the node fails /readyz but serves for this long, and then until the cluster keeps its majority without it; 0: it stops at once") \
     X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
     X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are refused") \

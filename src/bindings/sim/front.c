@@ -27,6 +27,9 @@
 /* The event loop runs until about this many iterations were idle. The closing of a socket needs two
  * to arrive. */
 #define QUIET_ROUNDS 3
+/* How long attempts may go on after a deploy. This is the default of stop_timeout_ms, because the
+ * simulator's own value of that setting is much shorter. */
+#define DRAIN_MS 10000
 
 struct front {
     struct sim_node *node;
@@ -330,7 +333,7 @@ static void load(struct front *front, const struct server_app *app)
     struct error error;
     server_api_loading(front->server);
     api_lead(front->api, front->term = 0);
-    mp_write_u64(&outline, front->node->sim->plan.settings.stop_timeout_ms);
+    mp_write_u64(&outline, DRAIN_MS);
     api_receive(front->api, 0, 0, buffer_slice(&outline)); /* drains the old app's attempts */
     buffer_clear(&outline);
     if (api_load(front->api, buffer_slice(&app->bundle), buffer_slice(&app->config),
