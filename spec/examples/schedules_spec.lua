@@ -199,6 +199,17 @@ end]]
     assert.same({ "29/22:59", utc "2060-02-28 23:00" }, { app:notes(), shown(app).time })
   end)
 
+  it("goes on from the present if the clock was set back before or during a run", function()
+    local times = require "moonclave.scheduler.times"
+    local ctx = { time = utc "2030-06-01 12:10", options = {} }
+    local function ahead() return { cron = "@hourly", time = utc "2040-01-01 00:00" } end
+    local woken, running = ahead(), ahead()
+    assert.is_true(times.catch_up(woken, ctx))
+    assert.equal(ctx.time, woken.time)
+    times.advance(running, ctx)
+    assert.equal(utc "2030-06-01 13:00", running.time)
+  end)
+
   describe("that starts a workflow", function()
     it("gives each run its own id, and the time for which it was due", function()
       local app = new {

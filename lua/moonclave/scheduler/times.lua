@@ -30,13 +30,16 @@ local function current_time(schedule, ctx)
 end
 
 ---Goes on to the time that follows the schedule's time. That time may have passed already.
-function M.advance(schedule, ctx) M.set_after(schedule, current_time(schedule, ctx), ctx) end
+function M.advance(schedule, ctx)
+  local was_set_back = schedule.time > ctx.time -- by `moonclave repair time`, during the run
+  M.set_after(schedule, was_set_back and ctx.time or current_time(schedule, ctx), ctx)
+end
 
 ---Applies the current rules of the zone to a schedule that is not due yet. Its time may then have
 ---passed. Returns true if the time has changed.
 function M.follow_rules(schedule, ctx)
   local before = schedule.time
-  if not schedule.timezone or before <= ctx.time then return false end
+  if not schedule.timezone or not schedule.timer or before <= ctx.time then return false end
   if schedule.local_time then
     schedule.time = current_time(schedule, ctx)
   else
