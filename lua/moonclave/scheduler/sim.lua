@@ -23,6 +23,8 @@ return function(_, options)
     return {
       name = random:key(),
       cron = random:choice { "* * * * * *", "*/2 * * * * *" },
+      timezone = options.timezones and random:choice { "UTC", "Europe/Berlin" } or nil,
+      missed = random:choice { "latest", "all", "skip" },
       url = options.webhooks and "http://hook/" or nil,
       command = not options.webhooks and random:choice(options.commands) or nil,
     }
