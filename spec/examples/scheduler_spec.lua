@@ -130,6 +130,7 @@ describe("the scheduler", function()
         { 2, 2, 3000, "the command has not ended", "not today" },
         { state.runs, works.calls, loops.time, loops.failure, refuses.failure, works.failure }
       )
+      assert.same({ loops = 1000, refuses = 1000 }, state.s.failing)
       for options, why in pairs {
         ["{ webhooks = true }"] = "no longer allow the schedule loops",
         ['{ commands = { "wrok" } }'] = "names wrok, which is not a command",

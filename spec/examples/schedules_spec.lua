@@ -230,8 +230,10 @@ end]]
         { "01/13:00", true, utc "2030-06-01 14:00" },
         { app:notes(), shown(app).waiting, shown(app).time }
       )
+      assert.same({ a = utc "2030-06-01 14:00" }, app.machine:state().cron.waiting)
       app:signal("a-2030-06-01T13:00:00Z", "go")
       app:pass(MINUTE)
+      assert.same({}, app.machine:state().cron.waiting)
       assert.same({ "01/13:00 01/16:00" }, { app:notes(), shown(app).waiting })
     end)
 

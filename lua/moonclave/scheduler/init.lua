@@ -11,7 +11,9 @@ local commands, queries = {}, {}
 -- scheduler would be deployed with the rules of all zones.
 local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
 
-local function init() return webhooks.init { schedules = {} } end
+-- `failing` and `waiting` let a health check find schedules in trouble without a walk over all.
+-- They map a name to the time since which its runs have failed, or have waited for a workflow.
+local function init() return webhooks.init { schedules = {}, failing = {}, waiting = {} } end
 
 local TEXT = { type = "string", required = true }
 local ARGUMENTS = {
@@ -69,8 +71,10 @@ local function plan(name, schedule, ctx)
   set_timer(name, schedule, ctx)
 end
 
-local function record(schedule, failure)
+local function record(state, name, failure, ctx)
+  local schedule = state.schedules[name]
   schedule.failure = failure
+  state.failing[name] = failure and (state.failing[name] or ctx.time)
   if not failure then schedule.calls = schedule.calls + 1 end
 end
 
@@ -81,6 +85,7 @@ function commands.remove(state, command, ctx)
   ctx.cancel(schedule.timer)
   webhooks.cancel(state, ctx, schedule)
   state.schedules[command.name] = nil
+  state.failing[command.name], state.waiting[command.name] = nil, nil
   return true
 end
 
@@ -141,9 +146,9 @@ end
 
 -- Applies the rules `overlap` and `missed` to a schedule whose timer has run. Returns true if the
 -- schedule runs now, and otherwise sets another timer.
-local function runs_now(name, schedule, ctx)
+local function runs_now(state, name, schedule, ctx)
   local pause_ms, first = workflows.pause_ms(schedule, ctx), schedule.time
-  schedule.waiting = pause_ms and true
+  schedule.waiting, state.waiting[name] = pause_ms and true, pause_ms and first
   if pause_ms then
     schedule.timer = ctx.after(pause_ms, "wake", { name = name })
     return false
@@ -170,12 +175,12 @@ function commands.wake(state, command, ctx)
   if not schedule or schedule.timer ~= ctx.timer then
     refuse "only the timer of a schedule calls this command"
   end
-  if not runs_now(command.name, schedule, ctx) then return end
+  if not runs_now(state, command.name, schedule, ctx) then return end
   if schedule.url then
     schedule.timer = nil
     webhooks.start(state, ctx, command.name, schedule)
   else
-    schedule.failure = "the command has not ended"
+    record(state, command.name, "the command has not ended", ctx)
     ctx.at(schedule.time, "run", command)
     plan(command.name, schedule, ctx)
   end
@@ -192,13 +197,13 @@ function commands.run(state, command, ctx)
   else
     _, err = ctx.try(schedule.command, schedule.arguments)
   end
-  record(schedule, err and tostring(err.message))
+  record(state, command.name, err and tostring(err.message), ctx)
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
 end
 
-local function on_webhook_end(name, schedule, failure, ctx)
-  record(schedule, failure)
-  plan(name, schedule, ctx)
+local function on_webhook_end(state, name, failure, ctx)
+  record(state, name, failure, ctx)
+  plan(name, state.schedules[name], ctx)
 end
 
 -- All schedules, by name.

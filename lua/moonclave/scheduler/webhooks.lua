@@ -30,7 +30,7 @@ local function world_of(state, ctx)
   }
 end
 
----Adds the runner's commands to the table of the module `name`. `on_end(name, schedule, failure,
+---Adds the runner's commands to the table of the module `name`. `on_end(state, name, failure,
 ---ctx)` is called when the call of a schedule has succeeded, or has used up its attempts.
 ---Raises an error if the option `webhooks` is invalid.
 function M.mount(module, name, given, on_end)
@@ -40,7 +40,7 @@ function M.mount(module, name, given, on_end)
     for _, ending in ipairs(endings) do
       local schedule = world.state.schedules[ending.call.id]
       schedule.call = nil
-      on_end(ending.call.id, schedule, ending.failure or ending.error, world.ctx)
+      on_end(world.state, ending.call.id, ending.failure or ending.error, world.ctx)
     end
   end)
 end
