@@ -1,5 +1,5 @@
--- The scheduler's webhooks, as calls of the runner (../runner/calls.lua). A schedule has at most one
--- call, whose key is schedule.call. It has no timer until that call has ended.
+-- The scheduler's webhooks, as calls of the runner (../runner/calls.lua). A schedule has at most
+-- one call, whose key is schedule.call. It has no timer until that call has ended.
 local calls = require "moonclave.runner.calls"
 local options = require "moonclave.runner.options"
 local runner = require "moonclave.runner"
