@@ -326,6 +326,50 @@ describe("a workflow's signals", function()
     assert.equal("done", app:get "w".status)
   end)
 
+  it(
+    "from other workflows are kept beyond the limit, because those cannot wait and retry",
+    function()
+      local app = apps.new(
+        [[
+      function flows.define.main(flow)
+        for i = 1, 150 do flow:command("flows.start", { id = "c" .. i, name = "child" }) end
+        for _ = 1, 150 do flow:wait "ended" end
+      end
+      function flows.define.child() end
+      function fsm.commands.report(_, run) flows.signal { id = "w", name = "ended" } end]],
+        '{ ended = "report" }'
+      )
+      app:start "w"
+      for _ = 1, 50 do
+        app:pass(1)
+      end
+      assert.equal("done", app:get "w".status)
+    end
+  )
+
+  it("suspend a workflow that sends more than 10,000 unread ones", function()
+    local app = apps.new [[
+      function flows.define.main(flow, count) if count then flow:command("send", count) end flow:wait "go" end
+      function fsm.commands.send(_, count)
+        for _ = 1, count do flows.signal { id = "w", name = "other" } end
+      end]]
+    app:start "w"
+    for i = 1, 4 do
+      assert.equal("running", app:start("sender" .. i, 2500).status)
+    end
+    has(app:start("last", 1).problem, "the workflow w has 10000 unread signals")
+  end)
+
+  it("are accepted while more than 100 outcomes of steps are queued", function()
+    local app = main [[
+      local branches = {}
+      for i = 1, 200 do branches[i] = function() flow:sleep(10) return input.x end end
+      flow:all(branches)]]
+    app:start "w"
+    app:pass(10)
+    assert.equal("parked", app:signal("w", "early").status)
+  end)
+
   it("are limited in number, except for the one that is awaited", function()
     local app = main [[return flow:wait "go"]]
     app:start "w"

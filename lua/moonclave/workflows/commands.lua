@@ -11,7 +11,7 @@ local values = require "moonclave.workflows.values"
 
 local clients, timers = {}, {}
 
-local SIGNALS_MAX = 100 -- unread signals for one workflow
+local SIGNALS_MAX, SIGNALS_FROM_WORKFLOWS_MAX = 100, 10000 -- unread signals for one workflow
 local PARK_BATCH = 100 -- how many workflows one timer parks or wakes
 
 local function refuse(code, format, ...) error { code = code, message = format:format(...) } end
@@ -70,13 +70,33 @@ function clients.start(world, command)
   return reply(runs.wake(world, run))
 end
 
--- Returns true if the workflow can accept the signal. A signal for which the workflow is waiting is
--- read at once, so the limit does not apply to it.
-local function has_room(world, run, name)
-  if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
-  return run.status == "running"
+-- Returns true if the workflow has fewer than `limit` unread signals. Other events do not count.
+local function has_fewer_signals(state, id, limit)
+  if count(state.events, { prefix = key(id) }) < limit then return true end
+  local signals = 0
+  for _, event in runs.events(state, id) do
+    signals = signals + (event.signal and 1 or 0)
+    if signals == limit then return false end
+  end
+  return true
+end
+
+-- Rejects a signal if the workflow has too many unread ones, unless it would read this one at once.
+-- A step of a workflow, or the command `ended`, cannot send its signal again later. It therefore
+-- has a higher limit, beyond which it fails: the sender is parked, and the signal is not lost.
+local function check_capacity(world, run, name)
+  local is_from_workflow = world.state.busy
+  local limit = is_from_workflow and SIGNALS_FROM_WORKFLOWS_MAX or SIGNALS_MAX
+  if has_fewer_signals(world.state, run.id, limit) then return end
+  local is_awaited = run.status == "running"
     and not run.guard
     and history.index(history.decode(run.steps)) { signal = name }
+  if is_awaited then return end
+  local message = ("the workflow %s has %d unread signals: send this one later"):format(
+    run.id,
+    limit
+  )
+  error(is_from_workflow and message or { code = "overloaded", message = message }, 0)
 end
 
 function clients.signal(world, command)
@@ -84,14 +104,7 @@ function clients.signal(world, command)
   if run.error then
     refuse("ended", "the workflow %s is undoing its steps, and takes no signals", run.id)
   end
-  if not has_room(world, run, command.name) then
-    refuse(
-      "overloaded",
-      "the workflow %s has %d unread signals: send this one later",
-      run.id,
-      SIGNALS_MAX
-    )
-  end
+  check_capacity(world, run, command.name)
   local value = command.value == nil and "true" or encode(command.value, "the value")
   runs.post(world.state, run.id, { signal = command.name, result = value })
   return reply(notify(world, run.id, runs.wake))
