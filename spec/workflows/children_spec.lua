@@ -205,6 +205,25 @@ describe("flow:child", function()
     end
   end)
 
+  it(
+    "whose undo a deploy has removed suspends its open ancestor until the undo is back",
+    function()
+      local SOURCE = [[
+      function flows.define.main(flow) flow:child "mid" flow:wait "go" end
+      function flows.define.mid(flow) flow:child "leaf" end
+      function flows.define.leaf(flow) flow:undo "tidy" end]]
+      local TIDY = " function fsm.commands.tidy() end"
+      local app = started(apps.new(SOURCE .. TIDY))
+      assert(app:deploy(SOURCE))
+      assert.matches(
+        '^its child w/.*/.*: step 1, undo "tidy", would fail',
+        app:get "w".problem or ""
+      )
+      assert(app:deploy(SOURCE .. TIDY))
+      assert.equal("done", app:signal("w", "go").status)
+    end
+  )
+
   it("whose undo fails is suspended, and its parent shows that it waits for it", function()
     local app = started(
       apps.new [[
@@ -359,6 +378,21 @@ describe("flow:map", function()
       assert.equal(0, total(settle(app)))
     end
   )
+
+  it("compensates children with large undos within the budget of a command", function()
+    local app = apps.new(
+      [[
+      function flows.define.item(flow) flow:undo("note", { text = "", pad = ("x"):rep(100000) }) end
+      function flows.define.main(flow, input)
+        flow:map("item", input, { concurrency = 100 })
+        error { code = "no" }
+      end]],
+      "{ instructions_max = 1000000 }",
+      { command_steps_max = 1100000 }
+    )
+    app:start("w", { ("."):rep(100):byte(1, -1) })
+    assert.same({ "failed", 100 }, { run_until_ended(app, 50).status, #app:query "notes" })
+  end)
 
   it("raises too_large as soon as its results exceed their limit", function()
     local app = started(apps.new [[

@@ -40,6 +40,30 @@ local function objection(world, run)
   return bug and (line and line:match "[^\n]+" .. ": " or "") .. bug.message
 end
 
+-- Checks the compensations that done children hold for their parents (children.lua). A child that
+-- does not fit makes its nearest open ancestor unfit. After check_max steps, a child is checked
+-- only if it is the first with its name, version and number of steps.
+local function check_held(world)
+  local state, seen, left = world.state, {}, world.options.check_max
+  for _, group in pairs(state.groups) do
+    for _, id in pairs(group.held) do
+      local run = state.runs.done[id]
+      local kind = key(run.name, run.version, run.length)
+      if left > 0 or not seen[kind] then
+        seen[kind], left = true, left - run.length - #run.steps // BYTES_PER_STEP
+        local why = compensations.objection(world, history.decode(run.steps))
+        while why and run and run.held do
+          run = runs.find(state, run.parent)
+        end
+        if why and run and not run.ended then
+          state.unfit[run.id] =
+            values.cut(failures.message(("its child %s: %s"):format(id, why)))
+        end
+      end
+    end
+  end
+end
+
 -- Fills state.unfit. Returns the number of parked workflows that do not fit either, and the number
 -- of workflows that were not replayed. After check_max steps, a workflow is replayed only if it is
 -- the first with its name, version and number of steps.
@@ -65,6 +89,7 @@ local function check(world)
       end
     end
   end
+  check_held(world)
   return still_parked, skipped
 end
 

@@ -10,6 +10,7 @@ local sha256 = require "moonclave.sha256"
 local timers = {}
 
 local BATCH = 100
+local BATCH_BYTES = 1 << 20 -- a change of status copies the record of a workflow
 
 -- Each function below that takes a group returns true if it has left work for another timer.
 
@@ -75,11 +76,13 @@ local function cancel(world, group)
 end
 
 local function compensate(world, group)
-  local wanted = math.min(free_slots(group), count(group.held))
+  local wanted, bytes = math.min(free_slots(group), count(group.held)), 0
   for _ = 1, math.min(wanted, BATCH) do
+    if bytes > BATCH_BYTES then return true end
     local position, id = at(group.held, -1)
     local run = runs.reopen(world, runs.find(world.state, id))
     group.held[position], group.open[run.item] = nil, id
+    bytes = bytes + runs.size(run)
   end
   return wanted > BATCH
 end
