@@ -1,5 +1,5 @@
--- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate, and
--- sleeping workflows (README.md).
+-- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate,
+-- sleeping workflows, and large branches and maps (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
@@ -361,6 +361,42 @@ local function sleeping()
   )
 end
 
+-- ---- branches and maps ----
+
+local function parallel()
+  local c <close> = moonclave(APP)
+  kit.settle(c:start())
+  -- Runs a workflow to its end. Returns the processor time of a node and the real time, in seconds.
+  local function run(name, input)
+    serial = serial + 1
+    local leader, before, began = c:leader(), kit.processor_seconds(c), kit.now()
+    local start = ('{"id":"w%d","name":"%s","input":%s}'):format(serial, name, input)
+    assert(c:http(leader, "POST", "/v1/command/flows.start", start).status == 200)
+    local seconds = kit.time_until(name .. " has ended", began, function()
+      local body = c:http(leader, "GET", "/v1/query/flows.result?id=w" .. serial).body
+      assert(not body:find '"error"', body)
+      return body:find '"status":"done"'
+    end)
+    return (kit.processor_seconds(c) - before) / #c.names, seconds
+  end
+  for _, apart_ms in ipairs { 0, 1 } do
+    local count = kit.shrunk(500)
+    local seconds = run("sleeps", ('{"count":%d,"apart_ms":%d}'):format(count, apart_ms))
+    note(
+      ("parallel: flow:all of %d sleeps %d ms apart, a node's ms"):format(count, apart_ms),
+      seconds * 1000
+    )
+  end
+  for _, count in ipairs { kit.shrunk(1000), kit.shrunk(10000) } do
+    local processor_seconds, seconds = run("map", ('{"count":%d}'):format(count))
+    note(
+      ("parallel: flow:map of %d calls, a node's µs each"):format(count),
+      processor_seconds * 1e6 / count
+    )
+    note(("parallel: flow:map of %d calls, seconds"):format(count), seconds)
+  end
+end
+
 -- Restate calls its makers. So the script starts again in a network namespace that has only the
 -- loopback interface.
 local function isolate()
@@ -379,7 +415,12 @@ local function isolate()
 end
 
 if options.only == "" or options.only:find "restate" then isolate() end
-kit.main({ { "orders", orders }, { "restate", restate }, { "sleeping", sleeping } }, function()
+kit.main({
+  { "orders", orders },
+  { "restate", restate },
+  { "sleeping", sleeping },
+  { "parallel", parallel },
+}, function()
   print(kit.machine() .. ".")
   kit.markdown(targets)
   if details[1] then kit.markdown(details) end

@@ -201,6 +201,13 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("measure branches and maps of workflows", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("workflows", folder, "--only=parallel"))
+      assert.matches("\n| parallel: flow:map of 2 calls, seconds +| %d", text)
+    end)
+  end)
+
   it("reject invalid options, and report a section that failed", function()
     cluster.in_folder(function(folder)
       assert.matches("no section putts", expect.exit(2, run("targets", folder, "--only=putts")))
