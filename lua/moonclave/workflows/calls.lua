@@ -2,7 +2,7 @@
 -- and retries them.
 local runner = require "moonclave.runner.calls"
 local sha256 = require "moonclave.sha256"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local M = {
   next_ticket = runner.next_ticket,

@@ -27,7 +27,7 @@
 local compensations = require "moonclave.workflows.compensations"
 local json = require "moonclave.json"
 local sha256 = require "moonclave.sha256"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local M = {}
 

@@ -7,7 +7,7 @@ local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
 local rounds = require "moonclave.workflows.rounds"
 local runs = require "moonclave.workflows.runs"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local clients, timers = {}, {}
 

@@ -1,7 +1,7 @@
 -- The compensations in a history, which flow:undo registers and runs.lua executes. A compensation
 -- is a step of the kind "undo". It runs an action if it has `options`, and otherwise a command.
 local history = require "moonclave.workflows.history"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local M = {}
 

@@ -11,7 +11,7 @@ local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 -- For check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80

@@ -8,7 +8,7 @@ local queries = require "moonclave.workflows.queries"
 local runner = require "moonclave.runner"
 local runs = require "moonclave.workflows.runs"
 local supervisor = require "moonclave.workflows.supervisor"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local NAME = { type = "string", required = true, min = 1, max = 255 }
 local AGE = { type = "integer", min = 0 }

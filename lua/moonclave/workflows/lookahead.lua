@@ -18,7 +18,7 @@
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
 local replay = require "moonclave.workflows.replay"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local M = {}
 

@@ -6,7 +6,7 @@ local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local queries = {}
 

@@ -14,7 +14,7 @@ local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local M = {}
 local Flow = {}

@@ -17,7 +17,7 @@ local listing = require "moonclave.workflows.listing"
 local lookahead = require "moonclave.workflows.lookahead"
 local replay = require "moonclave.workflows.replay"
 local rounds = require "moonclave.workflows.rounds"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local M = {}
 

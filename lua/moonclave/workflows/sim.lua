@@ -7,7 +7,7 @@ local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
 local run_action = require "moonclave.runner.action"
 local sha256 = require "moonclave.sha256"
-local values = require "moonclave.workflows.values"
+local values = require "moonclave.runner.values"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
 -- The probability of each fault for a call in a worker.
