@@ -6,8 +6,14 @@ local sim = require "moonclave.sim"
 -- the file (default: fsm.lua, or else the module that the example uses).
 local MODULES = { locks = "locks", queue = "queue", quota = "limiter", scheduler = "scheduler" }
 local MISTAKES = {
-  { "locks", "never expires", "expire(state.leases, name, lease.ends)", "", "model" },
-  { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },
+  {
+    "locks",
+    "never expires",
+    'expire(lease, "fresh", ends)\n  lease.timer = ctx.at(ends, "end_lease", name)',
+    "",
+    "model",
+  },
+  { "locks", "expires early", "ctx.at(ends,", "ctx.after(1,", "model" },
   { "locks", "repeats tokens", "token = ctx.new_id(),", "token = 1,", "model" },
   {
     "bank",

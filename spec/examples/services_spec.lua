@@ -66,7 +66,7 @@ describe("the locks example", function()
         "not_held",
         refusal(c:propose("locks.release", { name = "a", owner = "bob" }))
       )
-      c:run(5.1)
+      c:run(7.5) -- The lease is longer by the time of the failover.
       assert.same({}, { c:query("locks.holder", { name = "a" }) })
       assert.is_true(acquire "bob".token > token)
       assert.equal("bad_request", refusal(acquire(nil)))

@@ -123,7 +123,7 @@ static int machine_advance(lua_State *L)
     struct machine_entry entry = check_entry(L, 2);
     lua_newtable(L);
     while (entry.time_ms != MACHINE_NEVER &&
-           self->machine.advance(self->fsm, entry.time_ms, 0) <= entry.time_ms) {
+           self->machine.advance(self->fsm, entry.time_ms, entry.downtime_ms, 0) <= entry.time_ms) {
         struct machine_timer timer;
         struct buffer reply = {0};
         enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);

@@ -58,6 +58,7 @@ static void arm_timer(struct host *host)
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
     if (host_runs(host))
         at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
+    if (host_runs(host)) at_us = sooner(at_us, host->clock->outages.wake_us);
     if (host_runs(host)) at_us = sooner(at_us, compare_wakes_us(host->divergence));
     at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));

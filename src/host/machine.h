@@ -25,8 +25,9 @@ struct machine_entry {
     uint64_t fence_offset; /* the app sees index and term plus this (host/backup/offsets.h) */
     /* the replicated time, not less than the previous entry's, except after `rewind` */
     uint64_t time_ms;
-    uint64_t seed;    /* for ctx.random() and math.random */
-    uint64_t session; /* 0: none */
+    uint64_t downtime_ms; /* the total length of all outages (host/replica/outages.c) */
+    uint64_t seed;        /* for ctx.random() and math.random */
+    uint64_t session;     /* 0: none */
     uint64_t sequence;
     /* disk space is short: commands that make the state larger are rejected with STATE_FULL */
     bool no_growth;
@@ -138,13 +139,15 @@ struct machine {
     /* Timers and expiries, which are part of the state. A machine without them leaves all these
      * functions null.
      *
-     * advance sets the time that queries see, and returns the time at which the first timer or
-     * expiry is due, or MACHINE_NEVER. No timer counts as due before `timers_from_ms`.
+     * advance sets the time and the downtime that queries see, and returns the time at which the
+     * first timer or expiry is due, or MACHINE_NEVER. No timer counts as due before
+     * `timers_from_ms`.
      *
      * fire runs one expiry before `entry` is applied, or the first timer if no expiry is due, and
      * replies like apply. With `skip`, a timer's command fails without running. saw returns
      * whether the last query read the given field of ctx. */
-    uint64_t (*advance)(void *context, uint64_t time_ms, uint64_t timers_from_ms);
+    uint64_t (*advance)(void *context, uint64_t time_ms, uint64_t downtime_ms,
+                        uint64_t timers_from_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip,
                             struct machine_timer *timer, struct buffer *reply);
     /* Moves the time back by `back_ms`, and all timers and expiries by the same amount. */

@@ -43,7 +43,7 @@ static inline bool raft_id_none(const struct raft_id *id)
 
 /* The numbers of all enums in this file are stored or sent, and must not change. */
 enum raft_entry_type {
-    RAFT_NOOP = 0,
+    RAFT_NOOP = 0,          /* payload: none, or as in host/replica/timers.c and outages.c */
     RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
     RAFT_INIT = 2, /* payload: host/replica/system.h: format level, settings, bundle, config */
     RAFT_DEPLOY = 3,

@@ -1,4 +1,9 @@
 -- Locks as leases: a lock is free again when its owner stops renewing it.
+--
+-- Nobody can renew a lease while the cluster is unavailable, so a lease is extended by each outage.
+-- An expiry cannot be extended after its time, so a timer deletes the lease instead. Timers may be
+-- late, so until then the time decides. The lease's field `fresh` expires at the planned end, which
+-- lets a query answer without ctx.time until then: reading that could cost a write to the log.
 local M =
   { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.locks.sim" }
 
@@ -17,37 +22,87 @@ M.arguments = {
   holder = { name = NAME },
 }
 
+-- Returns the time at which a lease ends, including the outages since it was last extended. Unlike
+-- lease.ends, the expiry moves when an operator sets the time back.
+local function end_of(lease, ctx)
+  return (expires(lease, "fresh") or lease.ends) + math.max(ctx.downtime - lease.downtime, 0)
+end
+
+-- Returns the lease of a lock, or nil if the lock is free.
+local function find(state, name, ctx)
+  local lease = state.leases[name]
+  if lease and (lease.fresh or end_of(lease, ctx) > ctx.time) then return lease end
+end
+
+local function show(lease, ctx)
+  return {
+    owner = lease.owner,
+    token = lease.token,
+    since = lease.since,
+    ends = end_of(lease, ctx),
+  }
+end
+
+local function extend(lease, name, ends, ctx)
+  ctx.cancel(lease.timer)
+  lease.ends, lease.downtime, lease.fresh = ends, ctx.downtime, true
+  expire(lease, "fresh", ends)
+  lease.timer = ctx.at(ends, "end_lease", name)
+end
+
+local function remove(state, name, ctx)
+  if state.leases[name] then ctx.cancel(state.leases[name].timer) end
+  state.leases[name] = nil
+end
+
 -- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before
 -- it.
 function M.commands.acquire(state, command, ctx)
-  local name, ttl_ms = command.name, command.ttl_ms
-  local lease = state.leases[name]
-    or { owner = command.owner, token = ctx.new_id(), since = ctx.time, ends = 0 }
-  if lease.owner ~= command.owner then
+  local name, ends = command.name, ctx.time + command.ttl_ms
+  local lease = find(state, name, ctx)
+  if not lease then
+    remove(state, name, ctx)
+    state.leases[name] = { owner = command.owner, token = ctx.new_id(), since = ctx.time }
+  elseif lease.owner == command.owner then
+    ends = math.max(ends, end_of(lease, ctx))
+  else
     return nil,
       {
         code = "held",
         message = lease.owner .. " holds this lock",
-        left_ms = lease.ends - ctx.time,
+        left_ms = end_of(lease, ctx) - ctx.time,
       }
   end
-  lease.ends = math.max(lease.ends, ctx.time + ttl_ms)
-  state.leases[name] = lease
-  expire(state.leases, name, lease.ends)
-  return lease
+  extend(state.leases[name], name, ends, ctx)
+  return show(state.leases[name], ctx)
 end
 
 -- Frees the lock before its lease ends.
-function M.commands.release(state, command)
-  local lease = state.leases[command.name]
+function M.commands.release(state, command, ctx)
+  local lease = find(state, command.name, ctx)
   if not lease or lease.owner ~= command.owner then
     return nil, { code = "not_held", message = "this owner does not hold the lock" }
   end
-  state.leases[command.name] = nil
+  remove(state, command.name, ctx)
   return true
 end
 
+-- A lease's timer.
+function M.commands.end_lease(state, name, ctx)
+  local lease = ctx.timer and state.leases[name]
+  if not lease or lease.timer ~= ctx.timer then
+    return nil,
+      { code = "bad_request", message = "only the timer of a lease calls this command" }
+  end
+  local ends = ctx.due + ctx.downtime - lease.downtime
+  if ends > ctx.time then return extend(lease, name, ends, ctx) end
+  remove(state, name, ctx)
+end
+
 -- The current lease, or nothing if the lock is free.
-function M.queries.holder(state, query) return state.leases[query.name] end
+function M.queries.holder(state, query, ctx)
+  local lease = find(state, query.name, ctx)
+  return lease and show(lease, ctx)
+end
 
 return M

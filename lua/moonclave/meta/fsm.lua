@@ -118,6 +118,8 @@ The sandbox has these parts of Lua 5.4:
 ---  use ctx.new_id for ids
 ---@field term integer   grows with each new leader
 ---@field time integer   milliseconds since 1970
+---@field downtime integer the total milliseconds for which the cluster has been unavailable, as in
+---  a failover. It grows before any command or timer sees the time after the outage
 ---@field session integer  0: no session
 ---@field user? moonclave.user a copy of the caller, from api.authenticate; nil for tokens, timers
 ---  and tasks

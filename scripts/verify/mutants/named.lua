@@ -105,6 +105,20 @@ return {
     killed_by = "keeps the budget of timers in a snapshot",
   },
   {
+    "outage_unreported",
+    "leases expire while the cluster is unavailable",
+    "if (`is_new_cluster` ||",
+    "(ON || ...)",
+    killed_by = "stays with a holder who renews whenever it can",
+  },
+  {
+    "outage_from_last_entry",
+    "idle time before a failover counts as downtime, so frequent elections keep a lease alive",
+    '"down_since_ms", `outages->available_ms`);',
+    "ON ? 0 : ...",
+    killed_by = "counts a failover, but not the idle time",
+  },
+  {
     "every_storms",
     "a periodic timer makes up for each time that it has missed",
     "uint64_t next_ms = `now_ms` + period_ms",

@@ -49,6 +49,8 @@ end
 function fsm.queries.state(state) return state end
 function fsm.queries.held(state) return state.leases.a or false end
 function fsm.queries.held_by_time(state, _, ctx) return ctx.time < state.ends end
+function fsm.queries.downtime(_, _, ctx) return ctx.downtime end
+fsm.commands.downtime = fsm.queries.downtime
 function fsm.queries.time(_, _, ctx) return ctx.time end
 
 return fsm

@@ -7,6 +7,7 @@ const struct field machine_entry_fields[] = {
     {"index", FIELD_PLAIN(struct machine_entry, index)},
     {"term", FIELD_PLAIN(struct machine_entry, term)},
     {"time", FIELD_PLAIN(struct machine_entry, time_ms)},
+    {"downtime", FIELD_PLAIN(struct machine_entry, downtime_ms)},
     {"seed", FIELD_PLAIN(struct machine_entry, seed)},
     {"session", FIELD_PLAIN(struct machine_entry, session)},
     {"sequence", FIELD_PLAIN(struct machine_entry, sequence)},

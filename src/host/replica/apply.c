@@ -187,6 +187,7 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
         .term = entry->term,
         .fence_offset = host->system->fence_offset,
         .time_ms = system_now_ms(host->system),
+        .downtime_ms = host->system->downtime_ms,
         .seed = entry->seed,
         .session = keyed ? 0 : entry->session,
         .sequence = keyed ? 0 : entry->sequence,
@@ -414,8 +415,11 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
     if (!host->timers_firing) {
         /* This comes first, so that the entry's timers also see the new offsets. */
         if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry);
+        if (entry->type == RAFT_NOOP) {
+            outages_apply(host, entry);
+            timers_refill(host, entry);
+        }
         system_advance(host->system, &host->settings, entry->time_ms);
-        if (entry->type == RAFT_NOOP) timers_refill(host, entry);
         if (restore_is_staged(host)) restore_expire(host);
         if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
     }

@@ -140,7 +140,8 @@ void clocks_begin_leading(struct host *host)
 {
     host->time_known = host->clock->asked = false;
     host->clock->far_since_us = 0;
-    host->apply->timers.refill = 0;
+    host->apply->timers.refill = host->clock->outages.entry = 0;
+    host->clock->outages.checked = false;
     for (size_t i = 0; i < host->member_count; i++)
         host->members[i].clock = (struct clock_reading){0};
 }
@@ -150,6 +151,7 @@ void clocks_poll(struct host *host)
     clock_follow(host);
     bool due = !host->clock->asked || host->now_us >= host->clock->check_us;
     if (host_is_leader(host) && due && !rewind_is_pending(host)) check_clocks(host);
+    outages_poll(host);
 }
 
 void clocks_on_result(struct host *host, const struct raft_message *message)
@@ -162,6 +164,7 @@ void clocks_on_result(struct host *host, const struct raft_message *message)
 
 void clocks_on_append(struct host *host, const struct raft_message *message)
 {
-    if (message->term == host->term && message->append.clock_ms != 0)
-        clock_note_wall(host, clock_offset_us(host, message->append.clock_ms));
+    if (message->term != host->term || message->append.clock_ms == 0) return;
+    clock_note_wall(host, clock_offset_us(host, message->append.clock_ms));
+    outages_on_append(host);
 }

@@ -102,8 +102,33 @@ struct batch {
     bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
 };
 
+/* Proposes a NOOP with the payload {key: number}. Returns its index, or 0 if this node cannot
+ * propose now. */
+raft_index propose_noop(struct host *host, const char *key, uint64_t number);
 /* Answers or retries the proposed commands that this node will never apply. */
 void propose_give_up(struct host *host);
+
+/* ---- outages.c ---- */
+struct outages {
+    uint64_t seen_ms;      /* when this node last saw the cluster available */
+    uint64_t resumed_ms;   /* when its last gap in seeing that ended */
+    uint64_t available_ms; /* every outage before this time is in the log; 0: not known */
+    uint64_t ended_ms;     /* the end of the last outage that this node has applied; 0: none */
+    uint64_t wake_us;
+
+    /* Only a leader uses these. */
+    bool checked;     /* it has looked for an outage since its election and since the last gap */
+    raft_index entry; /* the last entry in which it has reported one */
+};
+
+void outages_on_append(struct host *host); /* Called for each append from the current leader. */
+/* Reports an outage if one has just ended. A leader calls this before it timestamps an entry. */
+void outages_poll(struct host *host);
+/* Returns the timestamp at which the log should show that the cluster is still available, or
+ * MACHINE_NEVER. */
+uint64_t outages_entry_due_ms(const struct host *host);
+/* Counts the outage that a NOOP entry reports, if any. Call it before the time advances. */
+void outages_apply(struct host *host, const struct raft_entry *entry);
 
 /* ---- clock.c ---- */
 /* The clock for the entries' timestamps. It showed time_ms plus part_us at the monotonic time
@@ -116,6 +141,7 @@ struct clock {
     int64_t wall_us; /* the clock_offset_us of a majority's wall clocks, from the leader */
     /* the newest REWIND entry that this node has stored; it may have been truncated since */
     raft_index last_rewind;
+    struct outages outages;
 
     /* Only a leader uses these. */
     bool asked; /* the clocks of a majority are known, and give the bounds below */

@@ -142,6 +142,7 @@ static bool propose_commands(struct host *host)
 {
     host->batch->awaits_commits = false;
     if (host->role == RAFT_LEADER && !sql_let_propose(host)) return false;
+    outages_poll(host);
     size_t count = gather(host);
     if (count == 0) {
         host->batch->awaits_commits =
@@ -212,6 +213,7 @@ void propose_give_up(struct host *host)
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload)
 {
     struct raft_payload copy = payload_copy(payload);
+    outages_poll(host);
     struct raft_entry *entry = batch_entry(host, 0);
     entry->type = (uint8_t)type;
     entry->payload = copy;
@@ -219,6 +221,19 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
     enum error_code code = may ? propose_batch(host, 1) : ERROR_UNAVAILABLE;
     blob_unref(copy.blob);
     return code;
+}
+
+/* The payload has its own buffer, because host->scratch may hold that of the next entry. */
+raft_index propose_noop(struct host *host, const char *key, uint64_t number)
+{
+    struct buffer bytes = {0};
+    struct mp_map payload = mp_map_begin(&bytes);
+    mp_put_u64(&payload, key, number);
+    bool proposed =
+        host_runs(host) && propose_one(host, RAFT_NOOP, buffer_slice(&bytes)) == ERROR_OK;
+    buffer_deinit(&bytes);
+    host->counters.clock_entries += proposed;
+    return proposed ? host->batch->last : 0;
 }
 
 void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type,

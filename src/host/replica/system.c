@@ -302,6 +302,7 @@ void system_replace(struct system *system, struct system *other, const struct ma
     if (!system->initialised) system->session_offset = session_offset_of(entry->seed);
     system->initialised = true;
     system->fence_offset = entry->fence_offset;
+    system->downtime_ms = other->downtime_ms; /* The backup's state refers to it. */
     system->app_hash = other->app_hash;
     system->app_index = system->restored_index = entry->index;
     system->restored_id = id;
@@ -439,6 +440,7 @@ uint64_t system_seal(struct system *system, uint64_t sessions)
     put(system, root, "fence_offset", state_integer((int64_t)system->fence_offset));
     put(system, root, "session_offset", state_integer((int64_t)system->session_offset));
     put(system, root, "sessions", state_integer((int64_t)sessions));
+    put_unless_zero(system, "downtime_ms", system->downtime_ms);
     put_unless_zero(system, "timers_from_ms", system->timers_from_ms);
     put_entry(system, root, &system->entry);
     state_commit(system->tree);
@@ -516,6 +518,7 @@ enum error_code system_restored(struct system *system, const struct settings *ow
         !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
         return error_set(error, ERROR_CORRUPT, "its first tree lacks a part");
     get_u64_of(root, "rewind_ms", &system->rewind_ms);
+    get_u64_of(root, "downtime_ms", &system->downtime_ms);
     get_u64_of(root, "timers_from_ms", &system->timers_from_ms);
     get_u64_of(root, "purge_index", &system->purge_index);
     system->initialised = true;

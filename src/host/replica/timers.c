@@ -146,8 +146,9 @@ void timers_update(struct host *host)
 {
     if (host->machine.advance == NULL || !host->app_loaded) return;
     const struct system *system = host->system;
-    uint64_t due_ms = host->machine.advance(host->machine.context, system_now_ms(system),
-                                            system_time_ms(system, system->timers_from_ms));
+    uint64_t due_ms =
+        host->machine.advance(host->machine.context, system_now_ms(system), system->downtime_ms,
+                              system_time_ms(system, system->timers_from_ms));
     host->timers_due_ms = due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
 }
 
@@ -180,17 +181,6 @@ static uint64_t refill_due_ms(const struct host *host, uint64_t now_ms)
     return first_ms > rested_ms ? first_ms : rested_ms;
 }
 
-static bool propose_refill(struct host *host)
-{
-    struct mp_map payload = scratch_map(host);
-    mp_put_u64(&payload, "refill", 1);
-    if (!host_runs(host) || propose_one(host, RAFT_NOOP, buffer_slice(&host->scratch)) != ERROR_OK)
-        return false;
-    host->counters.clock_entries++;
-    host->apply->timers.refill = host->batch->last;
-    return true;
-}
-
 raft_index propose_time(struct host *host, uint64_t min_ms)
 {
     const struct batch *batch = host->batch;
@@ -203,8 +193,8 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
     return batch->last;
 }
 
-/* Returns the timestamp at which a timer, the idempotency keys or an abandoned restore need an
- * entry, or MACHINE_NEVER. */
+/* Returns the timestamp at which a timer, the idempotency keys, the count of outages or an
+ * abandoned restore need an entry, or MACHINE_NEVER. */
 static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 {
     const struct sessions *sessions = &host->system->sessions;
@@ -213,6 +203,7 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
     if (gap_ms == 0) return 0;
     uint64_t keys_ms = gap_ms == KEYS_NEVER ? MACHINE_NEVER : sessions->clock_ms + gap_ms;
     uint64_t due_ms = keys_ms < host->timers_due_ms ? keys_ms : host->timers_due_ms;
+    if (outages_entry_due_ms(host) < due_ms) due_ms = outages_entry_due_ms(host);
     return restore_expires_ms(host) < due_ms ? restore_expires_ms(host) : due_ms;
 }
 
@@ -226,7 +217,10 @@ uint64_t timers_poll(struct host *host)
     if (due_ms == MACHINE_NEVER) return 0;
     const struct clock *clock = host->clock;
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
-    if (refill_ms <= now_ms) return propose_refill(host) ? 0 : retry_at(host);
+    if (refill_ms <= now_ms) {
+        host->apply->timers.refill = propose_noop(host, "refill", 1);
+        return host->apply->timers.refill != 0 ? 0 : retry_at(host);
+    }
     if (due_ms <= now_ms) return propose_time(host, due_ms) != 0 ? 0 : retry_at(host);
     if (due_ms - now_ms > SLEEP_MS) due_ms = now_ms - now_ms % SLEEP_MS + SLEEP_MS;
     uint64_t at_us = clock->since_us + (due_ms - clock->time_ms) * 1000 - clock->part_us;

@@ -289,6 +289,16 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
     idempotency_advance(&sessions->keys, settings, passed_ms);
 }
 
+void sessions_extend(struct sessions *sessions, uint64_t by_ms)
+{
+    for (uint32_t slot = sessions->oldest; slot != 0; slot = sessions->slots[slot - 1].next) {
+        struct session *session = &sessions->slots[slot - 1];
+        session->active_ms += by_ms;
+        sessions_put(sessions, session->table, state_key_text("active"),
+                     state_integer((int64_t)session->active_ms));
+    }
+}
+
 void sessions_end_all(struct sessions *sessions)
 {
     while (sessions->oldest != 0)

@@ -10,7 +10,7 @@
  * (SEQUENCE_TOO_OLD), because nobody knows whether it was executed. A session that is not used for
  * session_timeout_ms of the replicated time expires. Its id is never used again, so later commands
  * with it are rejected (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
- * expires.
+ * expires. The time of an outage does not count either (host/replica/outages.c).
  *
  * Sessions and keys belong to the owner in the entry's provenance (raft/provenance.h). For any
  * other owner a session does not exist, and an equal key counts as a different key.
@@ -83,6 +83,10 @@ void sessions_deinit(struct sessions *sessions);
 /* Moves the time forward before an entry is applied, and removes what has expired. */
 void sessions_advance(struct sessions *sessions, const struct settings *settings,
                       uint64_t clock_ms);
+
+/* Gives every session more time, after an outage. The next sessions_advance must move the time
+ * forward by at least `by_ms`. */
+void sessions_extend(struct sessions *sessions, uint64_t by_ms);
 
 /* Returns true if the COMMAND may run: run it, then pass its reply to sessions_keep at once.
  * Otherwise *code and what was appended to `reply` are the answer. A command without a session or a

@@ -64,6 +64,10 @@ static int context_index(lua_State *L)
     }
     if (strcmp(name, "term") == 0) return push_of_entry(L, entry->term + entry->fence_offset);
     if (strcmp(name, "session") == 0) return push_of_entry(L, entry->session);
+    if (strcmp(name, "downtime") == 0) {
+        lua_pushinteger(L, (lua_Integer)entry->downtime_ms);
+        return 1;
+    }
     if (strcmp(name, "user") == 0) return push_user(L);
     if (strcmp(name, "sql") == 0) return rows_push_functions(L);
     if (strcmp(name, "denied") == 0) return push_denied(L);

@@ -327,6 +327,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
     const struct machine_entry own = {.index = entry->index,
                                       .term = entry->term,
                                       .time_ms = entry->time_ms,
+                                      .downtime_ms = entry->downtime_ms,
                                       .fence_offset = entry->fence_offset,
                                       .no_growth = entry->no_growth,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
@@ -389,10 +390,12 @@ enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry
     return run_timer(fsm, entry, &timer, state_bytes(fsm->state), reply);
 }
 
-static uint64_t machine_advance(void *context, uint64_t time_ms, uint64_t timers_from_ms)
+static uint64_t machine_advance(void *context, uint64_t time_ms, uint64_t downtime_ms,
+                                uint64_t timers_from_ms)
 {
     struct fsm *fsm = context;
     fsm->entry.time_ms = time_ms;
+    fsm->entry.downtime_ms = downtime_ms;
     if (!state_system_root(fsm->state)) return MACHINE_NEVER;
     const uint64_t rows_ms = rows_due_ms(fsm), keys_ms = first_expiry(fsm).due_ms;
     uint64_t due_ms = first_timer(fsm).due_ms;

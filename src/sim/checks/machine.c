@@ -139,12 +139,13 @@ uint64_t machine_reply_hash(enum error_code code, struct slice body)
 
 /* ---- timers ---- */
 
-static uint64_t checked_advance(void *context, uint64_t time_ms, uint64_t timers_from_ms)
+static uint64_t checked_advance(void *context, uint64_t time_ms, uint64_t downtime_ms,
+                                uint64_t timers_from_ms)
 {
     struct sim_machine *machine = context;
     machine->clock_ms = time_ms;
     return machine->due_ms =
-               machine->inner.advance(machine->inner.context, time_ms, timers_from_ms);
+               machine->inner.advance(machine->inner.context, time_ms, downtime_ms, timers_from_ms);
 }
 
 static enum error_code checked_fire(void *context, const struct machine_entry *entry, bool skip,

@@ -158,11 +158,12 @@ bool machine_is_wrong(const struct sim_node *node)
 
 /* ---- timers ---- */
 
-static uint64_t checked_advance(void *context, uint64_t time_ms, uint64_t timers_from_ms)
+static uint64_t checked_advance(void *context, uint64_t time_ms, uint64_t downtime_ms,
+                                uint64_t timers_from_ms)
 {
     struct sim_machine *machine = context;
     check_alone(machine, "the time advances");
-    return machine_checker.advance(machine, time_ms, timers_from_ms);
+    return machine_checker.advance(machine, time_ms, downtime_ms, timers_from_ms);
 }
 
 static enum error_code checked_fire(void *context, const struct machine_entry *entry, bool skip,
