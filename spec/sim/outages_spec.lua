@@ -187,6 +187,25 @@ return fsm]]
   end)
 end)
 
+describe("the lease of a job", function()
+  for _, outage in ipairs(OUTAGES) do
+    it(("is extended by the length of %s, and then expires"):format(outage[1]), function()
+      local c <close> = sim.cluster { app = "examples/queue" }
+      local function take() return c:propose("queue.take", { lease_ms = 10000 }) end
+      c:propose("queue.push", { body = "a", retry_ms = 0 })
+      local job = take()
+      c:run(2)
+      c:propose("queue.renew", { id = job.id, attempt = job.attempt })
+      outage[2](c, 3, 60)
+      c:settle()
+      c:run(6)
+      assert.is_nil(take())
+      c:run(5)
+      assert.equal(job.id, take().id)
+    end)
+  end
+end)
+
 describe("a session", function()
   it("survives an outage that is longer than its timeout, and then expires as usual", function()
     local c <close> = sim.cluster { app = ALARMS, nodes = 1 }

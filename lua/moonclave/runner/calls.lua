@@ -113,7 +113,7 @@ end
 local function lease(world, call_key, call, lease_ms)
   local ctx = world.ctx
   call.leased, call.granted_ms, call.term = true, lease_ms, ctx.term
-  call.timer = ctx.after(lease_ms, "end_lease", call_key)
+  call.downtime, call.timer = ctx.downtime, ctx.after(lease_ms, "end_lease", call_key)
 end
 
 -- Ends the lease of a call's attempt. The caller must then queue the call, pause it or drop it.
@@ -122,7 +122,7 @@ local function unlease(world, call_key, call)
   if call.is_renewed then
     world.state.renewed[key(M.action_of(call), call.began, call_key)] = nil
   end
-  call.leased, call.timer, call.is_renewed = nil, nil, nil
+  call.leased, call.timer, call.is_renewed, call.downtime = nil, nil, nil, nil
   count_down(world, call.lane, "leased")
 end
 
@@ -319,14 +319,20 @@ local function release(world, call_key, call)
   enqueue(world, call_key, call)
 end
 
----The timer of a lease. Returns the ending of the call, if this ends it.
+---The timer of a lease. Returns the ending of the call, if this ends it. No worker can renew a
+---lease while the cluster is unavailable, so the lease is first extended by that time.
 ---
 ---The attempt may have killed its worker, so it is at fault, with two exceptions. A supervised
 ---worker would have reported that, so its silence means that its node has gone. And after a change
 ---of leader, any worker may have lost the reply that gave it the call.
 function M.end_lease(world, call_key)
-  local call = world.state.calls[call_key]
-  if not call.supervised and call.term == world.ctx.term then
+  local call, ctx = world.state.calls[call_key], world.ctx
+  local ends = ctx.due + ctx.downtime - call.downtime
+  if ends > ctx.time then
+    call.downtime, call.timer = ctx.downtime, ctx.at(ends, "end_lease", call_key)
+    return nil
+  end
+  if not call.supervised and call.term == ctx.term then
     local failure = timeout_of(world, call) or "no worker answered within the lease"
     return fail(world, call_key, call, failure)
   end
