@@ -101,7 +101,7 @@ describe("a compensation that may belong to either of two calls", function()
       assert.same({ "parked", "" }, cancel(app))
       assert.matches(
         'may reverse call "charge", which has happened',
-        app:must("flows.retry", { id = "w" }).problem
+        app:must("flows.retry", { id = "w", accept = { "other" } }).problem
       )
       app:assert_no_calls()
       decide(app)

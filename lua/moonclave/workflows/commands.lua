@@ -122,7 +122,7 @@ local function skip_undo(world, run)
     refuse("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
   end
   if run.looks_ahead then -- leave out the compensations in doubt that are not accepted
-    run.accepted = run.accepted or {}
+    run.looks_ahead = "skip"
     return
   end
   local steps = history.decode(run.steps)

@@ -303,13 +303,14 @@ end
 
 -- Appends the compensations that lookahead.lua finds. After a failure, a compensation in doubt
 -- belongs to the skipped step, because that is the usual case of a rejected call with its
--- compensation behind it. After a cancel, the operator decides (run.accepted); until then, this
+-- compensation behind it. After a cancel, the operator decides with flows.retry; until then, this
 -- appends nothing and returns a bug.
 local function look_ahead(world, run, steps)
   local found, unsure = lookahead.search(world, run, steps, most_instructions(world))
-  local is_cancelled, accepted = run.error == CANCELLED, run.accepted
+  local is_cancelled, accepted = run.error == CANCELLED, run.accepted or {}
   for _, one in ipairs(found) do
-    if one.rival and one.owner.kind == "call" and is_cancelled and not accepted then
+    local is_open = one.rival and not accepted[one.step.name] and run.looks_ahead ~= "skip"
+    if is_open and one.owner.kind == "call" and is_cancelled then
       return {
         message = describe_doubt(one)
           .. ": give it the option compensates, or call flows.retry with accept to run it, or with "
@@ -318,10 +319,10 @@ local function look_ahead(world, run, steps)
     end
   end
   for _, one in ipairs(found) do
-    if not one.rival or accepted and accepted[one.step.name] then
+    if not one.rival or accepted[one.step.name] then
       one.step.place = "+" .. one.step.place
       steps[#steps + 1] = one.step
-    elseif not accepted then
+    elseif run.looks_ahead ~= "skip" then
       unsure = unsure or one
     end
   end
