@@ -140,7 +140,8 @@ describe("flow:child", function()
   end)
 
   it("gets new ids and call keys after the parent's flow:restart", function()
-    local app = started(main 'flow:child("item", "a") flow:restart()')
+    local app =
+      started(main 'flow:child("item", "a") flow:restart(nil, { compensations = "drop" })')
     local first = app:take "work"[1]
     answer(app, first, {})
     local second = app:take "work"[1]

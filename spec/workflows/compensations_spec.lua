@@ -128,3 +128,44 @@ describe("a failure runs a compensation that stands behind", function()
     end)
   end
 end)
+
+describe("flow:restart with compensations", function()
+  local function rounds(options)
+    return source(([[
+      if order == 3 then flow:wait "go" end
+      flow:undo("refund", order)
+      flow:restart(order + 1, %s)]]):format(options))
+  end
+
+  it("suspends the workflow until the code says whether to keep them", function()
+    for choice, expected in pairs { keep = { 2, 1 }, drop = {} } do
+      local app, refunds, keys = apps.new(rounds "nil"), {}, {}
+      assert.matches('would forget undo "refund"', app:start("w", 1).problem)
+      assert(app:deploy(rounds(("{ compensations = %q }"):format(choice))))
+      app:pass()
+      cancel(app)
+      for call in function() return app:take "refund"[1] end do
+        assert.is_nil(keys[call.key])
+        refunds[#refunds + 1], keys[call.key] = call.input, true
+        app:answer(call, {})
+      end
+      assert.same({ "cancelled", expected }, { app:get "w".status, refunds })
+    end
+  end)
+
+  it("of children suspends the workflow unless they are dropped", function()
+    local function parent(options)
+      return source(
+        'if order then return end flow:child "item" flow:restart(1, ' .. options .. ")"
+      ) .. ' function flows.define.item(flow) flow:undo("note", { text = "x" }) end'
+    end
+    local app = apps.new(parent '{ compensations = "keep" }')
+    app:start "w"
+    app:pass()
+    app:pass()
+    assert.matches("cannot keep the compensations of children", app:get "w".problem)
+    assert(app:deploy(parent '{ compensations = "drop" }'))
+    app:pass()
+    assert.same({ "done", "" }, { app:get "w".status, app:notes() })
+  end)
+end)

@@ -133,10 +133,13 @@ function flow:child(name, input, options) end
 ---@return any[]
 function flow:map(name, items, options) end
 
----Begins the workflow again under the same id, in its newest version, without its steps and undos.
----Unread signals stay. It does not return.
+---Begins the workflow again under the same id, in its newest version, without its steps. Unread
+---signals stay. It does not return. If undos are registered, the option `compensations` is
+---required: "keep" runs them if a later round fails or is cancelled, and "drop" makes this round
+---final. Kept undos count towards `steps_max`. Those of children can only be dropped.
 ---@param input? any
-function flow:restart(input) end
+---@param options? { compensations: "keep"|"drop" }
+function flow:restart(input, options) end
 
 ---The time at which this step was first reached, in milliseconds since 1970.
 ---@return integer

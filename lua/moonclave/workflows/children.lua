@@ -121,6 +121,14 @@ function M.compensate(world, run, step)
   return true
 end
 
+---Returns true if a workflow has a child that is held.
+function M.holds_any(state, run)
+  for _, group in range(state.groups, { prefix = prefix_of(run) }) do
+    if next(group.held) then return true end
+  end
+  return false
+end
+
 ---Releases the held children of a workflow that is done, or restarts. Returns the number of groups.
 function M.release(world, run)
   local groups = 0

@@ -8,6 +8,21 @@ local M = {}
 ---Returns true if the step is a compensation that has neither finished nor been skipped.
 function M.is_open(step) return step.kind == "undo" and not step.done and not step.dropped end
 
+---Returns the open compensations in `steps`, as the first steps of the workflow's next round.
+function M.carry(run, steps)
+  local carried = {}
+  for _, step in ipairs(steps) do
+    if M.is_open(step) then
+      local kept = copy(step)
+      if not history.is_detached(step) then
+        kept.place = ("-%d:%s"):format(run.round, step.place)
+      end
+      carried[#carried + 1] = kept
+    end
+  end
+  return carried
+end
+
 ---Returns the reason why the app would reject the command of a compensation, or nil.
 function M.objection_to(world, step)
   if step.options then return nil end

@@ -4,7 +4,8 @@
 --
 --   kind, name      the method of `flow`, and its first argument if that is a name
 --   place           "3" is the third step, and "3.2.1" the first step in its second branch.
---                   "+3" is a compensation that was found by lookahead.lua
+--                   "+3" is a compensation that was found by lookahead.lua, and "-2:3" one
+--                   that flow:restart has kept from round 2
 --   fingerprint     identifies the step's input, so that a replay can compare it (M.fingerprint)
 --   done            the step has its `result` or `error`
 --   dropped         the step will never complete

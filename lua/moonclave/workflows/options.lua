@@ -17,6 +17,12 @@ local MODULE = {
   steps_max = COUNT,
 }
 local CHILDREN = { child = { id = ID }, map = { concurrency = COUNT } }
+local RESTART = {
+  compensations = {
+    function(value) return value == "keep" or value == "drop" end,
+    '"keep" or "drop"',
+  },
+}
 local MODULE_DEFAULTS =
   { check_max = 100000, instructions_max = 8000000, keep_ms = 86400000, steps_max = 1000 }
 
@@ -34,6 +40,9 @@ end
 
 ---Returns the reason why the options of flow:call are invalid, or nil.
 M.call_objection = runner.call_objection
+
+---Returns the reason why the options of flow:restart are invalid, or nil.
+function M.restart_objection(given) return runner.objection(given, RESTART) end
 
 ---Returns the reason why the options of flow:undo are invalid, or nil.
 function M.undo_objection(given)

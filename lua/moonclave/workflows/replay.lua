@@ -288,12 +288,27 @@ function Flow:wait(name, timeout_ms)
   return outcome(pass, step)
 end
 
-function Flow:restart(input)
+function Flow:restart(input, given)
   local pass, step = next_step(self, "restart")
   if pass.branch ~= "" then
     bug(pass, "flow:restart cannot be called in a branch of flow:all or flow:first")
   end
-  pass.restart = { input = encode(pass, step, "input", input) }
+  local choice = check_options(pass, step, given, options.restart_objection).compensations
+  local carried = choice ~= "drop" and compensations.carry(pass.run, pass.steps) or {}
+  if carried[1] and not choice then
+    bug(
+      pass,
+      'flow:restart would forget %s: give it the options { compensations = "keep" } or { compensations = "drop" }',
+      history.title(carried[#carried])
+    )
+  end
+  if choice ~= "drop" and children.holds_any(pass.world.state, pass.run) then
+    bug(
+      pass,
+      'flow:restart cannot keep the compensations of children: give it the options { compensations = "drop" }'
+    )
+  end
+  pass.restart = { input = encode(pass, step, "input", input), steps = carried }
   stop(pass)
 end
 
@@ -457,7 +472,7 @@ function M.version(world, run) return math.min(run.version, world.versions[run.n
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
 ---  bug      as for runs.park
----  restart  holds the `input` for the restart
+---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
 function M.run(world, run, steps, dry)

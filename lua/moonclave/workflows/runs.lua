@@ -404,7 +404,9 @@ local function advance(world, run)
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
   if pass.restart and not run.cancel then
-    return M.wake_later(world, M.begin_again(world, run, pass.restart.input))
+    run = M.begin_again(world, run, pass.restart.input)
+    M.save(run, pass.restart.steps)
+    return M.wake_later(world, run)
   end
   if pass.ended and not pass.error then
     run.result = pass.result
