@@ -159,6 +159,7 @@ describe("examples/orders", function()
         "flows.guard",
         "flows.unpark",
         "flows.park_unfit",
+        "flows.park_unserved",
         "flows.end_wait",
         "flows.end_lease",
         "flows.end_pause",

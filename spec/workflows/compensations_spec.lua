@@ -169,3 +169,75 @@ describe("flow:restart with compensations", function()
     assert.same({ "done", "" }, { app:get "w".status, app:notes() })
   end)
 end)
+
+describe("a mistyped name", function()
+  local function saga(name)
+    return source(('flow:undo(%q, { text = "x" }) flow:wait "go"'):format(name))
+  end
+
+  local function stuck()
+    local app = apps.new(saga "ntoe")
+    app:start "w"
+    assert.same({ "undoing", "" }, cancel(app))
+    app:pass(60000)
+    assert.matches(
+      'undo "ntoe" is not a command of the app, and no worker',
+      app:get "w".problem or "none"
+    )
+    return app
+  end
+
+  it("of a compensation suspends its workflow, until a deploy corrects the name", function()
+    local app = stuck()
+    app:must("flows.retry", { id = "w" })
+    app:pass(60000)
+    assert.equal("parked", app:get "w".status)
+    app:start "running"
+    app:start "undoing"
+    app:must("flows.cancel", { id = "undoing" })
+    assert(app:deploy(saga "note"))
+    app:must("flows.cancel", { id = "running" })
+    assert.same({ 3, "x x x" }, { app:query "flows.counts".cancelled, app:notes() })
+    app:assert_no_calls()
+  end)
+
+  it("is no longer suspected once a worker has served the action", function()
+    local app = stuck()
+    app:answer(app:take "ntoe"[1], {})
+    assert.equal("cancelled", app:get "w".status)
+    app:start "later"
+    app:must("flows.cancel", { id = "later" })
+    app:pass(60000)
+    assert.equal("undoing", app:get "later".status)
+  end)
+
+  it("of a call can be corrected by a deploy, but only until a worker has served it", function()
+    local app = apps.new(source 'return flow:call("chrage", 5)')
+    app:start "w"
+    assert(app:deploy(source 'return flow:call("charge", 5)'))
+    local calls = app:take("chrage", "charge")
+    assert.same({ 1, "charge", 5 }, { #calls, calls[1].action, calls[1].input })
+    assert(app:deploy(source 'return flow:call("other", 5)'))
+    assert.matches('was call "charge", and is now call "other"', app:get "w".problem)
+  end)
+end)
+
+describe("the stored arguments of a compensation", function()
+  it("can be replaced after a deploy, while the workflow runs its compensations", function()
+    local body = 'flow:undo("note", { text = "old" }) flow:undo("refund") flow:wait "go"'
+    local app = apps.new(source(body))
+    app:start "w"
+    cancel(app)
+    local refund = app:take "refund"[1]
+    assert(
+      app:deploy(
+        source((body:gsub('"old"', '"new", n = 1')))
+          .. ' fsm.arguments.note = { text = "string", n = { type = "integer", required = true } }'
+      )
+    )
+    assert.matches('undo "note", would fail', app:get "w".problem)
+    app:answer(refund, {})
+    app:must("flows.retry", { id = "w", accept = { "note" } })
+    assert.same({ "cancelled", "new" }, { app:get "w".status, app:notes() })
+  end)
+end)

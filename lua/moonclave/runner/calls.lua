@@ -6,6 +6,7 @@
 --   state.ready[key(action, ticket)]  the lanes from which a worker may take a call now
 --   state.retrying[key(action, failed_at, key)]  the keys of the open calls that have failed
 --   state.renewed[key(action, began, key)]       the keys of the calls whose attempt was renewed
+--   state.served[action]              true once a worker has taken a call of the action
 --
 -- Ticket numbers only increase. A lane gets a new ticket after each call that is taken from it, so
 -- groups are served round-robin.
@@ -38,7 +39,7 @@ local IDS_SHOWN = 3
 ---Adds the runner's tables to a module's first state, and returns that state.
 function M.init(state)
   state.calls, state.lanes, state.queue, state.ready = {}, {}, {}, {}
-  state.retrying, state.renewed, state.tickets = {}, {}, 0
+  state.retrying, state.renewed, state.served, state.tickets = {}, {}, {}, 0
   return state
 end
 
@@ -212,6 +213,7 @@ function M.take_one(world, action, worker)
   state.ready[position], state.queue[queued], lane.ticket, call.ticket = nil, nil, nil, nil
   lane.queued, lane.leased = lane.queued - 1, lane.leased + 1
   call.attempt, call.began, call.supervised = attempt, ctx.time, worker.supervised
+  if not state.served[action] then state.served[action] = true end
   if limits.rate then
     lane.recent = lane.recent + 1
     ctx.after(limits.per_ms, "end_period", name)

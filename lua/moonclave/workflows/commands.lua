@@ -33,7 +33,7 @@ local reply = runs.show_outcome
 -- Tells a workflow that it has new events. A parked workflow keeps them for later.
 local function notify(world, id, wake)
   local run = runs.find(world.state, id)
-  return run.status == "parked" and run or wake(world, run)
+  return run.status == "parked" and not run.awaits_worker and run or wake(world, run)
 end
 
 -- ---- for clients ----
@@ -288,6 +288,26 @@ function timers.park_unfit(world)
     state.unfit[id] = nil
   end
   if next(state.unfit) then world.ctx.after(0, "park_unfit") end
+end
+
+-- Parks a workflow if its compensation still waits for an action that no worker has ever served.
+function timers.park_unserved(world, waiting)
+  local run = world.state.runs.undoing[waiting[1]]
+  for _, step in ipairs(history.decode(run and run.steps)) do
+    if
+      step.place == waiting[2]
+      and step.calling
+      and compensations.is_unserved(world.state, step)
+    then
+      runs.park(world, run, {
+        awaits_worker = true,
+        message = (
+          "%s is not a command of the app, and no worker has taken it as an action within %d s: "
+          .. "correct the name and deploy, start its worker, or call flows.retry with skip"
+        ):format(history.title(step), runs.UNSERVED_MS // 1000),
+      })
+    end
+  end
 end
 
 function timers.end_wait(world, step)

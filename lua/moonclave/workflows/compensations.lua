@@ -8,6 +8,21 @@ local M = {}
 ---Returns true if the step is a compensation that has neither finished nor been skipped.
 function M.is_open(step) return step.kind == "undo" and not step.done and not step.dropped end
 
+---Returns true for an open compensation or call whose action no worker has ever served. Its name
+---may be mistyped, and since it has had no effect, a new version of the app may correct the name.
+function M.is_unserved(state, step)
+  local is_action = step.kind == "call" or step.kind == "undo" and step.options ~= nil
+  return is_action and not step.done and not step.dropped and not state.served[step.name]
+end
+
+---Returns true if M.is_unserved holds for one of the steps.
+function M.has_unserved(state, steps)
+  for _, step in ipairs(steps) do
+    if M.is_unserved(state, step) then return true end
+  end
+  return false
+end
+
 ---Returns the open compensations in `steps`, as the first steps of the workflow's next round.
 function M.carry(run, steps)
   local carried = {}

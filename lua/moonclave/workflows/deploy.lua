@@ -16,11 +16,15 @@ local values = require "moonclave.runner.values"
 -- For check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80
 
--- Returns the reason why the new code cannot continue a workflow, or nil.
+-- Returns the reason why the new code cannot continue a workflow, or nil. Wakes the workflow if the
+-- new code corrects a mistyped name, or may do so.
 local function objection(world, run)
   local steps = history.decode(run.steps)
   local why = compensations.objection(world, steps)
   if why then return why end
+  if run.status == "undoing" and compensations.has_unserved(world.state, steps) then
+    runs.wake_later(world, run)
+  end
   -- There is nothing to replay if the workflow is running its compensations, or has not begun.
   if run.error or not steps[1] and world.define[run.name] then return nil end
   local fine, pass = moonclave.limited(
@@ -34,6 +38,7 @@ local function objection(world, run)
   )
   if not fine then return runs.TOO_LONG end
   local bug = pass.bug
+  if pass.corrected and not bug then runs.wake_later(world, run) end
   local line = bug
     and not bug.message:find "^%S+:%d+: "
     and failures.positions(bug.traceback, true)

@@ -103,6 +103,25 @@ local function note_ended_branches(pass, step)
   pass.ended_branches = step.place .. "." .. (step.decided and step.decided .. "." or "")
 end
 
+-- Gives a recorded step another name if the old one may be mistyped, and the rest of the step is
+-- the same. Returns true if it has done so.
+local function correct_name(pass, step, kind, name, input)
+  local world = pass.world
+  if
+    step.kind ~= kind
+    or type(name) ~= "string"
+    or #name == 0
+    or #name > 255
+    or not compensations.is_unserved(world.state, step)
+    or step.fingerprint ~= history.fingerprint(input)
+  then
+    return false
+  end
+  if not pass.dry then calls.drop(world, calls.key(pass.run, step)) end
+  step.name, step.calling, pass.corrected = name, nil, true
+  return true
+end
+
 -- Returns the pass, its next step, and whether that step is new.
 local function next_step(flow, kind, name, input)
   local pass = type(flow) == "table" and flow._pass
@@ -113,6 +132,9 @@ local function next_step(flow, kind, name, input)
   local step = pass.recorded[place]
   if step then
     pass.recorded[place] = false
+    if step.name ~= name and correct_name(pass, step, kind, name, input) then
+      return pass, step, kind == "undo" or not pass.dry
+    end
     if step.kind ~= kind or step.name ~= name then
       local now = history.title { kind = kind, name = name }
       bug(pass, "step %s was %s, and is now %s", place, history.title(step), now)
@@ -474,6 +496,7 @@ function M.version(world, run) return math.min(run.version, world.versions[run.n
 ---  bug      as for runs.park
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
+---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).
 ---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
 function M.run(world, run, steps, dry)
   local recorded, known = {}, #steps

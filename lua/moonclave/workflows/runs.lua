@@ -23,6 +23,9 @@ local M = {}
 
 M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
 
+-- A compensation whose action no worker has ever served parks its workflow after this time.
+M.UNSERVED_MS = 60000
+
 local HISTORY_BYTES_MAX = 4 << 20
 -- After replaying this many bytes (M.size), a command defers further wake-ups to timers. A replay
 -- can take 25 steps per byte, and one more wake-up must still fit into command_steps_max.
@@ -88,11 +91,12 @@ local function move(state, run, status)
 end
 
 ---Parks a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has failed,
----and a `detail` for the log, which may differ between nodes. Returns the new record.
+---and a `detail` for the log, which may differ between nodes. With `awaits_worker`, the answer of
+---a call wakes the workflow. Returns the new record.
 function M.park(world, run, bug)
   run = move(world.state, run, "parked")
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
-  run.accepted = nil
+  run.accepted, run.awaits_worker = nil, bug.awaits_worker
   run.traceback = failures.positions(bug.traceback, true)
   log(
     ("warning: the workflow %s (%s) is parked: %s"):format(
@@ -338,6 +342,27 @@ local function look_ahead(world, run, steps)
   run.looks_ahead = nil
 end
 
+-- A workflow that runs its compensations is no longer replayed. This pass lets a new version of the
+-- app correct their names, and the inputs that the operator has accepted. Returns the new history.
+local function correct_compensations(world, run, steps)
+  local corrected = history.decode(run.steps)
+  local fine, pass = moonclave.limited(
+    most_instructions(world),
+    replay.run,
+    tostring,
+    world,
+    run,
+    corrected,
+    "check"
+  )
+  world.replayed = world.replayed + M.size(run)
+  if not fine or pass.bug then return steps end
+  for i, step in ipairs(steps) do
+    if step.name ~= corrected[i].name then calls.drop(world, calls.key(run, step)) end
+  end
+  return corrected
+end
+
 -- Runs the compensations, newest first, until one has to wait for a worker or for children. If a
 -- compensation fails, those that ran before it remain completed.
 local function undo(world, run, steps)
@@ -370,6 +395,9 @@ local function undo(world, run, steps)
       end
       if not step.done then
         M.save(run, steps)
+        if compensations.is_unserved(world.state, step) then
+          world.ctx.after(M.UNSERVED_MS, "park_unserved", { run.id, step.place })
+        end
         if not err then return run end
         return M.park(world, run, {
           traceback = err.traceback,
@@ -398,7 +426,13 @@ end
 
 local function advance(world, run)
   local steps, cancel = history.decode(run.steps), run.cancel
-  if run.error then return undo(world, run, steps) end
+  if run.error then
+    local may_change = run.accepted or compensations.has_unserved(world.state, steps)
+    if may_change and not run.looks_ahead then
+      steps = correct_compensations(world, run, steps)
+    end
+    return undo(world, run, steps)
+  end
   local was_parked = run.status == "parked"
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
