@@ -69,6 +69,19 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
   end)
 
+  it("notes a compensation whose name resembles that of an unused command", function()
+    local function lines_for(name)
+      local source =
+        'function flows.define.a(f) f:undo "%s" end function fsm.commands.release() end'
+      return select(
+        2,
+        check { ["fsm.lua"] = require "workflows.support".source(source:format(name)) }
+      )
+    end
+    assert.matches("no command or action `relaese`, .* `release`", lines_for "relaese"[1])
+    assert.equal(1, #lines_for "release")
+  end)
+
   it("rejects an invalid SELECT, and notes one that scans a whole table", function()
     local ARGUMENTS =
       '{ q = { index = "integer", number = "integer", at = "integer", keys = "string" } }'

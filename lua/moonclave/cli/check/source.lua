@@ -145,6 +145,43 @@ local function check_actions(files, of_fsm, of_api, findings)
   end
 end
 
+-- A compensation whose name is not a command counts as an action. It is reported if api.lua has no
+-- such action either, and the state machine has a similarly named command that no step uses.
+local function check_compensations(files, of_fsm, of_api, findings)
+  local known, unused, undos = actions_of(files, of_api), {}, {}
+  for path in pairs(of_fsm) do
+    for name in files[path]:gmatch "%f[%w_]commands%.([%w_]+)" do
+      known[name], unused[name] = true, true
+    end
+  end
+  for _, path in ipairs(names.of(of_fsm)) do
+    local text = files[path]
+    for at, method, name in text:gmatch "():(%l+)[%s(]*[\"']([%w_]+)[\"']" do
+      if method == "command" or method == "undo" then unused[name] = nil end
+      local is_ignored = text:find "check: ignore file" or text:find("^[^\n]*check: ignore", at)
+      if method == "undo" and not known[name] and not is_ignored then
+        undos[#undos + 1] = { path = path, at = at, name = name }
+      end
+    end
+  end
+  for _, undo in ipairs(undos) do
+    local similar = require "moonclave.program".nearest(undo.name, names.of(unused))
+    if similar then
+      local _, breaks = files[undo.path]:sub(1, undo.at):gsub("\n", "")
+      findings[#findings + 1] = {
+        file = undo.path,
+        line = breaks + 1,
+        rule = "action",
+        note = true,
+        text = ("the app has no command or action `%s`, and no step uses its command `%s`: correct the name"):format(
+          undo.name,
+          similar
+        ),
+      }
+    end
+  end
+end
+
 -- Adds the findings in `files`, which maps paths to contents. Returns false if a file does not
 -- compile.
 function M.check(files, findings)
@@ -168,6 +205,7 @@ function M.check(files, findings)
     end
   end
   check_actions(files, of_fsm, of_api, findings)
+  check_compensations(files, of_fsm, of_api, findings)
   return compiles
 end
 
