@@ -22,15 +22,22 @@ end
 
 describe("a cancel runs a compensation that stands behind", function()
   for what, body in pairs {
-    ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end flow:undo("note", { text = "p1" })',
-    ["a sleep and a query"] = 'flow:sleep(1000) flow:undo("note", { text = "p" .. #flow:query "notes" + 1 })',
-    ["a race of waits"] = 'flow:first { function() flow:wait "a" end, function() flow:sleep(50) end } flow:undo("note", { text = "p1" })',
+    ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end '
+      .. 'flow:undo("note", { text = "p1" })',
+    ["a sleep and a query"] = "flow:sleep(1000) "
+      .. 'flow:undo("note", { text = "p" .. #flow:query "notes" + 1 })',
+    ["a race of waits"] = 'flow:first { function() flow:wait "a" end, '
+      .. "function() flow:sleep(50) end } "
+      .. 'flow:undo("note", { text = "p1" })',
     ["another call"] = 'flow:call("ship", order)' .. REFUND,
-    ["calls in branches"] = 'flow:all { function() flow:call "a" end, function() flow:call "b" end }'
+    ["calls in branches"] = 'flow:all { function() flow:call "a" end, '
+      .. 'function() flow:call "b" end }'
       .. REFUND,
-    ["another call and its compensation"] = 'local parcel = flow:call "ship" flow:undo("note", { text = parcel.id })'
+    ["another call and its compensation"] = 'local parcel = flow:call "ship" '
+      .. 'flow:undo("note", { text = parcel.id })'
       .. REFUND,
-    ["a call that it does not name"] = 'flow:call("mail", payment) flow:undo("note", { text = "p1" }, { compensates = "charge" })',
+    ["a call that it does not name"] = 'flow:call("mail", payment) '
+      .. 'flow:undo("note", { text = "p1" }, { compensates = "charge" })',
   } do
     it(what, function()
       local app = charged(body)
@@ -61,12 +68,21 @@ end)
 
 describe("a cancel does not run the compensation", function()
   for what, body in pairs {
-    ["of a step that has not happened"] = 'flow:call("ship", order) flow:undo("note", { text = order.item })',
-    ["that precedes a later step"] = 'flow:undo("note", {}) flow:wait "ok" flow:undo("note", { text = "x" }) flow:call "ship"',
-    ["that names a step that has not happened"] = 'flow:call("ship", payment) flow:undo("note", { text = payment.id }, { compensates = "ship" })',
-    ["of a later round of an endless loop"] = 'while true do flow:call "charge" flow:undo("note", { text = "x" }, { compensates = "charge" }) end',
-    ["of another branch"] = 'flow:undo("note", {}) flow:all { function() flow:command("note", {}) end, function() flow:wait "ok" flow:undo("note", { text = "x" }) end }',
-    ["behind a loop that never ends for a placeholder"] = 'local node = flow:wait "list" while node do node = node.next end'
+    ["of a step that has not happened"] = 'flow:call("ship", order) '
+      .. 'flow:undo("note", { text = order.item })',
+    ["that precedes a later step"] = 'flow:undo("note", {}) '
+      .. 'flow:wait "ok" '
+      .. 'flow:undo("note", { text = "x" }) flow:call "ship"',
+    ["that names a step that has not happened"] = 'flow:call("ship", payment) '
+      .. 'flow:undo("note", { text = payment.id }, { compensates = "ship" })',
+    ["of a later round of an endless loop"] = 'while true do flow:call "charge" '
+      .. 'flow:undo("note", { text = "x" }, { compensates = "charge" }) end',
+    ["of another branch"] = 'flow:undo("note", {}) '
+      .. 'flow:all { function() flow:command("note", {}) end, function() '
+      .. 'flow:wait "ok" '
+      .. 'flow:undo("note", { text = "x" }) end }',
+    ["behind a loop that never ends for a placeholder"] = 'local node = flow:wait "list" '
+      .. "while node do node = node.next end"
       .. REFUND,
   } do
     it(what, function() assert.same({ "cancelled", "" }, cancel(charged(body))) end)
@@ -91,7 +107,8 @@ describe("a compensation that may belong to either of two calls", function()
           app:deploy(
             source(
               CHARGE
-                .. 'flow:call("receipt", payment) flow:undo("note", { text = "named" }, { compensates = "charge" })'
+                .. 'flow:call("receipt", payment) '
+                .. 'flow:undo("note", { text = "named" }, { compensates = "charge" })'
             )
           )
         )
@@ -119,7 +136,8 @@ end)
 describe("a failure runs a compensation that stands behind", function()
   for what, body in pairs {
     ["the rejected call"] = 'flow:call "ship"',
-    ["the rejected branch"] = 'flow:all { function() flow:call "ship" end, function() flow:wait "ok" end }',
+    ["the rejected branch"] = 'flow:all { function() flow:call "ship" end, '
+      .. 'function() flow:wait "ok" end }',
   } do
     it(what, function()
       local app = charged(body .. REFUND)

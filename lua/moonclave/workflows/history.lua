@@ -56,12 +56,12 @@ end
 function M.decode(bytes)
   local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
   while from <= size do
-    local kind, name, place, fingerprint, flags, due, timer, decided, result, err, input, options, after =
+    local kind, name, place, mark, flags, due, timer, decided, result, err, input, options, after =
       unpack(FORMAT, bytes, from)
     local step = {
       kind = kind,
       place = place,
-      fingerprint = fingerprint,
+      fingerprint = mark,
       name = name ~= "" and name or nil,
       done = flags & DONE ~= 0 or nil,
       result = result ~= "" and result or nil,

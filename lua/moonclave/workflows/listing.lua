@@ -151,7 +151,8 @@ function M.ids(world, statuses, query)
   if window and (query.prefix or "") ~= "" then
     error {
       code = "bad_request",
-      message = "`prefix` searches in the order of the ids, so it can only be combined with `status`",
+      message = "`prefix` searches in the order of the ids, so it can only be "
+        .. "combined with `status`",
     }
   end
   if query.parent and (window or query.prefix) then

@@ -320,14 +320,16 @@ function Flow:restart(input, given)
   if carried[1] and not choice then
     bug(
       pass,
-      'flow:restart would forget %s: give it the options { compensations = "keep" } or { compensations = "drop" }',
+      'flow:restart would forget %s: give it the options { compensations = "keep" } or '
+        .. '{ compensations = "drop" }',
       history.title(carried[#carried])
     )
   end
   if choice ~= "drop" and children.holds_any(pass.world.state, pass.run) then
     bug(
       pass,
-      'flow:restart cannot keep the compensations of children: give it the options { compensations = "drop" }'
+      "flow:restart cannot keep the compensations of children: give it the options "
+        .. '{ compensations = "drop" }'
     )
   end
   pass.restart = { input = encode(pass, step, "input", input), steps = carried }

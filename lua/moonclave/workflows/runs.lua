@@ -332,11 +332,10 @@ local function look_ahead(world, run, steps)
   end
   if unsure and is_cancelled then
     log(
-      ("warning: the cancelled workflow %s (%s) leaves out a compensation that lacks the option compensates: %s"):format(
-        run.id,
-        run.name,
-        describe_doubt(unsure)
-      )
+      (
+        "warning: the cancelled workflow %s (%s) leaves out a compensation that lacks the "
+        .. "option compensates: %s"
+      ):format(run.id, run.name, describe_doubt(unsure))
     )
   end
   run.looks_ahead = nil

@@ -173,10 +173,10 @@ local function check_compensations(files, of_fsm, of_api, findings)
         line = breaks + 1,
         rule = "action",
         note = true,
-        text = ("the app has no command or action `%s`, and no step uses its command `%s`: correct the name"):format(
-          undo.name,
-          similar
-        ),
+        text = (
+          "the app has no command or action `%s`, and no step uses its command "
+          .. "`%s`: correct the name"
+        ):format(undo.name, similar),
       }
     end
   end
