@@ -479,6 +479,15 @@ describe("branches", function()
     end
   )
 
+  it("that lose before their first step do not suspend a workflow in later replays", function()
+    local app = main [[
+      local function race() return flow:first { function() end, function() flow:call "x" end } end
+      flow:all { race }
+      flow:wait "go"]]
+    app:start "w"
+    assert.equal("done", app:signal("w", "go").status)
+  end)
+
   it("of flow:first end when one finishes, and the same one wins in each replay", function()
     local app = main [[
       local which, value = flow:first {

@@ -92,7 +92,7 @@ local function compare_input(pass, step, fingerprint)
 end
 
 -- `pass.ended_branches` is the beginning of the places in the branches that had ended in an earlier
--- pass. A new step cannot follow there.
+-- pass. A new step cannot follow there, except in a nested branch that was cancelled before it.
 local function is_in_ended_branch(pass, place)
   local prefix = pass.ended_branches
   return prefix and place:sub(1, #prefix) == prefix
@@ -144,7 +144,7 @@ local function next_step(flow, kind, name, input)
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
-  if is_in_ended_branch(pass, place) then
+  if not pass.draining and is_in_ended_branch(pass, place) then
     local now = history.title { kind = kind, name = name }
     bug(pass, "step %s, %s, is new in a branch that had ended", place, now)
   end
