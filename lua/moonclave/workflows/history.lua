@@ -104,6 +104,14 @@ end
 ---Returns true for a compensation that a replay does not reach. Its place begins with a sign.
 function M.is_detached(step) return not step.place:find "^%d" end
 
+---Returns true if a flow:all or flow:first in the history has cancelled its other branches.
+function M.has_decided(steps)
+  for _, step in ipairs(steps) do
+    if step.decided then return true end
+  end
+  return false
+end
+
 ---Returns true if the workflow is waiting for this step.
 function M.is_pending(step)
   if step.done or step.dropped then return false end

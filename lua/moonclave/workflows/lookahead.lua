@@ -215,7 +215,7 @@ end
 
 -- ---- the search ----
 
----Looks ahead in a workflow whose `error` has been set, with a budget of `instructions`. Changes
+---Looks ahead in a workflow that has stopped, with a budget of `instructions`. Changes
 ---neither the workflow nor `steps`. Returns two values:
 ---  found   a list of { step, owner, rival }: a new compensation, the completed step that it
 ---          reverses, and, if that is in doubt, the skipped step to which it may belong instead
@@ -234,7 +234,7 @@ function M.search(world, run, steps, instructions)
   local body, has_effect = world.define[run.name], false
   for _, step in ipairs(steps) do
     search.recorded[step.place] = step
-    if step.error == run.error then search.fatal = step end
+    if step.error and step.error == run.error then search.fatal = step end
     has_effect = has_effect or HAS_EFFECT[step.kind] and step.done and not step.error
   end
   if not body or not has_effect then return {} end

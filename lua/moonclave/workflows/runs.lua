@@ -443,6 +443,8 @@ local function advance(world, run)
   end
   if pass.ended and not pass.error then
     run.result = pass.result
+    -- A child keeps its compensations, and a branch that was cancelled may have unreached ones.
+    if run.parent and history.has_decided(steps) then look_ahead(world, run, steps) end
     return finish(world, run, steps, "done")
   end
   if pass.ended or pass.restart or cancel and not replay.drop(world, run, steps, "") then

@@ -23,6 +23,10 @@ local function follow(flow, plan)
     local root = flow.id:match "^[^/]+"
     flow:command("add", { id = root, by = 1 })
     flow:undo("add", { id = root, by = -1 })
+  elseif kind == "take_slowly" then
+    flow:command("add", { id = flow.id, by = 1 })
+    flow:sleep(plan.number)
+    flow:undo("add", { id = flow.id, by = -1 })
   elseif kind == "call" then
     flow:call(
       "work",

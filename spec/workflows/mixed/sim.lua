@@ -1,4 +1,5 @@
-local LEAVES = { "take", "take", "call", "call", "call", "sleep", "wait", "fail" }
+local LEAVES =
+  { "take", "take", "take_slowly", "call", "call", "call", "sleep", "wait", "fail" }
 local GROUPS = { "each", "each", "all", "first", "caught", "child", "map" }
 
 local function plan(random, depth)
