@@ -22,6 +22,8 @@ files["lua/moonclave/app.lua"] = { std = "fsm", read_globals = { debug = { field
 for _, module in ipairs { "limiter", "locks", "queue", "scheduler" } do
   files["lua/moonclave/" .. module .. "/init.lua"] = { std = "fsm" }
 end
+files["lua/moonclave/queue/health.lua"] = { std = "fsm" }
+files["lua/moonclave/scheduler/health.lua"] = { std = "fsm" }
 for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/webhooks", "scheduler/workflows", "timezones/init", "timezones/rules" } do
   files["lua/moonclave/" .. file .. ".lua"] = { std = "fsm" }
 end

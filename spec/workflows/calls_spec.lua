@@ -312,11 +312,11 @@ describe("the summary of a module's calls", function()
     end
     app:answer(app:take "fails"[1], { failure = "down" })
     app:answer(app:take "slow"[1], { renew = true })
-    local fails, slow, waits = table.unpack(app:query("summary", app.time))
+    local fails, waits, slow = table.unpack(app:query("summary", app.time))
     assert.same({ 1, { "fails" }, "down" }, { fails.failing, fails.ids, fails.failure })
     assert.same({ 0, 1, { "slow" } }, { slow.failing, slow.running, slow.running_ids })
     assert.same({ 0, began }, { waits.running, waits.ready_since })
-    assert.equal(0, app:query("summary", began - 1)[1].failing)
+    assert.same({}, app:query("summary", began - 1))
   end)
 end)
 

@@ -5,6 +5,7 @@
 --   state.calls[tostring(id)]  a job that is delayed, ready or taken
 --   state.dead[id]             a dead letter: the job's last record, with the `reason`
 local calls = require "moonclave.runner.calls"
+local health = require "moonclave.queue.health"
 local options = require "moonclave.runner.options"
 local runner = require "moonclave.runner"
 local values = require "moonclave.runner.values"
@@ -91,6 +92,7 @@ return function(name, given)
   local M = {
     version = 1,
     init = init,
+    health = health,
     arguments = copy(ARGUMENTS),
     commands = {},
     queries = {},

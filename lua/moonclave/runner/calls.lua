@@ -35,6 +35,9 @@ local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of thi
 -- A call whose attempts are lost this often is reported as failing, although it was not at fault.
 local LOSSES_REPORTED = 5
 local IDS_SHOWN = 3
+-- The summary must fit into the steps of a health function. It makes at most SEARCHES_MAX searches
+-- for actions with old calls, and describes at most ACTIONS_MAX of them.
+local SEARCHES_MAX, ACTIONS_MAX = 300, 15
 
 ---Adds the runner's tables to a module's first state, and returns that state.
 function M.init(state)
@@ -424,6 +427,27 @@ function M.actions(state)
   return names
 end
 
+-- Returns the actions with a call that has been failing, ready or running since before a time, in
+-- that order, and true if the search was not completed.
+local function old_actions(state, before_ms)
+  local names, is_listed, searches = {}, {}, 0
+  for _, index in ipairs { state.retrying, state.ready, state.renewed } do
+    local position, value = at(index, 1)
+    while position do
+      if searches == SEARCHES_MAX then return names, true end
+      local action, since = unkey(position)
+      if index == state.ready then since = state.lanes[value].since end
+      if since < before_ms and not is_listed[action] then
+        if #names == ACTIONS_MAX then return names, true end
+        names[#names + 1], is_listed[action] = action, true
+      end
+      position, value = range(index, { from = key(action, math.maxinteger) })()
+      searches = searches + 1
+    end
+  end
+  return names, false
+end
+
 -- Looks at an action's entries in state.retrying or state.renewed from before a time. Returns their
 -- number, the oldest call, and the ids of the first few.
 local function oldest(state, index, action, before_ms)
@@ -437,19 +461,35 @@ local function oldest(state, index, action, before_ms)
   return total, first or {}, ids
 end
 
----Returns a list with a table for each of M.actions, in O(log n) for each. Its fields are:
+-- Adds the fields about the action's next lane to its summary, if a call can be taken.
+local function add_ready(state, one)
+  local _, name = first_ready(state, one.action)
+  if not name then return end
+  local lane, prefix = state.lanes[name], key(one.action)
+  one.ready_since, one.queued_ids = lane.since, {}
+  one.queued = count(state.queue, { prefix = prefix })
+  one.is_busy = lane.leased > 0 or count(state.renewed, { prefix = prefix }) > 0
+  for _, call_key in range(state.queue, { prefix = name, limit = IDS_SHOWN }) do
+    table.insert(one.queued_ids, state.calls[call_key].id)
+  end
+end
+
+---Returns a list with a table for each action whose calls have been failing, ready or running since
+---before `before_ms`, and true if there are too many actions to check them all. This takes
+---O(log n) for each action. The fields of a table are:
 ---  action       the name
 ---  failing      the number of open calls whose first failure was before `before_ms`
 ---  ids          the ids of the oldest three of them. `failure` is the last failure of the oldest
 ---  running      the number of attempts that began before `before_ms`, and are being renewed
 ---  running_ids  the ids of the oldest three of them. The oldest began at `running_since`
 ---  ready_since  since when a call could have been taken, but was not; nil if none can be taken
+---  queued       with ready_since: the number of queued calls. `queued_ids` has the next three ids
+---  is_busy      with ready_since: true if workers are known to be running other calls
 function M.summary(state, before_ms)
-  local list = {}
-  for i, action in ipairs(M.actions(state)) do
+  local list, actions, is_incomplete = {}, old_actions(state, before_ms)
+  for i, action in ipairs(actions) do
     local failing, failed, ids = oldest(state, state.retrying, action, before_ms)
     local running, slowest, running_ids = oldest(state, state.renewed, action, before_ms)
-    local _, lane = first_ready(state, action)
     list[i] = {
       action = action,
       failing = failing,
@@ -458,10 +498,10 @@ function M.summary(state, before_ms)
       running = running,
       running_ids = running_ids,
       running_since = slowest.began,
-      ready_since = lane and state.lanes[lane].since,
     }
+    add_ready(state, list[i])
   end
-  return list
+  return list, is_incomplete
 end
 
 return M

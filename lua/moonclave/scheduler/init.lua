@@ -1,6 +1,7 @@
 -- Runs commands of the app, starts workflows, or calls webhooks, by cron lines. The option
 -- `commands` lists the commands that a schedule may run. With the option `webhooks`, a schedule may
 -- have a URL, which webhooks.lua calls. With the option `timezones`, it may have a zone.
+local health = require "moonclave.scheduler.health"
 local times = require "moonclave.scheduler.times"
 local webhooks = require "moonclave.scheduler.webhooks"
 local workflows = require "moonclave.scheduler.workflows"
@@ -263,6 +264,7 @@ return function(name, options)
   local module = {
     version = 1,
     init = init,
+    health = health,
     on_deploy = on_deploy,
     commands = copy(commands),
     queries = copy(queries),

@@ -3,6 +3,7 @@
 local calls = require "moonclave.runner.calls"
 local commands = require "moonclave.workflows.commands"
 local deploy = require "moonclave.workflows.deploy"
+local health = require "moonclave.workflows.health"
 local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
 local runner = require "moonclave.runner"
@@ -79,6 +80,7 @@ return function(name, given)
   local module = {
     version = 1,
     init = init,
+    health = health,
     arguments = copy(ARGUMENTS),
     commands = {},
     queries = {},

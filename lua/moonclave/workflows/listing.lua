@@ -77,14 +77,28 @@ local function source_by_age(index, name, window)
   end
 end
 
--- Returns the names of the workflows in an index, with one search for each name.
-local function names_in(index)
+-- Returns the names of the workflows in an index, with one search for each name, and at most
+-- `limit` of them if that is given.
+local function names_in(index, limit)
   local names, entry = {}, next(index)
-  while entry do
+  while entry and #names ~= limit do
     names[#names + 1] = unkey(entry)
     entry = range(index, { from = key(names[#names], math.maxinteger) })()
   end
   return names
+end
+
+---Groups the workflows of a status by name. Returns a list of { name, count, ids } for the first
+---`names_max` names, with the ids of the `ids_max` oldest workflows of each.
+function M.by_name(state, status, names_max, ids_max)
+  local index, groups = state.by_age[status], {}
+  for i, name in ipairs(names_in(index, names_max)) do
+    groups[i] = { name = name, count = count(index, { prefix = key(name) }), ids = {} }
+    for entry in range(index, { prefix = key(name), limit = ids_max }) do
+      table.insert(groups[i].ids, (select(3, unkey(entry))))
+    end
+  end
+  return groups
 end
 
 local function window_of(world, query)

@@ -252,6 +252,30 @@ describe("the dashboard #extra", function()
     end
   )
 
+  cluster.it("shows the app's problems, and their details only to an operator", function()
+    local app = [[return { commands = {}, health = function() return {
+      { code = "late", message = "pay", detail = "<img src=//evil.test/data>" },
+      { code = "late", message = "ship", detail = "A-7" },
+    } end }]]
+    with_cluster(3, function(c, token)
+      local site = ("http://127.0.0.1:%d/"):format(c.nodes[c:others(c:leader())[1]].http_port)
+      local page <close> = browser.open(c.folder, site)
+      local function sign_in(role)
+        page:sees("#login", "needs a token")
+        page:type(token(role))
+        page:press "Enter"
+      end
+      sign_in "read"
+      page:sees(
+        "#health",
+        "^The app needs attention .* app: pay %(needs the role operate%) app: "
+      )
+      page:choose "Sign out"
+      sign_in "operate"
+      page:sees("#health", "app: pay " .. EVIL .. " app: ship A%-7")
+    end, app)
+  end)
+
   cluster.it(
     "lists workflows with the line at which each waits, and explains a `parked` one",
     function()

@@ -1,0 +1,67 @@
+-- The scheduler's health function: schedules that fail or are late. It reads state.failing and
+-- state.waiting (init.lua), so that it need not walk over all schedules.
+--
+-- A schedule can also be late because all timers are. The node reports that itself.
+local health = require "moonclave.runner.health"
+
+local LATE_MS = 60000
+local EXAMINED_MAX = 300 -- of each index; further entries count without being examined
+
+-- Returns the first few names in an index for which `counts(name, since_ms)` is true, and the
+-- number of all such names. That number may be too high if the index is large.
+local function select_from(index, counts)
+  local names, total = {}, count(index)
+  for name, since_ms in range(index, { limit = EXAMINED_MAX }) do
+    if not counts(name, since_ms) then
+      total = total - 1
+    elseif #names < health.IDS_SHOWN then
+      names[#names + 1] = name
+    end
+  end
+  return names, names[1] and total or 0
+end
+
+-- A run counts as failed until its command has ended, because a command that exceeds a limit cannot
+-- record its own failure. Such a run is reported only after LATE_MS.
+local function failing(state, ctx)
+  local names, total = select_from(state.failing, function(name, since_ms)
+    local has_ended = state.schedules[name].failure ~= "the command has not ended"
+    return has_ended or ctx.time - since_ms >= LATE_MS
+  end)
+  local message = "the last run of a schedule has failed: %s.schedules shows why. Correct the "
+    .. "cause, or remove the schedule"
+  return {
+    code = "schedule_failed",
+    count = total,
+    message = message:format(ctx.name),
+    detail = names[1] and health.detail(names, total, state.schedules[names[1]].failure),
+  }
+end
+
+local function late(state, ctx)
+  local names, total = select_from(
+    state.waiting,
+    function(_, since_ms) return ctx.time - since_ms >= LATE_MS end
+  )
+  local first = names[1] and state.schedules[names[1]]
+  local reason = first
+    and ("%s late, waiting for %s"):format(
+      health.duration(ctx.time - first.time),
+      first.workflow.id
+    )
+  return {
+    code = "schedule_late",
+    count = total,
+    message = "a schedule is late, because the workflow of its last run has not ended: cancel "
+      .. "that workflow, or give the schedule another `overlap`",
+    detail = first and health.detail(names, total, reason),
+  }
+end
+
+return function(state, ctx)
+  return health.add_problems({ failing(state, ctx), late(state, ctx) }, state, ctx, {
+    subject = function() return "calls of webhooks" end,
+    failing = "check the URL, and the service behind it",
+    not_taken = "check that the leader runs api.lua",
+  })
+end

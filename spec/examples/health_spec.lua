@@ -1,0 +1,129 @@
+-- The problems that the queue and the scheduler report to `moonclave health`.
+local problems = require "support.problems"
+
+describe("the health of a queue", function()
+  local QUEUE = 'fsm.use("jobs", require "moonclave.queue")'
+
+  local function fail_next(c)
+    local job = c:propose "jobs.take"
+    return c:propose(
+      "jobs.fail",
+      { id = job.id, attempt = job.attempt, reason = "no such inbox" }
+    )
+  end
+
+  it("names dead letters, until they are revived or discarded", function()
+    local c <close> = problems.start(QUEUE)
+    local ids = {}
+    for i = 1, 2 do
+      ids[i] = c:propose("jobs.push", { attempts = 1 })
+      assert.equal("dead", fail_next(c))
+    end
+    local all, first = problems.of(c)
+    assert.equal("jobs.dead_letters 2", all)
+    assert.matches("jobs.revive", first.text)
+    assert.equal(("%d, %d. %d: no such inbox"):format(ids[1], ids[2], ids[1]), first.detail)
+    assert(c:propose("jobs.revive", { id = ids[1] }))
+    assert(c:propose("jobs.discard", { id = ids[2] }))
+    assert.equal("", (problems.of(c)))
+  end)
+
+  it("names a single job that nobody takes or that fails, but not a delayed job", function()
+    local c <close> = problems.start(QUEUE)
+    local id = c:propose("jobs.push", { delay_ms = 100000, retry_ms = 50000 })
+    c:run(150)
+    assert.equal("", (problems.of(c)))
+    c:run(20)
+    local all, first = problems.of(c)
+    assert.same({ "jobs.not_taken 1", tostring(id) }, { all, first.detail })
+    fail_next(c)
+    c:run(35)
+    assert.equal("jobs.failing 1", (problems.of(c)))
+    assert(c:propose("jobs.discard", { id = id }))
+    assert.equal("", (problems.of(c)))
+  end)
+end)
+
+describe("the health of a scheduler", function()
+  local APP = [[
+    local flows = fsm.use("flows", require "moonclave.workflows")
+    function flows.define.report(flow) flow:wait "go" end
+    fsm.use("cron", require "moonclave.scheduler",
+      { commands = { "report", "flows.start" }, webhooks = true })
+    fsm.arguments.report = { day = "integer" }
+    function fsm.commands.set(state, mode) state.mode = mode.mode end
+    function fsm.commands.report(state)
+      assert(state.mode ~= "fails", "no printer")
+      while state.mode == "exceeds" do
+        local _ = ("x"):rep(100000)
+      end
+    end]]
+
+  local function set(c, schedule)
+    schedule.name, schedule.cron = "daily", "* * * * *"
+    assert(c:propose("cron.set", schedule))
+  end
+
+  it("names a schedule whose last run has failed, until a run succeeds", function()
+    local c <close> = problems.start(APP)
+    set(c, { command = "report" })
+    c:run(61)
+    assert.equal("", (problems.of(c)))
+    c:propose("set", { mode = "fails" })
+    c:run(60)
+    local all, first = problems.of(c)
+    assert.equal("cron.schedule_failed 1", all)
+    assert.matches("^daily. daily: .*no printer", first.detail)
+    assert.not_matches("daily", first.text)
+    c:propose "set"
+    c:run(60)
+    assert.equal("", (problems.of(c)))
+  end)
+
+  it("names a schedule with invalid arguments once it has run, until it is removed", function()
+    local c <close> = problems.start(APP)
+    set(c, { command = "report", arguments = { day = "monday" } })
+    c:run(61)
+    assert.equal("cron.schedule_failed 1", (problems.of(c)))
+    assert(c:propose("cron.remove", { name = "daily" }))
+    assert.equal("", (problems.of(c)))
+  end)
+
+  it("names a schedule whose command exceeds a limit that cannot be caught", function()
+    local c <close> = problems.start(APP)
+    c:propose("set", { mode = "exceeds" })
+    set(c, { command = "report" })
+    c:run(125)
+    local all, first = problems.of(c)
+    assert.matches("^cron.schedule_failed 1, timer_failed", all)
+    assert.equal("daily. daily: the command has not ended", first.detail)
+    c:propose "set"
+    c:run(60)
+    assert.not_matches("cron", (problems.of(c)))
+  end)
+
+  it("names a schedule that waits for the workflow of its last run", function()
+    local c <close> = problems.start(APP)
+    set(c, { command = "flows.start", arguments = { name = "report" } })
+    c:run(260)
+    local all, first = problems.of(c)
+    assert.equal("cron.schedule_late 1", all)
+    local id = first.detail:match "^daily. daily: .* late, waiting for (.*)$"
+    assert(c:propose("flows.cancel", { id = id }))
+    c:run(35)
+    assert.equal("", (problems.of(c)))
+  end)
+
+  it("names a webhook that has used up its attempts, until a call succeeds", function()
+    local status = 503
+    local c <close> = problems.start(APP, nil, function() return { status = status } end)
+    set(c, { url = "http://127.0.0.1/hook" })
+    c:run(90)
+    local all, first = problems.of(c)
+    assert.equal("cron.schedule_failed 1", all)
+    assert.matches("503", first.detail)
+    status = 200
+    c:run(61)
+    assert.equal("", (problems.of(c)))
+  end)
+end)
