@@ -40,23 +40,37 @@ local function folder(c, name)
   return ("/proc/%d/root%s"):format(c.nodes[name].process.pid, c.nodes[name].data)
 end
 
-local function used_bytes(path)
-  local sum = 0
-  for name in uv.fs_scandir_next, assert(uv.fs_scandir(path)) do
-    sum = sum + (uv.fs_stat(path .. "/" .. name) or { size = 0 }).size
-  end
-  return sum
+local function free_bytes(path)
+  local disk = assert(uv.fs_statfs(path))
+  return disk.bavail * disk.bsize
 end
 
--- Fills a node's disk of `size_mib` with another program's file until `free_mib` are left, and
--- waits until the node has noticed. Returns the path of that file.
-local function leave_free(c, name, size_mib, free_mib)
+-- Fills a node's disk with another program's file until `free_mib` are left, and waits until the
+-- node has noticed. Returns the path of that file.
+--
+-- A node that sees its disk fill up takes a snapshot to shorten its log, and would compete with the
+-- fill for the space. It therefore takes that snapshot beforehand. It also deletes the files that
+-- it can spare, but only at its next measurement, so the fill ends with several small steps, each
+-- of which the node must have measured.
+local function leave_free(c, name, free_mib)
   local path = folder(c, name)
-  cluster.eventually("the node has measured its disk", function()
-    local other <close> = assert(io.open(path .. "/other", "a"))
-    other:write(("o"):rep(math.max(0, (size_mib - free_mib) * MIB - used_bytes(path)))):flush()
-    return (number(c, name, "disk_free_bytes") or math.huge) <= (free_mib + 1) * MIB
+  cluster.eventually("the node has no snapshot to take", function()
+    local answer = assert(c:http(name, "POST", "/v1/snapshot", "{}"))
+    return answer.status == 200 and c:status(name):find '"taking":false', answer.body
   end)
+  local other <close> = assert(io.open(path .. "/other", "a"))
+  local block = ("o"):rep(64 * 1024)
+  for step = 3, 0, -1 do
+    local goal = free_mib * MIB + step * 2 * #block
+    cluster.eventually("the node has measured its disk", function()
+      local measured = number(c, name, "disk_free_bytes") or math.huge
+      if math.max(measured, free_bytes(path)) <= goal then return true end
+      while free_bytes(path) > goal do
+        assert(assert(other:write(block)):flush())
+      end
+      return false, measured
+    end)
+  end
   return path .. "/other"
 end
 
@@ -326,7 +340,7 @@ describe("a cluster on small disks", function()
     write(c, "n1", 20, 5)
     local path = c.folder .. "/kv.backup"
     expect.exit(0, cluster.moonclave("backup", path, "--addr", c:address "n1"))
-    leave_free(c, "n1", 120, 7)
+    leave_free(c, "n1", 7)
     assert.matches(
       "nothing was sent: the restore needs about 10.%d MB of free disk space, but n1 has",
       expect.exit(1, cluster.moonclave("restore", path, "--yes", "--addr", c:address "n1"))
@@ -387,7 +401,7 @@ describe("a cluster on small disks", function()
     function()
       local c <close> = on_disks { 150 }
       write(c, "n1", 60, 15)
-      local other = leave_free(c, "n1", 150, 10)
+      local other = leave_free(c, "n1", 10)
       local answer = put(c, "n1", 1)
       assert.equal(507, answer.status)
       assert.matches("commands of more than 1 KiB are rejected", answer.body)
@@ -611,7 +625,7 @@ describe("a cluster on small disks", function()
       end
       assert.equal('[{"n":100}]', count())
       expect.exit(0, cluster.moonclave("purge", "--addr", c:address "n1")) -- empties the WAL
-      leave_free(c, "n1", 200, 25)
+      leave_free(c, "n1", 25)
       assert.equal(200, post("command/clear", "{}").status)
       assert.equal('[{"n":0}]', count())
       cluster.write_file(app .. "/fsm.lua", source:format(true))
@@ -668,7 +682,7 @@ return fsm
     end
     post(other, "/v1/command/put", '{"rows":40}')
     cluster.eventually("the rows", function() return rows(follower) == '[{"n":40}]' end)
-    leave_free(c, follower, 40, 2)
+    leave_free(c, follower, 2)
     expect_health(follower .. " has %d MiB of free disk space, too little for a second copy")
     c:signal(follower, "sigstop")
     -- These are more entries than a leader sends to a follower that does not answer.
