@@ -95,6 +95,34 @@ describe("a cancel does not run the compensation", function()
   end)
 end)
 
+describe("flows.get has a warning", function()
+  local UNCLEAR = 'flow:call("ship", order) flow:undo("note", order)'
+
+  it("if a cancel leaves out a compensation that may reverse an earlier call", function()
+    local app = charged(UNCLEAR)
+    cancel(app)
+    assert.matches('undo "note" may reverse call "charge"', app:get "w".warning)
+  end)
+
+  it("if a failure leaves out such a compensation", function()
+    local app = charged(UNCLEAR)
+    app:answer(app:take "ship"[1], { error = { code = "no" } })
+    assert.matches('undo "note" may reverse call "charge"', app:get "w".warning)
+  end)
+
+  it("if the search for compensations reaches its limit of steps", function()
+    local app = charged("for _ = 1, 101 do flow:sleep(1000) end" .. REFUND)
+    assert.same({ "cancelled", "" }, cancel(app))
+    assert.matches("ended after 100 steps", app:get "w".warning)
+  end)
+
+  it("only if a compensation may have been left out", function()
+    local app = charged("for _ = 1, 100 do flow:sleep(1000) end" .. REFUND)
+    assert.same({ "cancelled", "p1" }, cancel(app))
+    assert.is_nil(app:get "w".warning)
+  end)
+end)
+
 describe("a compensation that may belong to either of two calls", function()
   local BODY = 'flow:call("receipt", payment)' .. REFUND
 

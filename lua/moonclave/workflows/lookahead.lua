@@ -22,7 +22,7 @@ local values = require "moonclave.runner.values"
 
 local M = {}
 
-local SKIPPED_MAX = 100 -- the search ends after this many skipped steps
+M.SKIPPED_MAX = 100 -- the search ends after this many skipped steps
 local HAS_EFFECT = { call = true, child = true, command = true, map = true }
 
 -- Each named field of the placeholder is the placeholder again, so an input that was taken from a
@@ -173,7 +173,7 @@ end
 local function skip(search, step, ...)
   local kind, ctx = step.kind, search.world.ctx
   search.skipped = search.skipped + 1
-  if kind == "restart" or search.skipped > SKIPPED_MAX then moonclave.stop() end
+  if kind == "restart" or search.skipped > M.SKIPPED_MAX then moonclave.stop() end
   if kind == "query" then return perform(ctx.query, ...) end
   if kind == "now" then return ctx.time end
   if kind == "random" then return perform(math.random, ...) end
@@ -216,10 +216,11 @@ end
 -- ---- the search ----
 
 ---Looks ahead in a workflow that has stopped, with a budget of `instructions`. Changes
----neither the workflow nor `steps`. Returns two values:
+---neither the workflow nor `steps`. Returns three values:
 ---  found   a list of { step, owner, rival }: a new compensation, the completed step that it
 ---          reverses, and, if that is in doubt, the skipped step to which it may belong instead
 ---  unsure  nil, or such a table for a compensation that belongs to its `rival` only by rule 3
+---  is_cut  true if the search ended because it had skipped SKIPPED_MAX steps
 function M.search(world, run, steps, instructions)
   local search = {
     world = world,
@@ -257,7 +258,7 @@ function M.search(world, run, steps, instructions)
     flow,
     input
   )
-  return search.found, search.unsure
+  return search.found, search.unsure, search.skipped > M.SKIPPED_MAX
 end
 
 return M

@@ -166,8 +166,8 @@ function M.begin_again(world, run, input)
     if event.place then world.state.events[position] = nil end
   end
   run.input, run.round, run.version = input, run.round + 1, world.versions[run.name] or 1
-  run.steps, run.length, run.error, run.ended, run.cancel, run.unread =
-    nil, nil, nil, nil, nil, nil
+  run.steps, run.length, run.error, run.ended, run.cancel, run.unread, run.warning =
+    nil, nil, nil, nil, nil, nil, nil
   return run
 end
 
@@ -238,6 +238,7 @@ function M.show(run, steps)
     ended = run.ended,
     parent = run.parent,
     problem = run.problem,
+    warning = run.warning,
     failing_calls = run.failing_calls,
     cancelling = not run.ended and run.cancel and true or nil,
   }
@@ -308,9 +309,9 @@ end
 -- Appends the compensations that lookahead.lua finds. After a failure, a compensation in doubt
 -- belongs to the skipped step, because that is the usual case of a rejected call with its
 -- compensation behind it. After a cancel, the operator decides with flows.retry; until then, this
--- appends nothing and returns a bug.
+-- appends nothing and returns a bug. Sets `run.warning` if a compensation may have been left out.
 local function look_ahead(world, run, steps)
-  local found, unsure = lookahead.search(world, run, steps, most_instructions(world))
+  local found, unsure, is_cut = lookahead.search(world, run, steps, most_instructions(world))
   local is_cancelled, accepted = run.error == CANCELLED, run.accepted or {}
   for _, one in ipairs(found) do
     local is_open = one.rival and not accepted[one.step.name] and run.looks_ahead ~= "skip"
@@ -330,12 +331,17 @@ local function look_ahead(world, run, steps)
       unsure = unsure or one
     end
   end
+  if unsure then
+    run.warning = "a compensation that lacks the option compensates was left out: "
+      .. describe_doubt(unsure)
+  elseif is_cut then
+    run.warning = ("the search for unreached compensations ended after %d steps"):format(
+      lookahead.SKIPPED_MAX
+    )
+  end
   if unsure and is_cancelled then
     log(
-      (
-        "warning: the cancelled workflow %s (%s) leaves out a compensation that lacks the "
-        .. "option compensates: %s"
-      ):format(run.id, run.name, describe_doubt(unsure))
+      ("warning: in the cancelled workflow %s (%s), %s"):format(run.id, run.name, run.warning)
     )
   end
   run.looks_ahead = nil

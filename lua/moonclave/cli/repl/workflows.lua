@@ -127,7 +127,7 @@ local function run_text(module, app, _, run, style)
   if run.parent then add("parent", safe(run.parent)) end
   add("started", date(run.started))
   if run.ended then add("ended", date(run.ended)) end
-  for _, field in ipairs { "input", "result", "error", "unread" } do
+  for _, field in ipairs { "input", "result", "error", "warning", "unread" } do
     if run[field] ~= nil then
       add(field, printer.line(run[field], style.whole or field == "error"))
     end
