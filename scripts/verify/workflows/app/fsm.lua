@@ -1,0 +1,17 @@
+-- A healthy workflow makes two calls that have one attempt each, so it fails if anything uses up an
+-- attempt. A bad workflow makes one call that never succeeds, and is retried for ever.
+local fsm = require "moonclave.app" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+
+function fsm.init() return {} end
+
+function flows.define.healthy(flow, input)
+  flow:call("work", { kind = "work", ms = input.ms }, { attempts = 1 })
+  return flow:call("work", { kind = "work", ms = 0 }, { attempts = 1 })
+end
+
+function flows.define.bad(flow, input)
+  flow:call(input.action, { kind = input.kind }, { timeout_ms = 5000 })
+end
+
+return fsm
