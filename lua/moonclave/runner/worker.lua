@@ -12,9 +12,6 @@ local cluster = require "moonclave.cluster"
 local run_action = require "moonclave.runner.action"
 local sleep = sleep -- the app may have a global of that name
 
--- How many calls of one action may be taken and not answered. There is no limit for all actions
--- together, because one action whose attempts hang could use it up.
-local HELD_MAX = 256
 -- The calls of a node that has died are repeated after LEASE_MS. A lease is renewed after each
 -- fifth of its length.
 local LEASE_MS, RENEWALS_PER_LEASE = 10000, 5
@@ -26,6 +23,11 @@ local PAUSE_MS, FAILURES_MAX = 250, 40
 local UNAVAILABLE = { not_leader = true, overloaded = true, timeout = true, unavailable = true }
 
 local M = {}
+
+---How many calls of one action may be taken and not answered. There is no limit for all actions
+---together, because one action whose attempts hang could use it up. The simulator lowers this.
+M.held_max = 256
+
 local Worker = {}
 Worker.__index = Worker
 
@@ -115,7 +117,7 @@ end
 function Worker:compose(limit, now_ms)
   local answers, bytes, capacity = moonclave.array {}, 0, moonclave.object {}
   for action, held in pairs(self.held) do
-    capacity[action] = HELD_MAX - held
+    capacity[action] = M.held_max - held
   end
   for i = 1, math.min(#self.answers, limit) do
     if bytes > BATCH_BYTES then break end
@@ -133,7 +135,7 @@ function Worker:compose(limit, now_ms)
   return {
     answers = answers,
     actions = self.names,
-    take = self.is_leading and HELD_MAX or 0,
+    take = self.is_leading and M.held_max or 0,
     capacity = capacity,
     lease_ms = LEASE_MS,
     supervised = true,

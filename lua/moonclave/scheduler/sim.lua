@@ -1,5 +1,6 @@
--- The scheduler in the simulator. With webhooks, the clients take the place of the worker: they
--- take calls, and answer them.
+-- The scheduler in the simulator. With webhooks, the clients also send the requests of unreliable
+-- workers (../sim/workers).
+local workers = require "moonclave.sim.workers"
 
 -- Each schedule either waits for its timer, or has one call.
 local function alive(state)
@@ -16,9 +17,7 @@ local function alive(state)
   return true
 end
 
-return function(_, options)
-  local taken = {}
-
+return function(name, options, _, files)
   local function set(random)
     return {
       name = random:key(),
@@ -30,32 +29,12 @@ return function(_, options)
     }
   end
 
-  local function work(random)
-    local call = table.remove(taken)
-    local failure = random(3) == 1 and "status 500" or nil
-    return {
-      answers = { call and { key = call.key, attempt = call.attempt, failure = failure } },
-      actions = { "webhook" },
-      lease_ms = random(50, 1000),
-    }
-  end
-
-  return {
-    commands = {
-      set = set,
-      remove = function(random) return { name = random:key() } end,
-      work = options.webhooks and work or nil,
-    },
+  local part = {
+    commands = { set = set, remove = function(random) return { name = random:key() } end },
     queries = { schedules = function() return {} end },
-    weights = {
-      set = 3,
-      work = options.webhooks and 10 or nil,
-    },
-    answered = function(operation)
-      if operation.name == "work" and operation.result then
-        taken[#taken + 1] = operation.result.calls[1]
-      end
-    end,
+    weights = { set = 3 },
     invariants = { alive = alive },
   }
+  if not options.webhooks then return part end
+  return workers.add(part, name, { webhook = function() return true end }, files)
 end

@@ -13,17 +13,23 @@ local STALE, STATE_EVERY, MODEL_STEPS = 0.05, 20, 200000
 
 ---@param scenario moonclave.sim.scenario  of app:scenario()
 function M.new(scenario)
-  return setmetatable(
-    { scenario = scenario, operations = {}, took_effect = {}, strikes = {}, tally = {} },
-    M
-  )
+  return setmetatable({
+    scenario = scenario,
+    operations = {},
+    took_effect = {},
+    strikes = {},
+    tally = {},
+    on_end = {},
+  }, M)
 end
 
-local function next_request(self, random, seed, stale)
+-- After the arguments, a generator may return a function that gets the outcome of its request.
+local function next_request(self, client, random, seed, stale)
   random:reseed(seed)
   local entry = random:weighted(self.scenario.list)
   local consistency = entry.kind == "query" and random() < stale and "stale" or nil
-  local arguments = entry.draw(random)
+  local arguments, on_end = entry.draw(random)
+  self.on_end[client] = type(on_end) == "function" and on_end or nil
   return entry.kind,
     entry.name,
     arguments,
@@ -60,11 +66,18 @@ end
 function M:attach(options)
   local settings = self.scenario.settings
   local random, stale = randoms.new(0), settings.stale or STALE
-  options.next = function(_, seed) return next_request(self, random, seed, stale) end
+  options.next = function(client, seed)
+    return next_request(self, client + 1, random, seed, stale)
+  end
   options.ended = function(operation)
     operation.invoked, operation.returned =
       operation.invoked_us / 1e6, operation.returned_us / 1e6
     self.operations[#self.operations + 1] = operation
+    local on_end = self.on_end[operation.client]
+    if on_end then
+      operation.time = operation.time or (self.took_effect[operation.number] or {}).time
+      on_end(operation)
+    end
     if operation.outcome ~= "unknown" then
       tallies.note(self.tally, operation.kind, operation.name, operation.error)
       if self.scenario.answered then self.scenario.answered(operation) end

@@ -1,29 +1,21 @@
--- Workflows in the simulator. The simulated clients start, signal and cancel workflows. They also
--- act as unreliable workers, which lose calls and answers, repeat calls, and run and answer calls
--- long after their leases have expired. guide/workflows.md describes the settings.
+-- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
+-- the requests of unreliable workers (../sim/workers). guide/workflows.md describes the settings.
 local fronts = require "moonclave.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
 local names = require "moonclave.sim.names"
-local run_action = require "moonclave.runner.action"
+local processes = require "moonclave.sim.workers.process"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
+local workers = require "moonclave.sim.workers"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
--- The probability of each fault for a call in a worker.
-local LATE, DIES, UNANSWERED, REPEATED = 0.2, 0.05, 0.1, 0.2
 -- The probability that an HTTP request is lost, and separately that its response is lost.
 local HTTP_LOST = 0.05
 
 -- ---- running api.lua, with sim.lua's `http` in place of external services ----
 
--- Runs a file of moonclave/api, which takes the node's functions as its arguments.
-local function api_module(name, ...)
-  for _, search in ipairs(package.searchers) do
-    local chunk = search("moonclave.api." .. name)
-    if type(chunk) == "function" then return chunk(...) end
-  end
-end
+local function api_module(name, ...) return processes.api_chunk(name)(...) end
 
 local function http_module(http)
   local function lossy(call)
@@ -103,10 +95,10 @@ local function actions_of_api(http, missing)
   return api.actions or {}
 end
 
--- ---- workers ----
-
-local function workers_of(settings)
-  local held, problem = {}, nil
+-- Returns the actions, and a function that raises an error if one of them has needed a real node.
+-- To the worker, that error is only a failed attempt.
+local function actions_of(settings)
+  local problem
   local function missing(what)
     problem = (
       "api.lua calls %s, which the simulator lacks: give sim.lua its own `actions`, "
@@ -118,33 +110,7 @@ local function workers_of(settings)
   for name, action in pairs(settings.actions or {}) do
     actions[name] = action
   end
-
-  local function work(random)
-    local answers, calls = {}, held
-    held = {}
-    for _, text in ipairs(calls) do
-      local is_late = random:boolean(LATE)
-      if is_late or random:boolean(REPEATED) then held[#held + 1] = text end
-      if not is_late and not random:boolean(DIES) then
-        local call = json.decode(text)
-        local answer = run_action(actions[call.action], call)
-        if problem then error(problem, 0) end
-        if not random:boolean(UNANSWERED) then answers[#answers + 1] = answer end
-      end
-    end
-    return {
-      answers = answers,
-      actions = names.of(actions),
-      take = random(8),
-      lease_ms = random(50, 1000),
-    }
-  end
-  local function taken(calls)
-    for _, call in ipairs(calls) do
-      held[#held + 1] = json.encode(call)
-    end
-  end
-  return work, taken
+  return actions, function() return problem and error(problem, 0) end
 end
 
 -- ---- invariants ----
@@ -253,10 +219,10 @@ end
 
 -- ---- clients ----
 
-return function(name, _, settings)
+return function(name, _, settings, files)
   settings = settings or {}
   names.check(("modules.%s of sim.lua"):format(name), settings, SETTINGS, 0)
-  local work, taken = workers_of(settings)
+  local actions, raise_missing = actions_of(settings)
   local open, after = {}, nil -- the last page of running workflows that a client has seen
   local function some_id(random) return open[1] and random:choice(open).id or "none" end
   local function sender(makers, field, id_of)
@@ -266,19 +232,17 @@ return function(name, _, settings)
         return { id = id_of(random), name = one, [field] = makers[one](random) }
       end
   end
-  return {
+  local part = {
     commands = {
-      work = work,
       start = sender(settings.start, "input", function(random) return random:unique() end),
       signal = sender(settings.signals, "value", some_id),
       cancel = function(random) return { id = some_id(random) } end,
     },
     queries = { list = function() return { status = "running", after = after, limit = 5 } end },
-    weights = { work = 5, cancel = 0.3 },
+    weights = { cancel = 0.3 },
     answered = function(operation)
-      if not operation.result then return end
-      if operation.name == "work" then taken(operation.result.calls) end
-      if operation.name == "list" then
+      raise_missing()
+      if operation.name == "list" and operation.result then
         open, after = operation.result.workflows, operation.result.after
       end
     end,
@@ -290,4 +254,5 @@ return function(name, _, settings)
       ended = ended_well(settings.ended),
     },
   }
+  return workers.add(part, name, actions, files)
 end
