@@ -119,7 +119,8 @@ describe("an attempt", function()
     assert.equal("returned 1", end_of "blocks")
     start { { key = "last", code = "return 4" } }
     assert.equal("returned 4", end_of "last")
-    assert.equal("before\nsame\n", notes())
+    -- Each has run once. They may have run in different processes, and so in either order.
+    assert(notes() == "before\nsame\n" or notes() == "same\nbefore\n", notes())
   end)
 
   it("that loops or blocks is killed at its timeout, and only it fails", function()

@@ -26,10 +26,10 @@ describe("timers in a cluster", function()
     command(c, "set", '{"ms":1,"name":"raise"}')
     command(c, "set", '{"ms":1}')
     command(c, "lease", '{"ms":1,"expires":true}')
-    cluster.eventually(
-      "the key expires",
-      function() return number(c:status "n1", "expired") == 1 end
-    )
+    cluster.eventually("the key expires, and the timers that are due have run", function()
+      local status = c:status "n1"
+      return number(status, "expired") == 1 and status:find '"pending":1,"run"', status
+    end)
     has(at(c, "status"), "timers: 1 pending, 1 failed; keys that will expire: 0; next at 20")
     has(get(c, "/metrics"), "timers_pending 1\n")
     has(at(c, "events", "--once", "--type", "timer_failed"), "out of order")
@@ -116,7 +116,7 @@ describe("timers in a cluster", function()
     end
     local index = cluster.eventually(
       "it halts",
-      function() return (c:status "n1" or ""):match 'halted_at":([1-9])' end
+      function() return (c:status "n1" or ""):match 'halted_at":([1-9]%d*)' end
     )
     has(at(c, "repair", "skip", index, "--yes"), "is skipped")
     has(c:status "n1", '"failed":2,"late_ms":0,"pending":0')
