@@ -284,12 +284,16 @@ describe("backup and restore", function()
       by_the_page(cluster.read_file(path))
 
       -- HTTP gives the same file. At one index, every node gives the same bytes.
-      local answer = c:http(follower, "GET", "/v1/backup")
-      assert.equal(200, answer.status)
+      local answer, other
+      cluster.eventually("two backups at one index", function()
+        answer = c:http(follower, "GET", "/v1/backup")
+        assert.equal(200, answer.status)
+        other = c:http(leader, "GET", "/v1/backup?consistency=stale")
+        return answer.headers["moonclave-index"] == other.headers["moonclave-index"]
+      end)
       local parts = by_the_page(answer.body)
       assert.equal(tostring(parts.meta.index), answer.headers["moonclave-index"])
       assert.matches("^%x+$", answer.headers["moonclave-checksum"])
-      local other = c:http(leader, "GET", "/v1/backup?consistency=stale")
       assert.equal(answer.body, other.body)
       assert.equal(400, c:http(leader, "GET", "/v1/backup?consistency=any").status)
 
@@ -516,10 +520,11 @@ describe("backup and restore", function()
         return pending "no C compiler to make the preloaded library with"
       end
       local c <close> = cluster.started { nodes = 1, flags = flags(), wrap = shim.wrap }
-      assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+      local saved = assert(number(c:http("n1", "POST", "/v1/snapshot").body, "index"))
       for i = 1, 20 do
         assert.is_true(put(c, "n1", "k" .. i, "v"))
       end
+      local last = tonumber(field(c, "n1", "commit_index"))
       c:kill "n1"
       shim.set(c, "n1", { full = true })
       c:launch "n1"
@@ -529,10 +534,11 @@ describe("backup and restore", function()
         1,
         moonclave("backup", path, "--consistency=stale", "--addr", c:address "n1")
       )
-      assert.matches(
-        "would lack entries 3 to 22 of its log, which it cannot apply while its disk is full",
-        text
+      local from, to = text:match(
+        "would lack entries (%d+) to (%d+) of its log, which it cannot apply while its disk is full"
       )
+      assert.equal(saved + 1, tonumber(from), text)
+      assert.is_true(tonumber(to) >= last, text)
       assert.is_nil(uv.fs_stat(path))
       shim.set(c, "n1", {})
       cluster.eventually("it is ready", function() return c:ready "n1" end)
@@ -540,7 +546,7 @@ describe("backup and restore", function()
         0,
         moonclave("backup", path, "--consistency=stale", "--json", "--addr", c:address "n1")
       )
-      assert.is_true(number(text, "index") >= 22)
+      assert.is_true(number(text, "index") >= last)
     end
   )
 

@@ -80,6 +80,7 @@ describe("replay of a running node", function()
       c = cluster.started {
         nodes = 1,
         app = app("v1", 10),
+        exact_indexes = true,
         flags = { "--command-steps-max=100000" },
       }
       c:http("n1", "POST", "/v1/command/add", '{"a":10,"b":20,"c":30}')

@@ -336,8 +336,8 @@ describe("a cluster's state", function()
   end)
 
   it("has a log that shows what an import wrote", function()
+    local index = eval "status().applied_index + 1"
     must(import '{"path":["items","fig"],"value":7}')
-    local index = eval "status().applied_index"
     local function replay(...)
       return must(as("admin", "inspect", "replay", "--addr", c:address "n1", ...))
     end

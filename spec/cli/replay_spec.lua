@@ -63,7 +63,8 @@ describe("moonclave inspect replay", function()
 
   -- Makes a stopped node with a history. Returns its cluster and its state hash.
   local function history(backup, flags)
-    local node = cluster.started { nodes = 1, app = app(1, 1000), flags = flags }
+    local node =
+      cluster.started { nodes = 1, app = app(1, 1000), exact_indexes = true, flags = flags }
     local function ask(command, ...)
       expect.exit(0, run(command, "--addr", node:address "n1", ...))
     end
@@ -132,7 +133,7 @@ describe("moonclave inspect replay", function()
   )
 
   cluster.it("prints long values in full if its output is not a terminal", function()
-    local node <close> = cluster.started { nodes = 1 }
+    local node <close> = cluster.started { nodes = 1, exact_indexes = true }
     node:http("n1", "PUT", "/kv/a", ("x"):rep(300) .. "!")
     node:stop "n1"
     has(
@@ -251,7 +252,7 @@ describe("moonclave inspect replay", function()
   )
 
   describe("uses a history that", function()
-    local node
+    local node, saved -- `saved` has the indexes of the snapshots that `start` has taken
 
     local function ask(command, ...) return run(command, "--addr", node:address "n1", ...) end
     local function eval(text) return run("repl", node:address "n1", "-e", text) end
@@ -275,13 +276,15 @@ describe("moonclave inspect replay", function()
         nodes = 1,
         app = app(1, 1000),
         wrap = shim.library() and shim.wrap or nil,
+        exact_indexes = true,
         flags = { "--trailing-entries=5", ... },
       }
       local sum = 0
-      for _, count in ipairs(counts) do
+      saved = {}
+      for i, count in ipairs(counts) do
         add(count)
         sum = sum + count
-        expect.exit(0, ask "snapshot")
+        saved[i] = tonumber(expect.exit(0, ask "snapshot"):match "at index (%d+)")
       end
       return applied() - sum
     end
@@ -319,14 +322,20 @@ describe("moonclave inspect replay", function()
     cluster.it(
       "begins at the newest snapshot once the log after it exceeds history_bytes",
       function()
-        -- With this election timeout, the node does not count as idle during the spec.
-        local zero, _ <close> =
-          start({ 10, 10 }, "--history-bytes=400KiB", "--election-timeout-ms=60000"), node
+        -- With this election timeout, the node does not count as idle during the spec. It deletes
+        -- files when it measures its disk, at intervals that are counted in heartbeats.
+        start(
+          { 10, 10 },
+          "--history-bytes=400KiB",
+          "--election-timeout-ms=60000",
+          "--heartbeat-ms=100"
+        )
+        local _ <close> = node
         add(10)
-        has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 10))
+        has(expect.exit(1, eval "at(1)"), ("from %d to"):format(saved[1]))
         add(15)
         cluster.eventually("one snapshot is left", function() return files() == 1 end)
-        has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 20))
+        has(expect.exit(1, eval "at(1)"), ("from %d to"):format(saved[2]))
       end
     )
 
@@ -392,10 +401,12 @@ describe("moonclave inspect replay", function()
       ["rejects a write"] = { full = true },
     } do
       (shim.library() and cluster.it or pending)("is deleted when the disk " .. what, function()
-        local zero, _ <close> = start { 10 }, node
+        -- The node measures its disk at intervals that are counted in heartbeats.
+        start({ 10 }, "--heartbeat-ms=100", "--election-timeout-ms=1000")
+        local _ <close> = node
         expect.exit(0, ask("backup", folder .. "/early"))
         add(10)
-        expect.exit(0, ask "snapshot")
+        local newest = tonumber(expect.exit(0, ask "snapshot"):match "at index (%d+)")
         add(1)
         assert.are.equal(2, files())
         shim.set(node, "n1", faults)
@@ -405,7 +416,7 @@ describe("moonclave inspect replay", function()
         cluster.eventually(
           "the log is cut",
           function()
-            return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == zero + 15
+            return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == newest - 5
           end
         )
         node:stop "n1"

@@ -387,6 +387,10 @@ cluster.__close = function(self) self:close() end
 -- (default "examples/kv", or false to name none), `flags` (a list, for every node) and `redis`. If
 -- `redis` is true, all nodes serve the port `redis_port`, each at its own `redis_host`, and n1 has
 -- 127.0.0.1.
+--
+-- A leader that was stalled for a little longer than a heartbeat adds an entry to its log, which
+-- shifts all later indexes. A spec that predicts the indexes of a single node therefore sets
+-- `exact_indexes`, which makes the heartbeat longer than a stall of a busy machine.
 function M.new(options)
   options = options or {}
   local self = setmetatable({
@@ -492,7 +496,9 @@ function cluster:arguments(name, extra)
   if node.redis_host then
     arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port)
   end
-  for _, list in ipairs { self.flags, extra or {} } do
+  local timing = self.options.exact_indexes
+    and { "--heartbeat-ms=5000", "--election-timeout-ms=15000" }
+  for _, list in ipairs { timing or {}, self.flags, extra or {} } do
     for _, flag in ipairs(list) do
       arguments[#arguments + 1] = flag
     end

@@ -202,8 +202,12 @@ describe("under disk and clock faults", function()
 
   -- The shim delays a write only if its file has O_DSYNC.
   cluster.it("a write to the journal is not acknowledged before it is synced", function()
-    local c <close> =
-      cluster.started { nodes = 1, wrap = shim.wrap, flags = { "--election-timeout-ms=60000" } }
+    local c <close> = cluster.started {
+      nodes = 1,
+      wrap = shim.wrap,
+      exact_indexes = true,
+      flags = { "--election-timeout-ms=60000" },
+    }
     warm(c)
     local before = c:status "n1"
     shim.set(c, "n1", { sync_ms = 600000 })

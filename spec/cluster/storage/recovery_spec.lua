@@ -183,8 +183,12 @@ describe("an entry that crashes every process", function()
     }]]
 
   cluster.it("halts the node, and can be skipped with `repair skip`", function()
-    local c <close> =
-      cluster.new { nodes = 1, app = false, flags = { "--command-steps-max=100000000000" } }
+    local c <close> = cluster.new {
+      nodes = 1,
+      app = false,
+      exact_indexes = true,
+      flags = { "--command-steps-max=100000000000" },
+    }
     c.app = c.folder .. "/burn.lua"
     cluster.write_file(c.app, APP)
     c:start()
