@@ -90,12 +90,13 @@ enum once_decision {
         ONCE_DECISIONS
 };
 
-struct once_claim { /* the contents of an entry in a session or under a key */
+struct once_claim { /* the contents of an entry that concerns sessions or keys */
     uint8_t type, flags;
     enum session_action action; /* of a SESSION entry */
     uint64_t acknowledged;
     uint64_t session, sequence;
-    uint64_t number; /* of the operation */
+    uint64_t number;        /* of the operation */
+    uint64_t down_since_ms; /* of a NOOP that reports an outage */
     uint64_t body_hash;
     struct provenance provenance;
 };

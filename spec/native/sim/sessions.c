@@ -24,6 +24,7 @@
 #define GAP_PARTS 16 /* of the keys' minimum: the most that a gap between entries counts */
 #define KEY_COST  47 /* bytes of a key without its reply */
 
+static void extend(struct sim_once *once, uint64_t down_since_ms, uint64_t time_ms);
 static void advance(struct sim *sim, uint64_t time_ms);
 static void age_keys(struct sim *sim, uint64_t passed_ms);
 static void forget_keys(struct sim *sim);
@@ -58,8 +59,10 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
     bool session = entry->type == RAFT_SESSION;
     bool once_only =
         entry->type == RAFT_COMMAND && (entry->session != 0 || (entry->flags & RAFT_ENTRY_KEYED));
-    if (!session && !once_only && entry->type != RAFT_INIT) return 0;
     struct slice body = entry->payload.bytes;
+    uint64_t down_since_ms = 0;
+    bool outage = entry->type == RAFT_NOOP && mp_get_u64(body, "down_since_ms", &down_since_ms);
+    if (!session && !once_only && !outage && entry->type != RAFT_INIT) return 0;
     struct once_claim claim = {
         .type = (uint8_t)entry->type,
         .flags = (uint8_t)entry->flags,
@@ -67,6 +70,7 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
         .sequence = entry->sequence,
         .body_hash = hash_bytes(body.data, body.size),
         .provenance = entry->provenance,
+        .down_since_ms = down_since_ms,
     };
     if (session)
         session_body_read(body, &claim.action, &claim.acknowledged);
@@ -93,14 +97,15 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
 {
     struct sim *sim = node->sim;
     struct sim_once *once = &sim->extra->once;
+    const struct once_claim *claim = version->claim ? &once->claims[version->claim - 1] : NULL;
+    if (claim && claim->type == RAFT_NOOP) extend(once, claim->down_since_ms, version->time_ms);
     advance(sim, version->time_ms);
     for (size_t i = 0;
          ledger_record(&sim->extra->ledger, index)->restored && i < once->session_count; i++) {
         if (once->sessions[i].open) close_session(once, &once->sessions[i]);
     }
     if (version->type == RAFT_PURGE) follow_purge(sim);
-    if (version->claim == 0) return;
-    const struct once_claim *claim = &once->claims[version->claim - 1];
+    if (!claim || claim->type == RAFT_NOOP) return;
     if (claim->type == RAFT_INIT) {
         /* the first INIT counts */
         if (once->id_offset == 0) once->id_offset = session_offset_of(claim->number);
@@ -110,6 +115,16 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
         follow_session_request(sim, index, claim);
     else
         judge_command(node, index, claim, reply_size);
+}
+
+/* Sessions do not age during an outage, which begins no earlier than the previous entry. */
+static void extend(struct sim_once *once, uint64_t down_since_ms, uint64_t time_ms)
+{
+    uint64_t from_ms = down_since_ms > once->clock_ms ? down_since_ms : once->clock_ms;
+    if (time_ms <= from_ms) return;
+    for (size_t i = once->first_open; i < once->session_count; i++) {
+        once->sessions[i].active_ms += time_ms - from_ms;
+    }
 }
 
 /* Sessions age by the entries' time. Keys do, too, but a gap between entries counts only in part.
