@@ -357,8 +357,10 @@ describe("the limit", function()
   local api = [[
     local kept = {}
     return { routes = { ["POST /keep/:count"] = function(request)
-      for i = 1, tonumber(request.params.count) do kept[#kept + 1] = ("v"):rep(1000):rep(100) .. i end
-      collectgarbage()
+      for i = 1, tonumber(request.params.count) do
+        kept[#kept + 1] = ("v"):rep(1000):rep(100) .. i
+        collectgarbage() -- Garbage counts too, and string.rep does not collect it before it fails.
+      end
       return 200, tostring(#kept)
     end } }
   ]]
