@@ -170,6 +170,18 @@ describe("an app's own problems", function()
     assert.matches("the health function fails.*broken", violation.detail)
   end)
 
+  it("do not fail a seed if the simulator denies memory to a health function", function()
+    -- Most allocations are those of this function, so most injected failures happen in it.
+    local app = write "function fsm.health() for _ = 1, 2000 do local _ = {} end end"
+    local exhausted = 0
+    for seed = 1, 40 do
+      local result = sim.run { app = app, seed = seed, duration = 5 }
+      assert.is_nil(result.violation)
+      exhausted = exhausted + result.coverage.fsm_exhausted
+    end
+    assert.is_true(exhausted > 0)
+  end)
+
   it("are passed to the invariants of sim.lua", function()
     shell.write(
       folder.path .. "/sim.lua",
