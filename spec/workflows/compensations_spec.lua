@@ -36,6 +36,10 @@ describe("a cancel runs a compensation that stands behind", function()
     ["another call and its compensation"] = 'local parcel = flow:call "ship" '
       .. 'flow:undo("note", { text = parcel.id })'
       .. REFUND,
+    ["code that computes with the result of a skipped step"] = 'local parcel = flow:call "ship" '
+      .. 'parcel.label = parcel.city:upper() .. " " .. parcel.grams // 1000 + 1 '
+      .. 'if parcel.grams > 500 then flow:call "insure" end'
+      .. REFUND,
     ["a call that it does not name"] = 'flow:call("mail", payment) '
       .. 'flow:undo("note", { text = "p1" }, { compensates = "charge" })',
   } do
@@ -91,7 +95,10 @@ describe("a cancel does not run the compensation", function()
   it("without a warning if an earlier call has no compensation", function()
     local app = charged 'flow:call("ship", order) flow:undo("note", order)'
     cancel(app)
-    assert.matches('warning: .* undo "note" may reverse call "charge"', app.machine:logged())
+    assert.matches(
+      'warning: .* call "charge" .* undo "note" may reverse it',
+      app.machine:logged()
+    )
   end)
 end)
 
@@ -101,13 +108,13 @@ describe("flows.get has a warning", function()
   it("if a cancel leaves out a compensation that may reverse an earlier call", function()
     local app = charged(UNCLEAR)
     cancel(app)
-    assert.matches('undo "note" may reverse call "charge"', app:get "w".warning)
+    assert.matches('call "charge" .* undo "note" may reverse it', app:get "w".warning)
   end)
 
   it("if a failure leaves out such a compensation", function()
     local app = charged(UNCLEAR)
     app:answer(app:take "ship"[1], { error = { code = "no" } })
-    assert.matches('undo "note" may reverse call "charge"', app:get "w".warning)
+    assert.matches('call "charge" .* undo "note" may reverse it', app:get "w".warning)
   end)
 
   it("if the search for compensations reaches its limit of steps", function()
@@ -116,11 +123,103 @@ describe("flows.get has a warning", function()
     assert.matches("ended after 100 steps", app:get "w".warning)
   end)
 
-  it("only if a compensation may have been left out", function()
-    local app = charged("for _ = 1, 100 do flow:sleep(1000) end" .. REFUND)
-    assert.same({ "cancelled", "p1" }, cancel(app))
-    assert.is_nil(app:get "w".warning)
+  for what, row in pairs {
+    ["runs out of instructions"] = {
+      'local node = flow:wait "list" while node do node = node.next end' .. REFUND,
+      "instructions_max",
+    },
+    ["raises an error for a placeholder"] = {
+      'for _ = 1, flow:wait "count" do end' .. REFUND,
+      "raised an error",
+    },
+    ["raises an error in a branch"] = {
+      'flow:all { function() for _ = 1, flow:wait "count" do end' .. REFUND .. " end }",
+      "raised an error",
+    },
+    ["rejects a placeholder"] = {
+      'if flow:wait "answer" ~= "yes" then return nil, "denied" end' .. REFUND,
+      "raised an error",
+    },
+    ["cannot compute the input of a compensation"] = {
+      'flow:undo("note", { text = payment.id, why = flow:wait "why" })',
+      'undo "note" needs the result of a step that has not happened',
+    },
+    ["does not find the step that a compensation names"] = {
+      'flow:wait "ok" flow:undo("note", {}, { compensates = "chrage" })',
+      'undo "note" may reverse',
+    },
+    ["finds no step for a compensation"] = {
+      'flow:command("note", {}) flow:undo("note", {}) flow:wait "ok" flow:undo("refund", order)',
+      'undo "refund" may reverse',
+    },
+    ["finds one compensation, and is unsure of the next"] = {
+      'flow:command("note", {}) flow:wait "ok" flow:undo("note", {}) ' .. UNCLEAR,
+      'undo "note" may reverse',
+    },
+  } do
+    it("if the search " .. what, function()
+      local app = charged(row[1])
+      assert.equal("cancelled", cancel(app)[1])
+      assert.matches(row[2], app:get "w".warning or "none", 1, true)
+      assert.matches('call "charge"', app:get "w".warning)
+    end)
+  end
+
+  it("if a deploy has changed the steps before the search", function()
+    for _, changed in ipairs { "", source('local payment = flow:call("charge", 1)' .. REFUND) } do
+      local app = charged('flow:call("receipt", payment)' .. REFUND)
+      assert.equal("parked", cancel(app)[1])
+      assert(app:deploy(changed))
+      assert.matches('call "charge".* does not fit', app:get "w".warning or "none")
+    end
   end)
+
+  it("that names the child whose compensation may have been left out", function()
+    local app = apps.new(
+      source 'flow:child("item", order, { id = "c" })'
+        .. (" function flows.define.item(flow, order) %s end"):format(CHARGE .. UNCLEAR)
+    )
+    app:start("w", {})
+    app:pass()
+    app:answer(app:take "charge"[1], {})
+    cancel(app)
+    app:pass()
+    assert.equal("see the warning of its child c", app:get "w".warning)
+  end)
+
+  it("only if a compensation may have been left out", function()
+    for _, body in ipairs {
+      "for _ = 1, 100 do flow:sleep(1000) end" .. REFUND,
+      REFUND .. " while true do flow:sleep(1000) end",
+      'flow:call("ship", order) flow:undo("unship", order)' .. REFUND,
+    } do
+      local app = charged(body)
+      assert.same({ "cancelled", "p1" }, cancel(app))
+      assert.is_nil(app:get "w".warning)
+    end
+  end)
+end)
+
+describe("a rejected call causes no warning", function()
+  for what, body in pairs {
+    ["if its compensation takes its result"] = 'flow:undo("unship", flow:call "ship".id)',
+    ["if its compensation names it"] = 'flow:call "ship" '
+      .. 'flow:undo("unship", order, { compensates = "ship" })',
+    ["if the workflow computes with its result"] = 'return "parcel " .. flow:call "ship".id',
+    ["if the workflow checks its result"] = 'if flow:call "ship" ~= "ok" then '
+      .. 'error { code = "lost" } end',
+    ["if an earlier command has no compensation"] = REFUND
+      .. ' flow:command("note", {}) flow:call "ship" flow:undo("unship", order)',
+    ["if the workflow handles the error and raises it again"] = REFUND
+      .. ' local ok, err = pcall(flow.call, flow, "ship") '
+      .. 'if not ok then flow:command("note", {}) error(err) end flow:sleep(1)',
+  } do
+    it(what, function()
+      local app = charged(body)
+      app:answer(app:take "ship"[1], { error = { code = "no" } })
+      assert.same({ "failed" }, { app:get "w".status, app:get "w".warning })
+    end)
+  end
 end)
 
 describe("a compensation that may belong to either of two calls", function()

@@ -148,11 +148,18 @@ function M.resume(world, run)
   end
 end
 
+local function is_awaited(group)
+  return group and (not group.settled or group.fate == "compensate")
+end
+
+---Returns true if a workflow is a child for which its parent waits.
+function M.is_awaited(state, run) return is_awaited(run.group and state.groups[run.group]) end
+
 ---Returns the `progress` of a step's children and the ids of the first open ones, or nil if the
 ---workflow is not waiting for them.
 function M.progress(state, run, step)
   local group = group_of(state, run, step)
-  if not group or group.settled and group.fate ~= "compensate" then return nil end
+  if not is_awaited(group) then return nil end
   local ids = moonclave.array {}
   for _, id in range(group.open, { limit = WAITS_SHOWN_MAX }) do
     ids[#ids + 1] = id

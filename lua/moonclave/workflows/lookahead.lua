@@ -15,6 +15,10 @@
 --
 -- The compensation is registered if that step has completed. Rule 2 is *in doubt* if a skipped step
 -- has received the same result, because the compensation may then just as well belong to that step.
+--
+-- The search has a *gap* where it cannot follow the function, or passes a compensation that it can
+-- neither register nor clearly assign to a skipped step. A completed step that precedes a gap, and
+-- has no compensation in the end, causes a warning.
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
 local replay = require "moonclave.workflows.replay"
@@ -22,14 +26,29 @@ local values = require "moonclave.runner.values"
 
 local M = {}
 
-M.SKIPPED_MAX = 100 -- the search ends after this many skipped steps
+local SKIPPED_MAX = 100 -- the search ends after this many skipped steps
 local HAS_EFFECT = { call = true, child = true, command = true, map = true }
 
--- Each named field of the placeholder is the placeholder again, so an input that was taken from a
--- skipped step can be recognized.
-local PLACEHOLDER = setmetatable({}, {
-  __index = function(self, field) return type(field) == "string" and self or nil end,
-})
+local RAISED = "the workflow raised an error in the search for unreached compensations"
+local MISFIT = "the code does not fit the workflow's history"
+
+-- Each named field of the placeholder is the placeholder again, and so is each value that is
+-- computed from it. An input that was taken from a skipped step can therefore be recognized.
+local PLACEHOLDER = {}
+do
+  local methods = {
+    __index = function(self, field) return type(field) == "string" and self or nil end,
+    __newindex = function() end,
+    __lt = function() return false end,
+    __le = function() return false end,
+  }
+  for operator in ("add sub mul div idiv mod unm concat call"):gmatch "%a+" do
+    methods["__" .. operator] = function() return PLACEHOLDER end
+  end
+  setmetatable(PLACEHOLDER, methods)
+end
+
+local function has_happened(step) return HAS_EFFECT[step.kind] and step.done and not step.error end
 
 -- Returns the list of the tables and strings in a value. A number counts only as the whole value,
 -- because equal numbers within tables are usually a coincidence.
@@ -70,14 +89,21 @@ end
 
 -- ---- which step a compensation reverses ----
 
--- `search.effects` lists the steps that have an effect, each with `kind`, `name`, `place`, `done`,
--- the list of the parts of its input (`inputs`), and the set of those parts of its result that no
--- input had before (`outputs`).
-local function note_effect(search, effect, input, result)
+-- An effect may get several compensations in a row, so it counts as compensated only after them.
+local function close_owners(search)
   for _, owner in ipairs(search.owners) do
     owner.is_compensated = true
   end
-  effect.inputs, effect.outputs, search.owners = parts_of(input), {}, {}
+  search.owners = {}
+end
+
+-- `search.effects` lists the steps that have an effect, each with `kind`, `name`, `place`, `done`,
+-- the list of the parts of its input (`inputs`), and the set of those parts of its result that no
+-- input had before (`outputs`). An effect may get a `gap`, which is a message. It `is_named` if the
+-- gap is a compensation that names it, so that its other compensations do not make up for that.
+local function note_effect(search, effect, input, result)
+  close_owners(search)
+  effect.inputs, effect.outputs = parts_of(input), {}
   add_all(search.known, effect.inputs)
   for _, part in ipairs(effect.done and parts_of(result) or {}) do
     if not search.known[part] then effect.outputs[part] = true end
@@ -92,7 +118,7 @@ local function owner_of(search, place, inputs, named)
   for i = #search.effects, 1, -1 do
     local effect = search.effects[i]
     if not are_concurrent(place, effect.place) then
-      if effect.name == named then return effect end
+      if named and effect.name == named then return effect end
       nearest = nearest or effect
       if not effect.done then skipped[#skipped + 1] = effect end
       if not named and not effect.is_compensated and intersect(inputs, effect.outputs) then
@@ -106,37 +132,54 @@ local function owner_of(search, place, inputs, named)
   if not named and nearest and not nearest.is_compensated then return nearest end
 end
 
--- Returns the latest completed call that has no compensation, or nil.
-local function uncompensated_call(search)
-  for i = #search.effects, 1, -1 do
-    local effect = search.effects[i]
-    if effect.done and not effect.is_compensated and effect.kind == "call" then
-      return effect
+-- Notes a gap at a place for the completed effects before it, or only for those of one `kind`.
+local function note_gap(search, place, why, kind)
+  for _, effect in ipairs(search.effects) do
+    local is_candidate = effect.done and not effect.is_compensated and not effect.gap
+    if is_candidate and (kind or effect.kind) == effect.kind then
+      effect.gap = not are_concurrent(place, effect.place) and why
     end
   end
 end
 
 local function consider(search, step, input, given)
-  local world, inputs = search.world, parts_of(input)
-  local text, wrong = values.encode(input)
-  if
-    wrong
-    or intersect(inputs, { [PLACEHOLDER] = true })
-    or options.undo_objection(given or {})
-  then
-    return
-  end
-  local named = given and given.compensates
+  local inputs, named = parts_of(input), given and given.compensates
   local owner, rival = owner_of(search, step.place, inputs, named)
-  step.input = text
-  step.options = world.ctx.has(step.name) ~= "command" and values.encode(given or {}) or nil
+  local text, wrong = values.encode(input)
+  local is_unknown = not step.name or intersect(inputs, { [PLACEHOLDER] = true })
   if owner and owner.done then
+    if is_unknown or wrong or options.undo_objection(given or {}) then
+      local why = is_unknown and " needs the result of a step that has not happened"
+        or " has an invalid input or option"
+      owner.gap, owner.is_named = history.title(step) .. why, owner.is_named or named
+      return
+    end
+    step.input = text
+    step.options = search.world.ctx.has(step.name) ~= "command" and values.encode(given or {})
+      or nil
     search.owners[#search.owners + 1] = owner
     search.found[#search.found + 1] = { step = step, owner = owner, rival = rival }
-  elseif owner and not named and not search.found[1] and not search.unsure then
-    local call = uncompensated_call(search)
-    search.unsure = call and { step = step, owner = call, rival = owner }
+  elseif not (owner and (named or is_unknown)) then
+    -- Many commands need no compensation, so the position alone casts doubt only on calls.
+    local why = history.title(step) .. " may reverse it, and needs a valid option compensates"
+    note_gap(search, step.place, why, not named and "call" or nil)
   end
+end
+
+-- Takes the results of a pcall of the function or of a branch, and returns its error or nil.
+local function error_of(returned, result, err)
+  if not returned then return result or RAISED end
+  if result then return nil end
+  return type(err) == "string" and { code = err, message = err } or err
+end
+
+-- Returns true if an error is a gap. A rejection is none in a workflow that has failed anyway: the
+-- code would have rejected a real result in the same way, without further compensations.
+local function is_gap(search, err) return search.is_cancelled or not values.is_refusal(err) end
+
+local function give_up(search, why)
+  search.gap = why
+  moonclave.stop()
 end
 
 -- ---- the methods of `flow` ----
@@ -146,12 +189,14 @@ local function run_branches(search, step, branches)
   for i, body in ipairs(branches) do
     search.branch, search.position = ("%s.%d."):format(step.place, i), 0
     local returned, result, err = pcall(body)
-    if returned and (result or err == nil) then
-      results[i] = result
-    else
-      err = returned and err or result
-      results[i], errors[i] =
-        PLACEHOLDER, type(err) == "string" and { code = err, message = err } or err
+    results[i], errors[i] = result, error_of(returned, result, err)
+    if errors[i] then
+      results[i] = PLACEHOLDER
+      -- The rejection that has decided the step is part of the history.
+      local is_recorded = step.decided == i and values.is_refusal(errors[i])
+      if not is_recorded and is_gap(search, errors[i]) then
+        note_gap(search, search.branch .. search.position + 1, RAISED)
+      end
     end
   end
   search.branch, search.position = branch, position
@@ -161,11 +206,11 @@ local function run_branches(search, step, branches)
 end
 
 -- A query or a random number has no effect, so it need not be replaced by the placeholder.
-local function perform(action, ...)
+local function perform(search, action, ...)
   moonclave.pure(false)
   local returned, result, err = pcall(action, ...)
   moonclave.pure(true)
-  if not returned then moonclave.stop() end
+  if not returned then give_up(search, RAISED) end
   if err then error(err) end
   return values.decode((values.encode(result)))
 end
@@ -173,10 +218,13 @@ end
 local function skip(search, step, ...)
   local kind, ctx = step.kind, search.world.ctx
   search.skipped = search.skipped + 1
-  if kind == "restart" or search.skipped > M.SKIPPED_MAX then moonclave.stop() end
-  if kind == "query" then return perform(ctx.query, ...) end
+  if kind == "restart" then moonclave.stop() end
+  if search.skipped > SKIPPED_MAX then
+    give_up(search, ("the search for compensations ended after %d steps"):format(SKIPPED_MAX))
+  end
+  if kind == "query" then return perform(search, ctx.query, ...) end
   if kind == "now" then return ctx.time end
-  if kind == "random" then return perform(math.random, ...) end
+  if kind == "random" then return perform(search, math.random, ...) end
   if HAS_EFFECT[kind] then
     note_effect(search, { kind = kind, name = step.name, place = step.place }, (select(2, ...)))
   end
@@ -189,7 +237,7 @@ local function take_step(search, kind, ...)
   local place, name = search.branch .. search.position, type(first) == "string" and first or nil
   local recorded = search.recorded[place]
   local step = recorded or { kind = kind, name = name, place = place }
-  if step.kind ~= kind or step.name ~= name then moonclave.stop() end -- the code does not fit
+  if step.kind ~= kind or step.name ~= name then give_up(search, MISFIT) end
   if kind == "all" or kind == "first" then return run_branches(search, step, first) end
   if kind == "undo" and not recorded then return consider(search, step, input, given) end
   if kind == "undo" then
@@ -201,7 +249,7 @@ local function take_step(search, kind, ...)
   if step.error then error(values.decode(step.error)) end
   local result = values.decode(step.result)
   if HAS_EFFECT[kind] then
-    if step.fingerprint ~= history.fingerprint(input) then moonclave.stop() end
+    if step.fingerprint ~= history.fingerprint(input) then give_up(search, MISFIT) end
     note_effect(search, { kind = kind, name = name, place = place, done = true }, input, result)
   end
   return result
@@ -210,17 +258,38 @@ end
 local function play(search, body, flow, input)
   moonclave.pure(true)
   search.known = add_all({}, parts_of(input))
-  body(flow, input)
+  local err = error_of(pcall(body, flow, input))
+  if err and is_gap(search, err) then search.gap = RAISED end
 end
 
 -- ---- the search ----
 
+-- Returns a completed step that may have lost its compensation, and the gap that is the reason.
+local function suspect_of(search, steps)
+  local is_reached, fatal = {}, search.fatal
+  close_owners(search)
+  for i = #search.effects, 1, -1 do
+    local effect = search.effects[i]
+    local gap = effect.done and (effect.gap or search.gap)
+    if gap and (effect.is_named or not effect.is_compensated) then return effect, gap end
+    is_reached[effect.place] = true
+  end
+  for _, step in ipairs(search.gap and steps or {}) do
+    if has_happened(step) and not is_reached[step.place] then
+      -- The search does not follow the steps with which the workflow has handled its fatal error.
+      local is_handler = fatal
+        and history.precedes(fatal, step)
+        and not are_concurrent(fatal.place, step.place)
+      if not is_handler then return step, search.gap end
+    end
+  end
+end
+
 ---Looks ahead in a workflow that has stopped, with a budget of `instructions`. Changes
----neither the workflow nor `steps`. Returns three values:
----  found   a list of { step, owner, rival }: a new compensation, the completed step that it
----          reverses, and, if that is in doubt, the skipped step to which it may belong instead
----  unsure  nil, or such a table for a compensation that belongs to its `rival` only by rule 3
----  is_cut  true if the search ended because it had skipped SKIPPED_MAX steps
+---neither the workflow nor `steps`. Returns two values:
+---  found    a list of { step, owner, rival }: a new compensation, the completed step that it
+---           reverses, and, if that is in doubt, the skipped step to which it may belong instead
+---  warning  nil, or a message that names a step whose compensation may have been missed
 function M.search(world, run, steps, instructions)
   local search = {
     world = world,
@@ -231,34 +300,41 @@ function M.search(world, run, steps, instructions)
     effects = {},
     owners = {}, -- the effects for which a compensation was found since the last effect
     found = {},
+    is_cancelled = run.cancel ~= nil,
   }
   local body, has_effect = world.define[run.name], false
   for _, step in ipairs(steps) do
     search.recorded[step.place] = step
     if step.error and step.error == run.error then search.fatal = step end
-    has_effect = has_effect or HAS_EFFECT[step.kind] and step.done and not step.error
+    has_effect = has_effect or has_happened(step)
   end
-  if not body or not has_effect then return {} end
+  if not has_effect then return {} end
   local flow = setmetatable({ id = run.id, version = replay.version(world, run) }, {
     __index = function(_, kind)
       return function(_, ...) return take_step(search, kind, ...) end
     end,
   })
-  -- An error only ends the search: the function is given values that it has no reason to expect.
-  local function ignore() end
   local input = values.decode(run.input)
-  moonclave.limited(
-    instructions,
-    moonclave.stoppable,
-    ignore,
-    play,
-    ignore,
-    search,
-    body,
-    flow,
-    input
-  )
-  return search.found, search.unsure, search.skipped > M.SKIPPED_MAX
+  if not body then
+    search.gap = MISFIT
+  elseif
+    not moonclave.limited(
+      instructions,
+      moonclave.stoppable,
+      tostring,
+      play,
+      tostring,
+      search,
+      body,
+      flow,
+      input
+    )
+  then
+    search.gap = "the search for compensations took more than instructions_max"
+  end
+  local suspect, gap = suspect_of(search, steps)
+  return search.found,
+    suspect and ("%s may have lost its compensation: %s"):format(history.title(suspect), gap)
 end
 
 return M

@@ -264,6 +264,14 @@ function M.show_outcome(run)
   return shown
 end
 
+-- Clients follow the parent, so it points to the warning of a child for which it waits.
+local function warn_parent(state, run)
+  local parent = children.is_awaited(state, run) and M.find(state, run.parent)
+  if parent and not parent.warning then
+    parent.warning = "see the warning of its child " .. run.id
+  end
+end
+
 local function finish(world, run, steps, status)
   local state, ctx, hook = world.state, world.ctx, world.options.ended
   run = move(state, run, status)
@@ -279,6 +287,7 @@ local function finish(world, run, steps, status)
     run.steps, run.length = nil, nil
     children.release(world, run)
   end
+  if run.warning and status ~= "done" then warn_parent(state, run) end
   if not run.held then M.expire(world, run) end
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run) end
@@ -311,7 +320,7 @@ end
 -- compensation behind it. After a cancel, the operator decides with flows.retry; until then, this
 -- appends nothing and returns a bug. Sets `run.warning` if a compensation may have been left out.
 local function look_ahead(world, run, steps)
-  local found, unsure, is_cut = lookahead.search(world, run, steps, most_instructions(world))
+  local found, warning = lookahead.search(world, run, steps, most_instructions(world))
   local is_cancelled, accepted = run.error == CANCELLED, run.accepted or {}
   for _, one in ipairs(found) do
     local is_open = one.rival and not accepted[one.step.name] and run.looks_ahead ~= "skip"
@@ -328,21 +337,12 @@ local function look_ahead(world, run, steps)
       one.step.place = "+" .. one.step.place
       steps[#steps + 1] = one.step
     elseif run.looks_ahead ~= "skip" then
-      unsure = unsure or one
+      warning = describe_doubt(one) .. ", and was left out: give it the option compensates"
     end
   end
-  if unsure then
-    run.warning = "a compensation that lacks the option compensates was left out: "
-      .. describe_doubt(unsure)
-  elseif is_cut then
-    run.warning = ("the search for unreached compensations ended after %d steps"):format(
-      lookahead.SKIPPED_MAX
-    )
-  end
-  if unsure and is_cancelled then
-    log(
-      ("warning: in the cancelled workflow %s (%s), %s"):format(run.id, run.name, run.warning)
-    )
+  if warning then
+    run.warning = warning
+    log(("warning: in the workflow %s (%s), %s"):format(run.id, run.name, warning))
   end
   run.looks_ahead = nil
 end

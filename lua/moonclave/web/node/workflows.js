@@ -105,6 +105,7 @@ function showRun([run, children]) {
         ...run.ended && { Ended: time(run.ended) }, ...run.unread && { "Unread signals": run.unread } })),
       run.parent && part("Parent", h("div", {}, linkTo(run.parent))),
       run.problem && part("Problem", h("pre.bad", {}, run.problem, run.traceback && `\n${run.traceback}`)),
+      run.warning && part("Warning", h("pre.bad", {}, run.warning)),
       run.waits.length > 0 && part("Waits at", run.waits.map(position)),
       Object.entries({ Input: run.input, Result: run.result, Error: run.error, "Unread signals": run.signals[0] &&
         run.signals }).map(([name, value]) => value !== undefined && part(name, h("pre", {}, json(value, 2))))),
