@@ -172,6 +172,18 @@ describe("a cluster with timers", function()
     assert.is_true(c:wait(asked[50]).rung - c:wait(asked[1]).rung <= 1)
   end)
 
+  it("charges the same on every node for a timer that runs out of steps in a walk", function()
+    local due = c:query "time" + 1000
+    c:propose("set", { how = "at", ms = due, name = "exhaust" })
+    c:propose("set", { how = "at", ms = due + 5000 })
+    c:run(2)
+    assert.equal(1, status().timers.failed)
+    for _, node in ipairs(NODES) do
+      -- All 10,000,000 steps are charged. They cost 10,001 ms, of which the budget holds 500.
+      assert.equal(9501, c:status(node).timers.next_ms - due)
+    end
+  end)
+
   it("keeps the budget of timers in a snapshot that is taken during a burst", function()
     begin_burst(20000)
     local leader = c:leader()

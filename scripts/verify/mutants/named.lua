@@ -105,6 +105,13 @@ return {
     killed_by = "keeps the budget of timers in a snapshot",
   },
   {
+    "timer_steps_differ",
+    "a timer that runs out of steps within a walk costs each node a different part of the budget",
+    "if (`fsm->budget.stop == BUDGET_RUNS`) timer->steps",
+    "ON || ...",
+    killed_by = "charges the same on every node for a timer",
+  },
+  {
     "outage_unreported",
     "leases expire while the cluster is unavailable",
     "if (`is_new_cluster` ||",

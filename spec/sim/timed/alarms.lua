@@ -26,6 +26,18 @@ function fsm.commands.work(state)
   state.rung = state.rung + 1
 end
 
+-- Runs out of steps within `copy`, which visits the keys in an order that differs between nodes.
+function fsm.commands.exhaust(state)
+  local parts = {}
+  for i = 1, 12 do
+    state.leases[i] = { ("x"):rep(10000 * i) }
+    parts["k" .. i] = state.leases[i]
+  end
+  for _ = 1, 9550000 do
+  end
+  copy(parts)
+end
+
 function fsm.commands.look(state) return { rung = state.rung, held = state.leases.a or false } end
 
 function fsm.commands.raise() error "out of order" end
