@@ -273,8 +273,17 @@ end
 
 -- ---- ending attempts ----
 
+-- A job's input may be a large table, and one command may end hundreds of calls.
+local function shallow_copy(call)
+  local fields = {}
+  for name, value in pairs(call) do
+    fields[name] = value
+  end
+  return fields
+end
+
 local function conclude(world, call_key, call, ending)
-  ending.call = not call.dropped and copy(call)
+  ending.call = not call.dropped and shallow_copy(call)
   M.drop(world, call_key)
   return ending.call and ending or nil
 end
