@@ -22,4 +22,45 @@ describe("a queue", function()
     assert.equal(49, app:query "jobs.counts".done)
     assert.same(body, app:query "jobs.dead"[1].body)
   end)
+
+  describe("whose jobs have filled the state", function()
+    local function full(options)
+      local app = queue(options, { state_bytes_max = 100000 })
+      repeat
+        local code = app:refusal "jobs.push"
+      until code and assert.equal("state_full", code)
+      return app
+    end
+
+    local function assert_empty(app)
+      local counts = app:query "jobs.counts"
+      assert.equal(counts.pushed, counts.done)
+    end
+
+    it("can be emptied by outside workers", function()
+      local app = full "{}"
+      local jobs = {}
+      for i = 1, 10 do
+        jobs[i] = app:must "jobs.take"
+        app:must("jobs.renew", { id = jobs[i].id, attempt = 1 })
+      end
+      while jobs[1] do
+        app:must("jobs.ack", { id = table.remove(jobs).id, attempt = 1 })
+        jobs[#jobs + 1] = app:must "jobs.take"
+      end
+      assert_empty(app)
+    end)
+
+    it("can be emptied by its action", function()
+      local app, answers = full '{ action = "a" }', {}
+      repeat
+        local work = { answers = answers, actions = { "job" }, take = 10 }
+        answers = {}
+        for i, call in ipairs(app:must("jobs.work", work).calls) do
+          answers[i] = { key = call.key, attempt = call.attempt }
+        end
+      until not answers[1]
+      assert_empty(app)
+    end)
+  end)
 end)

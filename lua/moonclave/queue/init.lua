@@ -12,6 +12,7 @@ local values = require "moonclave.runner.values"
 
 local ACTION = "job" -- the runner's name for all jobs, whichever function runs them
 local DEFAULTS = { attempts = 3, retry_ms = 1000 }
+local OVERDRAFT_PERCENT = 10
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
@@ -89,6 +90,12 @@ return function(name, given)
   local all_limits = { actions = { [ACTION] = limits } }
   local function world(state, ctx) return { state = state, ctx = ctx, options = all_limits } end
 
+  -- A lease adds a little to the state, and workers must be able to empty a queue that fills it.
+  local function worker_world(state, ctx)
+    ctx.overdraw(OVERDRAFT_PERCENT)
+    return world(state, ctx)
+  end
+
   local M = {
     version = 1,
     init = init,
@@ -101,9 +108,9 @@ return function(name, given)
     sim = "moonclave.queue.sim",
   }
   if limits.action then
-    runner.mount(M, world, on_end)
+    runner.mount(M, worker_world, on_end)
   else
-    runner.add_timers(M, world, on_end)
+    runner.add_timers(M, worker_world, on_end)
   end
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
@@ -129,18 +136,18 @@ return function(name, given)
   -- Takes the job that has been ready for longest, if there is one. No other worker gets it until
   -- its lease ends.
   function M.commands.take(state, command, ctx)
-    local call = calls.take_one(world(state, ctx), ACTION, command)
+    local call = calls.take_one(worker_world(state, ctx), ACTION, command)
     return call and { id = call.id, attempt = call.attempt, body = call.input }
   end
 
   -- Starts the lease of an attempt again. If this is rejected, the worker should stop the job.
   function M.commands.renew(state, command, ctx)
-    return report(world(state, ctx), command, { renew = true })
+    return report(worker_world(state, ctx), command, { renew = true })
   end
 
   -- Gives a job back unfinished. It is ready again at once, and has not used up an attempt.
   function M.commands.release(state, command, ctx)
-    return report(world(state, ctx), command, { release = true })
+    return report(worker_world(state, ctx), command, { release = true })
   end
 
   -- The job is done. This also counts after the lease has ended.
@@ -151,14 +158,14 @@ return function(name, given)
       return true
     end
     check_open(state, command.id)
-    return report(world(state, ctx), command, {})
+    return report(worker_world(state, ctx), command, {})
   end
 
   -- The attempt has failed. Returns the job's new status: "delayed", "ready" or "dead".
   function M.commands.fail(state, command, ctx)
     check_open(state, command.id)
     local answer = { failure = command.reason, retry_after_ms = command.retry_after_ms }
-    report(world(state, ctx), command, answer)
+    report(worker_world(state, ctx), command, answer)
     local job = open_job(state, command.id)
     return not job and "dead" or job.ticket and "ready" or "delayed"
   end
