@@ -63,4 +63,21 @@ describe("a queue", function()
       assert_empty(app)
     end)
   end)
+
+  -- An import replaces the module's table, and keeps the timers of the cluster.
+  it("is not harmed by the timer of a rate limit from before an import", function()
+    local app = queue(
+      "{ rate = 5 }",
+      nil,
+      [[function fsm.commands.export(state) state.exported = copy(state.jobs) end
+        function fsm.commands.import(state) state.jobs = copy(state.exported) end]]
+    )
+    local id = app:must "jobs.push"
+    app:must "export"
+    app:must "jobs.take"
+    app:must("jobs.ack", { id = id, attempt = 1 })
+    app:must "import"
+    app:pass(1000)
+    assert.equal(id, app:must "jobs.take".id)
+  end)
 end)

@@ -97,7 +97,11 @@ local function count_down(world, name, field)
 end
 
 ---The timer after which an attempt no longer counts towards the rate limit of its lane.
-function M.end_period(world, name) count_down(world, name, "recent") end
+function M.end_period(world, name)
+  local lane = world.state.lanes[name]
+  -- An import replaces the lanes, and keeps the timers.
+  if lane and lane.recent > 0 then count_down(world, name, "recent") end
+end
 
 local function enqueue(world, call_key, call)
   local state, name = world.state, call.lane
