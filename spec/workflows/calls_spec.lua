@@ -261,6 +261,16 @@ describe("an attempt", function()
     assert.matches("no worker answered within the lease", app:get "w".error.message)
   end)
 
+  it("is not a failure if it is lost in a failover, even after its timeout_ms", function()
+    local app = caller "{ attempts = 1, timeout_ms = 5000 }"
+    app:start "w"
+    app:take "x"
+    app.term = 2
+    app:pass(30000)
+    assert.equal("running", app:get "w".status)
+    assert.equal(0, app:take "x"[1].failures)
+  end)
+
   it("cannot be renewed after its timeout, and then is a failure", function()
     local app = caller(ONCE)
     app:start "w"

@@ -328,13 +328,18 @@ local function timeout_of(world, call)
     and ("the attempt took longer than its timeout_ms of %d"):format(timeout_ms)
 end
 
--- Ends an attempt that was not at fault, unless it has timed out, and queues the call again.
-local function release(world, call_key, call)
-  local timeout = timeout_of(world, call)
-  if timeout then return fail(world, call_key, call, timeout) end
+-- Ends an attempt that was not at fault, and queues the call again.
+local function hand_back(world, call_key, call)
   unlease(world, call_key, call)
   if call.dropped then return M.drop(world, call_key) end
   enqueue(world, call_key, call)
+end
+
+-- Ends an attempt that its worker has given up. It is at fault only if it has timed out.
+local function release(world, call_key, call)
+  local timeout = timeout_of(world, call)
+  if timeout then return fail(world, call_key, call, timeout) end
+  return hand_back(world, call_key, call)
 end
 
 ---The timer of a lease. Returns the ending of the call, if this ends it. No worker can renew a
@@ -358,7 +363,7 @@ function M.end_lease(world, call_key)
   if call.losses >= LOSSES_REPORTED and not call.dropped then
     note_failure(world, call_key, call, ("%d attempts were lost"):format(call.losses))
   end
-  return release(world, call_key, call)
+  return hand_back(world, call_key, call)
 end
 
 local function renew(world, call_key, call, lease_ms)
