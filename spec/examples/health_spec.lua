@@ -42,6 +42,20 @@ describe("the health of a queue", function()
     assert(c:propose("jobs.discard", { id = id }))
     assert.equal("", (problems.of(c)))
   end)
+
+  it("does not ask for a worker while one works through a backlog of many groups", function()
+    local c <close> = problems.start(QUEUE)
+    for customer = 1, 10 do
+      assert(c:propose("jobs.push", { group = "c" .. customer }))
+    end
+    for _ = 1, 4 do
+      c:run(20)
+      assert(c:propose("jobs.ack", { id = c:propose "jobs.take".id, attempt = 1 }))
+    end
+    assert.equal("jobs.workers_busy? 6", (problems.of(c)))
+    c:run(61)
+    assert.equal("jobs.not_taken 6", (problems.of(c)))
+  end)
 end)
 
 describe("the health of a scheduler", function()

@@ -6,7 +6,7 @@
 --   state.ready[key(action, ticket)]  the lanes from which a worker may take a call now
 --   state.retrying[key(action, failed_at, key)]  the keys of the open calls that have failed
 --   state.renewed[key(action, began, key)]       the keys of the calls whose attempt was renewed
---   state.served[action]              true once a worker has taken a call of the action
+--   state.served[action]              the time at which a worker last took a call of the action
 --
 -- Ticket numbers only increase. A lane gets a new ticket after each call that is taken from it, so
 -- groups are served round-robin.
@@ -220,7 +220,7 @@ function M.take_one(world, action, worker)
   state.ready[position], state.queue[queued], lane.ticket, call.ticket = nil, nil, nil, nil
   lane.queued, lane.leased = lane.queued - 1, lane.leased + 1
   call.attempt, call.began, call.supervised = attempt, ctx.time, worker.supervised
-  if not state.served[action] then state.served[action] = true end
+  state.served[action] = ctx.time
   if limits.rate then
     lane.recent = lane.recent + 1
     ctx.after(limits.per_ms, "end_period", name)
@@ -503,6 +503,7 @@ end
 ---  ready_since  since when a call could have been taken, but was not; nil if none can be taken
 ---  queued       with ready_since: the number of queued calls. `queued_ids` has the next three ids
 ---  is_busy      with ready_since: true if workers are known to be running other calls
+---  taken_at     the time at which a worker last took a call, or nil
 function M.summary(state, before_ms)
   local list, actions, is_incomplete = {}, old_actions(state, before_ms)
   for i, action in ipairs(actions) do
@@ -516,6 +517,7 @@ function M.summary(state, before_ms)
       running = running,
       running_ids = running_ids,
       running_since = slowest.began,
+      taken_at = state.served[action],
     }
     add_ready(state, list[i])
   end

@@ -35,9 +35,10 @@ function M.detail(ids, total, reason)
   return reason and ("%s. %s: %s"):format(text, shown[1], reason) or text
 end
 
--- Calls that wait while others are running need more workers, but they are not stuck. If the
--- running attempts hang, they time out, and are then reported as failing.
-local function waiting_problem(one, subject, waited_ms, words)
+-- Calls that wait while others are taken or running need more workers, but they are not stuck. If
+-- the running attempts hang, they time out, and are then reported as failing.
+local function waiting_problem(one, subject, now_ms, words)
+  local waited_ms = now_ms - one.ready_since
   local problem = {
     count = one.queued,
     detail = M.detail(one.queued_ids, one.queued),
@@ -48,7 +49,7 @@ local function waiting_problem(one, subject, waited_ms, words)
       words.not_taken
     ),
   }
-  if one.is_busy then
+  if one.is_busy or one.taken_at and now_ms - one.taken_at < WAITING_MS then
     problem.code, problem.severity = "workers_busy", "note"
     problem.message = ("%s have waited %s for a free worker"):format(
       subject,
@@ -65,8 +66,7 @@ end
 function M.add_problems(problems, state, ctx, words)
   local summary, is_incomplete = calls.summary(state, ctx.time - FAILING_MS)
   for _, one in ipairs(summary) do
-    local subject, waited_ms =
-      words.subject(one.action), ctx.time - (one.ready_since or ctx.time)
+    local subject = words.subject(one.action)
     if one.failing > 0 then
       problems[#problems + 1] = {
         code = "failing",
@@ -75,8 +75,8 @@ function M.add_problems(problems, state, ctx, words)
         detail = M.detail(one.ids, one.failing, one.failure),
       }
     end
-    if waited_ms >= WAITING_MS then
-      problems[#problems + 1] = waiting_problem(one, subject, waited_ms, words)
+    if one.ready_since and ctx.time - one.ready_since >= WAITING_MS then
+      problems[#problems + 1] = waiting_problem(one, subject, ctx.time, words)
     end
     if one.running > 0 then
       problems[#problems + 1] = {
