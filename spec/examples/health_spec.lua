@@ -128,6 +128,21 @@ describe("the health of a scheduler", function()
     assert.equal("", (problems.of(c)))
   end)
 
+  it("names a webhook that falls behind its schedule, until it has caught up", function()
+    local seconds = 4
+    local c <close> = problems.start(APP, nil, function() return { seconds = seconds } end)
+    local schedule = { name = "a", cron = "*/2 * * * * *", url = "http://a/", missed = "all" }
+    assert(c:propose("cron.set", schedule))
+    c:run(150)
+    local all, first = problems.of(c)
+    assert.equal("cron.schedule_late 1", all)
+    assert.matches("^a. a: %d+ s late, waiting for its webhook$", first.detail)
+    seconds = 0
+    c:run(10)
+    assert.equal("", (problems.of(c)))
+    assert.same({}, c:state(c:leader()).cron.waiting)
+  end)
+
   it("names a webhook that has used up its attempts, until a call succeeds", function()
     local status = 503
     local c <close> = problems.start(APP, nil, function() return { status = status } end)

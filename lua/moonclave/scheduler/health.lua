@@ -47,13 +47,13 @@ local function late(state, ctx)
   local reason = first
     and ("%s late, waiting for %s"):format(
       health.duration(ctx.time - first.time),
-      first.workflow.id
+      first.url and "its webhook" or first.workflow.id
     )
   return {
     code = "schedule_late",
     count = total,
-    message = "a schedule is late, because the workflow of its last run has not ended: cancel "
-      .. "that workflow, or give the schedule another `overlap`",
+    message = "a schedule is late, because it waits for its earlier runs: cancel the workflow or "
+      .. "correct the webhook, or give the schedule another `overlap` or `missed`",
     detail = first and health.detail(names, total, reason),
   }
 end

@@ -13,7 +13,7 @@ local commands, queries = {}, {}
 local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
 
 -- `failing` and `waiting` let a health check find schedules in trouble without a walk over all.
--- They map a name to the time since which its runs have failed, or have waited for a workflow.
+-- They map a name to the time since which its runs have failed, or have waited for an earlier run.
 local function init() return webhooks.init { schedules = {}, failing = {}, waiting = {} } end
 
 local TEXT = { type = "string", required = true }
@@ -179,6 +179,8 @@ function commands.wake(state, command, ctx)
   if not runs_now(state, command.name, schedule, ctx) then return end
   if schedule.url then
     schedule.timer = nil
+    -- With the other rules, a slow webhook skips times, and does not fall behind.
+    if schedule.missed == "all" then state.waiting[command.name] = schedule.time end
     webhooks.start(state, ctx, command.name, schedule)
   else
     record(state, command.name, "the command has not ended", ctx)
@@ -204,7 +206,9 @@ end
 
 local function on_webhook_end(state, name, failure, ctx)
   record(state, name, failure, ctx)
-  plan(name, state.schedules[name], ctx)
+  local schedule = state.schedules[name]
+  plan(name, schedule, ctx)
+  if schedule.time > ctx.time then state.waiting[name] = nil end
 end
 
 -- All schedules, by name.
