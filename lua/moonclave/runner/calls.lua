@@ -195,12 +195,22 @@ end
 -- Returns the key in state.ready of the action's next lane, and the lane's name, or nil.
 local function first_ready(state, action) return range(state.ready, { prefix = key(action) })() end
 
+-- Returns the names of the actions of which a call can be taken.
+local function ready_actions(state)
+  local names, position = {}, at(state.ready, 1)
+  while position do
+    names[#names + 1] = unkey(position)
+    position = range(state.ready, { from = key(names[#names], math.maxinteger) })()
+  end
+  return names
+end
+
 ---Returns a ticket number if a call of one of the actions can be taken, and otherwise false. The
 ---number changes whenever one of these actions becomes ready, even while another one stays ready.
----A worker that follows this result therefore cannot miss a call.
+---A worker that follows this result therefore cannot miss a call. The default is all actions.
 function M.ready(state, actions)
   local highest = false
-  for _, action in ipairs(actions) do
+  for _, action in ipairs(actions or ready_actions(state)) do
     local position = first_ready(state, action)
     if position then highest = math.max(highest or 0, (select(2, unkey(position)))) end
   end
@@ -427,23 +437,6 @@ function M.answer(world, answer, lease_ms)
 end
 
 -- ---- for monitoring ----
-
----Returns the sorted names of the actions that have queued, running or failing calls.
-function M.actions(state)
-  local found, names = {}, {}
-  for _, index in ipairs { state.ready, state.retrying, state.renewed } do
-    local position = at(index, 1)
-    while position do
-      local action = unkey(position)
-      found[action] = true
-      position = at(index, rank(index, position) + count(index, { prefix = key(action) }))
-    end
-  end
-  for action in pairs(found) do
-    names[#names + 1] = action
-  end
-  return names
-end
 
 -- Returns the actions with a call that has been failing, ready or running since before a time, in
 -- that order, and true if the search was not completed.

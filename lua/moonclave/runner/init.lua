@@ -61,9 +61,7 @@ function M.add_timers(module, world_of, on_end)
   end
 
   -- For workers: returns false until a call can be taken. With `actions`, only their calls count.
-  function module.queries.ready(state, query)
-    return calls.ready(state, query.actions or calls.actions(state))
-  end
+  function module.queries.ready(state, query) return calls.ready(state, query.actions) end
 
   module.arguments.ready = { actions = ACTIONS }
   for _, name in ipairs(module.access and { "end_lease", "end_pause", "end_period" } or {}) do
