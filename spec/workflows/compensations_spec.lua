@@ -346,6 +346,13 @@ describe("a mistyped name", function()
     app:assert_no_calls()
   end)
 
+  it("of a compensation becomes a command if a deploy defines that command", function()
+    local app = stuck()
+    assert(app:deploy(saga "ntoe" .. " function fsm.commands.ntoe(s) s.notes[1] = 'y' end"))
+    assert.same({ "cancelled", "y" }, { app:get "w".status, app:notes() })
+    app:assert_no_calls()
+  end)
+
   it("is no longer suspected once a worker has served the action", function()
     local app = stuck()
     app:answer(app:take "ntoe"[1], {})

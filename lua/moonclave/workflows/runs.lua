@@ -388,6 +388,13 @@ local function undo(world, run, steps)
     end
     if step.kind == "undo" and not step.dropped then
       local err = values.decode(step.error)
+      -- A deploy may have added the command that was missing when the step was registered.
+      if
+        compensations.is_unserved(world.state, step) and world.ctx.has(step.name) == "command"
+      then
+        calls.drop(world, calls.key(run, step))
+        step.options, step.calling = nil, nil
+      end
       if not step.done and not step.options then
         err = select(2, world.ctx.try(step.name, values.decode(step.input)))
         step.done = true
