@@ -395,6 +395,24 @@ describe("flow:map", function()
     assert.same({ "failed", 100 }, { run_until_ended(app, 50).status, #app:query "notes" })
   end)
 
+  for ending, code in pairs {
+    failed = 'map() error { code = "no" }',
+    done = "flow:first { map, function() flow:sleep(1e7) end }",
+  } do
+    it("of 10,000 items lets a child end as " .. ending .. " #extra", function()
+      local app = apps.new([[
+        function flows.define.item(_, user) return { user = user.id, sent = user.n } end
+        function flows.define.main(flow) flow:child "batch" end
+        function flows.define.batch(flow)
+          local users = {}
+          for i = 1, 10000 do users[i] = { id = ("%036d"):format(i), n = i } end
+          local function map() flow:map("item", users, { concurrency = 1000 }) end
+        ]] .. code .. " end")
+      app:start "w"
+      assert.equal(ending, run_until_ended(app, 200).status)
+    end)
+  end
+
   it("raises too_large as soon as its results exceed their limit", function()
     local app = started(apps.new [[
       function flows.define.large() return ("x"):rep(250000) end

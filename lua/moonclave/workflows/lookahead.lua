@@ -53,11 +53,14 @@ local function has_happened(step) return HAS_EFFECT[step.kind] and step.done and
 -- Returns the list of the tables and strings in a value. A number counts only as the whole value,
 -- because equal numbers within tables are usually a coincidence.
 local function parts_of(value, parts)
-  if type(value) == "number" then return parts or { value } end
+  local kind = type(value)
+  if kind ~= "table" then return (kind == "string" or kind == "number") and { value } or {} end
   parts = parts or {}
-  if type(value) == "string" or type(value) == "table" then parts[#parts + 1] = value end
-  for _, inner in pairs(type(value) == "table" and value or {}) do
-    parts_of(inner, parts)
+  parts[#parts + 1] = value
+  for _, inner in pairs(value) do
+    kind = type(inner)
+    if kind == "string" then parts[#parts + 1] = inner end
+    if kind == "table" then parts_of(inner, parts) end
   end
   return parts
 end

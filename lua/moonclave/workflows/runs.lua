@@ -302,9 +302,16 @@ end
 
 -- ---- waking ----
 
--- Returns the budget of a pass that must leave a part of the wake-up's budget if it never ends.
-local function most_instructions(world)
-  return math.max(world.options.instructions_max // 10 * 9, 1000)
+-- Returns the budget of a pass that must leave a part of the wake-up's budget if it never ends. The
+-- rest of the wake-up reads, copies and stores the history, so that part grows with its size.
+local function most_instructions(world, run)
+  return math.max(world.options.instructions_max // 10 * 9 - 2 * M.size(run), 1000)
+end
+
+-- Returns true if the search for compensations needs a wake-up of its own. The size of the history
+-- counts too, because the last replay has also read the result that it has added.
+local function is_search_deferred(world, run)
+  return world.replayed > 0 and world.replayed + M.size(run) > INLINE_BYTES
 end
 
 local function describe_doubt(found)
@@ -320,7 +327,7 @@ end
 -- compensation behind it. After a cancel, the operator decides with flows.retry; until then, this
 -- appends nothing and returns a bug. Sets `run.warning` if a compensation may have been left out.
 local function look_ahead(world, run, steps)
-  local found, warning = lookahead.search(world, run, steps, most_instructions(world))
+  local found, warning = lookahead.search(world, run, steps, most_instructions(world, run))
   local is_cancelled, accepted = run.error == CANCELLED, run.accepted or {}
   for _, one in ipairs(found) do
     local is_open = one.rival and not accepted[one.step.name] and run.looks_ahead ~= "skip"
@@ -352,7 +359,7 @@ end
 local function correct_compensations(world, run, steps)
   local corrected = history.decode(run.steps)
   local fine, pass = moonclave.limited(
-    most_instructions(world),
+    most_instructions(world, run),
     replay.run,
     tostring,
     world,
@@ -374,7 +381,7 @@ local function undo(world, run, steps)
   run = move(world.state, run, "undoing")
   if run.looks_ahead then
     M.save(run, steps)
-    if world.replayed > INLINE_BYTES then return M.wake_later(world, run) end
+    if is_search_deferred(world, run) then return M.wake_later(world, run) end
     world.replayed = world.replayed + M.size(run)
     local doubt = look_ahead(world, run, steps)
     if doubt then return M.park(world, run, doubt) end
@@ -436,8 +443,20 @@ local function replay_event(world, run, steps)
   return pass
 end
 
+-- Ends a child whose function has returned. It keeps its compensations, and a branch that was
+-- cancelled may have unreached ones. After a large replay, the search gets a wake-up of its own.
+local function finish_child(world, run, steps)
+  run.looks_ahead = true
+  M.save(run, steps)
+  if is_search_deferred(world, run) then return M.wake_later(world, run) end
+  world.replayed = world.replayed + M.size(run)
+  look_ahead(world, run, steps)
+  return finish(world, run, steps, "done")
+end
+
 local function advance(world, run)
   local steps, cancel = history.decode(run.steps), run.cancel
+  if run.looks_ahead and not run.error then return finish_child(world, run, steps) end
   if run.error then
     local may_change = run.accepted or compensations.has_unserved(world.state, steps)
     if may_change and not run.looks_ahead then
@@ -456,8 +475,7 @@ local function advance(world, run)
   end
   if pass.ended and not pass.error then
     run.result = pass.result
-    -- A child keeps its compensations, and a branch that was cancelled may have unreached ones.
-    if run.parent and history.has_decided(steps) then look_ahead(world, run, steps) end
+    if run.parent and history.has_decided(steps) then return finish_child(world, run, steps) end
     return finish(world, run, steps, "done")
   end
   if pass.ended or pass.restart or cancel and not replay.drop(world, run, steps, "") then
