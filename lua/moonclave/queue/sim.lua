@@ -41,7 +41,8 @@ return function(name, options, _, files)
     if operation.name == "dead" then dead = result or dead end
     if operation.name == "take" and result then
       taken[#taken + 1], acked_us[result.id] = result, acked_us[result.id] or false
-      if (acked_us[result.id] or math.huge) < operation.invoked_us then repeated = result.id end
+      local invoked_us = operation.invoked_us or 0 -- `moonclave check` has no times
+      if (acked_us[result.id] or math.huge) < invoked_us then repeated = result.id end
     end
     local has_arrived = result or operation.error and operation.error.code == "not_taken"
     if operation.name == "ack" and has_arrived and acked_us[id] == false then
