@@ -238,6 +238,47 @@ describe("an attempt", function()
     assert.equal("other", ids(app:take "x"))
   end)
 
+  it(
+    "stays limited by the timeout of its flow:first while its workflow is cancelled",
+    function()
+      local app = apps.new [[
+      function flows.define.main(flow)
+        flow:undo("note", { text = "undone" })
+        flow:first { function() flow:call "x" end, function() flow:sleep(5000) end }
+        flow:command("note", { text = "continued" })
+      end]]
+      app:start "w"
+      app:answer(app:take "x"[1], { failure = "down" })
+      app:must("flows.cancel", { id = "w" })
+      app:pass(4000)
+      assert.equal("running", app:get "w".status)
+      app:pass(1000)
+      assert.same({ "cancelled", "undone" }, { app:get "w".status, app:notes() })
+      app:assert_no_calls()
+    end
+  )
+
+  it(
+    "stays limited by the timeout of its flow:first after another branch has failed",
+    function()
+      local app = apps.new [[
+      function flows.define.main(flow)
+        local function call() flow:call "x" end
+        flow:all {
+          function() flow:first { call, function() flow:wait("stop", 5000) end } end,
+          function() flow:sleep(1000) error { code = "no" } end,
+        }
+      end]]
+      app:start "w"
+      app:answer(app:take "x"[1], { failure = "down" })
+      app:pass(4000)
+      assert.equal("running", app:get "w".status)
+      app:pass(1000)
+      assert.same({ code = "no" }, app:get "w".error)
+      app:assert_no_calls()
+    end
+  )
+
   it("that is released is repeated at once, and is not a failure", function()
     local app = caller(ONCE)
     app:start "w"

@@ -152,6 +152,15 @@ function M.index(steps)
   end
 end
 
+---Returns the places of the flow:all and flow:first steps that contain a step.
+function M.enclosing(step)
+  local places = {}
+  for dot in step.place:gmatch "()%.%d+%.%d+" do
+    places[#places + 1] = step.place:sub(1, dot - 1)
+  end
+  return places
+end
+
 ---Returns true if a replay reaches `step` before `other`.
 function M.precedes(step, other)
   local other_numbers = other.place:gmatch "%d+"

@@ -181,11 +181,37 @@ local function outcome(pass, step)
   return values.decode(step.result)
 end
 
+-- Returns the set of the places of the flow:first steps that are pending, begin with `prefix`, and
+-- contain a call that has begun.
+local function races_with_calls(world, run, steps, prefix)
+  local is_race, races = {}, {}
+  for _, step in ipairs(steps) do
+    if step.kind == "first" and not step.done then
+      is_race[step.place] = step.place:sub(1, #prefix) == prefix or nil
+    elseif step.kind == "call" and next(is_race) and history.is_pending(step) then
+      for _, place in ipairs(history.enclosing(step)) do
+        if is_race[place] and calls.has_begun(world, calls.key(run, step)) then
+          races[place] = true
+        end
+      end
+    end
+  end
+  return races
+end
+
+local function is_timeout_in(races, step)
+  for _, place in ipairs(step.timer and next(races) and history.enclosing(step) or {}) do
+    if races[place] then return true end
+  end
+  return false
+end
+
 ---Drops the pending steps whose places begin with `prefix`. Without `force`, calls that have begun
 ---are kept, because their effect may need compensation, and so are steps whose children are now
----being cancelled. Returns true if any step was kept.
+---being cancelled. The timers in a flow:first around such a call are kept too, or a call that keeps
+---failing would lose its timeout. Returns true if any step was kept.
 function M.drop(world, run, steps, prefix, force)
-  local kept = false
+  local kept, races = false, force and {} or races_with_calls(world, run, steps, prefix)
   for _, step in ipairs(steps) do
     if history.is_pending(step) and step.place:sub(1, #prefix) == prefix then
       local call_key = step.kind == "call" and calls.key(run, step)
@@ -194,7 +220,7 @@ function M.drop(world, run, steps, prefix, force)
         step.dropped, kept = force or nil, kept or not force
       elseif call_key and not force and calls.has_begun(world, call_key) then
         kept = true
-      else
+      elseif not is_timeout_in(races, step) then
         if call_key then
           calls.drop(world, call_key)
         else
