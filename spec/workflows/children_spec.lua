@@ -184,6 +184,35 @@ describe("flow:child", function()
     assert.equal(0, total(app))
   end)
 
+  it("is reached by a forced cancel although its ancestors have begun to compensate", function()
+    local app = started(main [[
+        flow:undo("note", { text = input and "undo-middle" or "undo-top" })
+        if not input then return flow:child("main", true) end
+        flow:first { function() flow:child("item", "a") end, function() flow:sleep(100) end }
+        error { code = "too_slow" }]])
+    local call = settle(app):take "work"[1]
+    answer(app, call, { failure = "down" })
+    app:pass(100)
+    local middle = settle(app):get(call.id).parent
+    assert.equal("undoing", app:get(middle).status)
+    cancel(app, "w", true)
+    assert.equal("cancelled", run_until_ended(app, 20).status)
+    assert.same({ "failed", "undo-middle undo-top" }, { app:get(middle).status, app:notes() })
+    app:assert_no_calls()
+  end)
+
+  it("that has timed out is stopped by a forced cancel of its failed parent", function()
+    local app = started(main [[
+      flow:first { function() flow:child("item", "a") end, function() flow:sleep(100) end }
+      error { code = "too_slow" }]])
+    answer(app, app:take "work"[1], { failure = "down" })
+    app:pass(100)
+    assert.equal("undoing", settle(app):get "w".status)
+    cancel(app, "w", true)
+    assert.equal("failed", run_until_ended(app, 20).status)
+    app:assert_no_calls()
+  end)
+
   it("keeps its undos beyond keep_ms, until its parent has ended", function()
     for _, is_approved in ipairs { false, true } do
       local app = started(

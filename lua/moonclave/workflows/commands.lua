@@ -112,9 +112,8 @@ end
 
 function clients.cancel(world, command)
   local run = find_open(world, command.id)
-  if run.error then return reply(run) end
-  run.cancel = command.force and "force" or run.cancel or "wait"
-  return reply(runs.wake(world, run))
+  local must_wake = runs.note_cancel(run, command.force and "force" or "wait")
+  return reply(must_wake and runs.wake(world, run) or run)
 end
 
 local function skip_undo(world, run)

@@ -179,6 +179,15 @@ function M.reopen(world, run)
   return M.wake_later(world, run)
 end
 
+---Notes a cancel, where `how` is "wait" or "force". Returns true if the caller must wake the
+---workflow. One that is already compensating only passes `force` on to its children, for whose
+---calls it may be waiting.
+function M.note_cancel(run, how)
+  if run.error and how ~= "force" then return false end
+  run.cancel = run.cancel == "force" and "force" or how
+  return not run.error or run.status == "undoing"
+end
+
 ---Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted.
 function M.expire(world, run)
   if run.is_orphan then return M.delete(world, run) end

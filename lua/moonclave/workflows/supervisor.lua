@@ -66,10 +66,7 @@ local function cancel(world, group)
   local told = 0
   for item, id in range(group.open, { after = group.cancelled, limit = BATCH }) do
     local run = runs.find(world.state, id)
-    if not run.error then
-      run.cancel = run.cancel == "force" and "force" or group.cancel
-      runs.wake_later(world, run)
-    end
+    if runs.note_cancel(run, group.cancel) then runs.wake_later(world, run) end
     group.cancelled, told = item, told + 1
   end
   return told == BATCH
