@@ -29,7 +29,8 @@ local function nap(ms, call)
   return call.attempt
 end
 local function job(body, call)
-  if body == "fails" then error("no ink", 0) end
+  if body == "fails_again" and call.attempt == 1 then return nap(5000, call) end
+  if body == "fails" or body == "fails_again" then error("no ink", 0) end
   if body == "rejects" then return nil, { code = "no_address" } end
   return nap(body, call)
 end
@@ -165,6 +166,19 @@ describe("a queue with the option `action`", function()
       { id = ids[3], body = "rejects", reason = "no_address" },
     }, cluster:query("jobs.dead", {}))
     assert.equal(("<%d 1 >%d 1"):format(ids[1], ids[1]), attempts())
+  end)
+
+  it("counts a dead letter as done if an earlier attempt then succeeds", function()
+    local id = cluster:propose("jobs.push", { body = "fails_again" })
+    cluster:run(1)
+    local old = cluster:leader()
+    cluster:isolate(old)
+    cluster:run(25)
+    local other = old == "n1" and "n2" or "n1"
+    assert.is_table(cluster:state(other).jobs.dead[id])
+    cluster:heal()
+    cluster:run(20)
+    assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, cluster:query("jobs.counts", {}))
   end)
 
   it("stops a job that is discarded", function()

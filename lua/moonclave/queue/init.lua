@@ -64,6 +64,14 @@ local function on_end(world, endings)
   end
 end
 
+-- A dead letter is done if one of its attempts succeeds after all.
+local function on_late_success(state, call_key, attempt)
+  local dead = state.dead[math.tointeger(tonumber(call_key)) or 0]
+  if not dead or attempt < 1 or attempt > dead.attempt then return false end
+  state.dead[dead.id], state.done = nil, state.done + 1
+  return true
+end
+
 -- Returns the job on which a worker reports, unless it is done or was discarded.
 local function open_job(state, id)
   local job = state.calls[tostring(id)]
@@ -88,7 +96,9 @@ return function(name, given)
   local place = ('fsm.use("%s")'):format(name)
   local limits = options.complete_action(place, given, DEFAULTS, { action = options.TEXT })
   local all_limits = { actions = { [ACTION] = limits } }
-  local function world(state, ctx) return { state = state, ctx = ctx, options = all_limits } end
+  local function world(state, ctx)
+    return { state = state, ctx = ctx, options = all_limits, on_late_success = on_late_success }
+  end
 
   -- A lease adds a little to the state, and workers must be able to empty a queue that fills it.
   local function worker_world(state, ctx)
@@ -152,12 +162,7 @@ return function(name, given)
 
   -- The job is done. This also counts after the lease has ended.
   function M.commands.ack(state, command, ctx)
-    local dead = state.dead[command.id]
-    if dead and command.attempt >= 1 and command.attempt <= dead.attempt then
-      state.dead[command.id], state.done = nil, state.done + 1
-      return true
-    end
-    check_open(state, command.id)
+    if not state.dead[command.id] then check_open(state, command.id) end
     return report(worker_world(state, ctx), command, {})
   end
 

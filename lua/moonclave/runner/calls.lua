@@ -18,7 +18,8 @@
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
 -- `decode`, which turns a call's stored input into the input for a worker. If it has
 -- `on_failing`, then on_failing(state, call, is_failing) is called when a call enters or leaves
--- state.retrying.
+-- state.retrying. If it has `on_late_success`, then on_late_success(state, key, attempt) gets the
+-- successes of calls that have ended, and returns true if it accepts one.
 --
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
 -- with a copy of the `call`, and one of `result` and `error` (JSON text; no result is nil) and
@@ -394,6 +395,10 @@ local function is_well_formed(answer)
   return given <= 1 and (not answer.error or values.is_refusal(answer.error))
 end
 
+local function is_success(answer)
+  return not (answer.error or answer.failure or answer.renew or answer.release)
+end
+
 -- Work that has succeeded need not be repeated, so a result counts however late it is. A rejection
 -- counts until the next attempt begins, because that attempt may succeed.
 local function counts_late(call, answer)
@@ -408,6 +413,9 @@ function M.answer(world, answer, lease_ms)
   local call_key = answer.key
   local call = world.state.calls[call_key]
   local is_current = call and call.leased and call.attempt == answer.attempt
+  if not call and world.on_late_success and is_success(answer) then
+    if world.on_late_success(world.state, call_key, answer.attempt) then return nil end
+  end
   if not call or call.dropped and (answer.renew or not is_current) then
     return nil, "call_ended", "the call was answered before, or nobody waits for it any more"
   end
