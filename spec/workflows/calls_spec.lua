@@ -289,6 +289,19 @@ describe("an attempt", function()
     end
   end)
 
+  it("that is released again and again makes its workflow show as failing", function()
+    local app = caller(ONCE)
+    app:start "w"
+    for _ = 1, 5 do
+      assert.equal(0, app:query("flows.counts").failing)
+      app:answer(app:take "x"[1], { release = true })
+    end
+    assert.equal(1, app:query("flows.counts").failing)
+    assert.matches("5 attempts were lost or handed back", app:get "w".waits[1].failure)
+    app:answer(app:take "x"[1], {})
+    assert.same({ "done", 0 }, { app:get "w".status, app:query("flows.counts").failing })
+  end)
+
   it("is a failure if its worker dies, but not if the leader or its node was lost", function()
     local app = caller(ONCE)
     app:start "w"

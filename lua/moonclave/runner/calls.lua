@@ -33,7 +33,8 @@ local M = {}
 local PAUSE_MS_MAX, PAUSE_GROWTH_MAX = 60000, 120
 local RETRY_AFTER_MS_MAX = 3600000
 local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
--- A call whose attempts are lost this often is reported as failing, although it was not at fault.
+-- A call whose attempts are lost or released this often is reported as failing, although it was not
+-- at fault. It may kill its node, or take longer than the time between two deploys.
 local LOSSES_REPORTED = 5
 local IDS_SHOWN = 3
 -- The summary must fit into the steps of a health function. It makes at most SEARCHES_MAX searches
@@ -343,6 +344,11 @@ end
 local function hand_back(world, call_key, call)
   unlease(world, call_key, call)
   if call.dropped then return M.drop(world, call_key) end
+  call.losses = (call.losses or 0) + 1
+  if call.losses >= LOSSES_REPORTED then
+    local failure = ("%d attempts were lost or handed back"):format(call.losses)
+    note_failure(world, call_key, call, failure)
+  end
   enqueue(world, call_key, call)
 end
 
@@ -369,10 +375,6 @@ function M.end_lease(world, call_key)
   if not call.supervised and call.term == ctx.term then
     local failure = timeout_of(world, call) or "no worker answered within the lease"
     return fail(world, call_key, call, failure)
-  end
-  call.losses = (call.losses or 0) + 1
-  if call.losses >= LOSSES_REPORTED and not call.dropped then
-    note_failure(world, call_key, call, ("%d attempts were lost"):format(call.losses))
   end
   return hand_back(world, call_key, call)
 end
