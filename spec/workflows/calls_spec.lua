@@ -325,6 +325,23 @@ describe("an attempt", function()
     assert.equal(0, app:take "x"[1].failures)
   end)
 
+  it("of a compensation is not taken for a new attempt after flows.retry", function()
+    local app = apps.new [[
+      function flows.define.main(flow)
+        flow:undo("x", 1, { attempts = 1, lease_ms = 1000 })
+        error { code = "no" }
+      end]]
+    app:start "w"
+    local stale = app:take "x"[1]
+    app:pass(1000)
+    assert.equal("parked", app:get "w".status)
+    app:must("flows.retry", { id = "w" })
+    local current = app:take "x"[1]
+    assert.equal("lease_ended", app:answer(stale, { failure = "timeout" }))
+    assert.is_nil(app:answer(current, {}))
+    assert.equal("failed", app:get "w".status)
+  end)
+
   it("cannot be renewed after its timeout, and then is a failure", function()
     local app = caller(ONCE)
     app:start "w"

@@ -28,7 +28,18 @@ end
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
 function M.add(world, run, step, input, given)
   local call = { id = run.id, place = step.place, input = input }
-  runner.add(world, M.key(run, step), step.name, call, given)
+  local call_key, ended = M.key(run, step), run.failed_call
+  if ended and ended.key == call_key then call.attempt = ended.attempt end
+  runner.add(world, call_key, step.name, call, given)
+end
+
+---Notes the ending of a compensation's call. If flows.retry repeats the call, its attempts continue
+---with the next number, so that an answer of an old attempt is not taken for that of a new one.
+function M.note_ending(run, ending)
+  local call = ending.call
+  local step = { place = call.place, name = runner.action_of(call) }
+  run.failed_call = (ending.failure or ending.error)
+    and { key = M.key(run, step), attempt = call.attempt }
 end
 
 ---Returns the event that tells a workflow about the ending of its call.

@@ -231,6 +231,8 @@ local function on_calls_ended(world, endings, careful)
   local ids, wakes = {}, {}
   for _, ending in ipairs(endings) do
     local id = ending.call.id
+    local compensating = world.state.runs.undoing[id] or world.state.runs.parked[id]
+    if compensating and compensating.error then calls.note_ending(compensating, ending) end
     runs.post(world.state, id, calls.event_of(ending))
     if not wakes[id] then
       ids[#ids + 1], wakes[id] = id, runs.wake
