@@ -259,6 +259,20 @@ end]]
       assert.equal("01/13:00", app:notes())
     end)
 
+    it("shows the times that it was waiting to run as skipped if its line changes", function()
+      local app = with_workflow({ cron = "@hourly", missed = "all" }, { waits = true })
+      pass(app, HOUR, 3)
+      local arguments = { name = "main" }
+      app:must(
+        "cron.set",
+        { name = "a", cron = "30 * * * *", command = "flows.start", arguments = arguments }
+      )
+      assert.same(
+        { from = utc "2030-06-01 14:00", before = utc "2030-06-01 15:30" },
+        shown(app).skipped
+      )
+    end)
+
     it("does not wait for a workflow that has been deleted", function()
       local app = with_workflow { cron = "@hourly" }
       app:pass(HOUR)

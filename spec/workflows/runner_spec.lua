@@ -218,6 +218,21 @@ describe("a webhook", function()
     assert.is_true(calls >= 15, calls)
   end)
 
+  it("that is being repeated goes on if its schedule gets another cron line", function()
+    local times = {}
+    local c <close> = scheduler({ "a" }, "0 * * * * *", function(call)
+      table.insert(times, call:json().time)
+      return { status = times[2] and 204 or 503, headers = { ["retry-after"] = "10" } }
+    end)
+    repeat
+      c:run(1)
+    until times[1]
+    local changed = { name = "a", cron = "30 * * * * *", url = "http://a/a" }
+    assert.equal(times[1] + 30000, c:propose("scheduler.set", changed))
+    c:run(40)
+    assert.same({ times[1], times[1], times[1] + 30000 }, times)
+  end)
+
   it("is repeated under one key after Retry-After, and its schedule outlives it", function()
     local runs, c = {}, nil
     local _ <close> = setmetatable({}, { __close = function() c:close() end })

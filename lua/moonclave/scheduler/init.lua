@@ -79,6 +79,18 @@ local function record(state, name, failure, ctx)
   if not failure then schedule.calls = schedule.calls + 1 end
 end
 
+-- Notes that a schedule leaves out its times from `first` until before its next time.
+local function note_skipped(name, schedule, first)
+  schedule.skipped = { from = first, before = schedule.time }
+  log(
+    ("warning: the schedule %s skips its times from %s until before %s"):format(
+      name,
+      os.date("!%FT%TZ", first // 1000),
+      os.date("!%FT%TZ", schedule.time // 1000)
+    )
+  )
+end
+
 -- Removes a schedule. Returns whether there was one.
 function commands.remove(state, command, ctx)
   local schedule = state.schedules[command.name]
@@ -88,6 +100,29 @@ function commands.remove(state, command, ctx)
   state.schedules[command.name] = nil
   state.failing[command.name], state.waiting[command.name] = nil, nil
   return true
+end
+
+-- Stores and returns a new schedule with the line and the zone of `command`. It takes over the
+-- workflow or the webhook that an older schedule of that name has begun.
+local function replace(state, command, ctx)
+  local name = command.name
+  local old = state.schedules[name] or {}
+  local schedule = {
+    cron = command.cron,
+    timezone = command.timezone,
+    calls = 0,
+    workflow = copy(old.workflow),
+  }
+  times.set_after(schedule, ctx.time, ctx)
+  if command.url and old.call then
+    schedule.call, old.call = old.call, nil
+  else
+    if old.time and old.time <= ctx.time then note_skipped(name, schedule, old.time) end
+    set_timer(name, schedule, ctx)
+  end
+  commands.remove(state, command, ctx)
+  state.schedules[name] = schedule
+  return schedule
 end
 
 -- Adds or replaces a schedule, which has either a command with its arguments, or a url. Returns the
@@ -126,17 +161,7 @@ function commands.set(state, command, ctx)
     or schedule.timezone ~= command.timezone
     or (schedule.url == nil) ~= (command.url == nil)
   then
-    local workflow = schedule and copy(schedule.workflow)
-    commands.remove(state, command, ctx)
-    schedule = {
-      cron = command.cron,
-      timezone = command.timezone,
-      calls = 0,
-      workflow = workflow,
-    }
-    times.set_after(schedule, ctx.time, ctx)
-    set_timer(command.name, schedule, ctx)
-    state.schedules[command.name] = schedule
+    schedule = replace(state, command, ctx)
   end
   schedule.url, schedule.command, schedule.arguments =
     command.url, command.command, command.arguments
@@ -155,16 +180,7 @@ local function runs_now(state, name, schedule, ctx)
     return false
   end
   local is_due = times.catch_up(schedule, ctx)
-  if schedule.time > first then
-    schedule.skipped = { from = first, before = schedule.time }
-    log(
-      ("warning: the schedule %s skips its times from %s until before %s"):format(
-        name,
-        os.date("!%FT%TZ", first // 1000),
-        os.date("!%FT%TZ", schedule.time // 1000)
-      )
-    )
-  end
+  if schedule.time > first then note_skipped(name, schedule, first) end
   if not is_due then set_timer(name, schedule, ctx) end
   return is_due
 end
@@ -204,11 +220,13 @@ function commands.run(state, command, ctx)
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
 end
 
-local function on_webhook_end(state, name, failure, ctx)
-  record(state, name, failure, ctx)
-  local schedule = state.schedules[name]
-  plan(name, schedule, ctx)
-  if schedule.time > ctx.time then state.waiting[name] = nil end
+-- If the schedule was replaced during the call, it has its next time already.
+local function on_webhook_end(state, run, failure, ctx)
+  local schedule = state.schedules[run.name]
+  record(state, run.name, failure, ctx)
+  if schedule.time == run.time then times.advance(schedule, ctx) end
+  set_timer(run.name, schedule, ctx)
+  if schedule.time > ctx.time then state.waiting[run.name] = nil end
 end
 
 -- All schedules, by name.

@@ -16,11 +16,10 @@ local function limits_of(name, given)
   return { actions = { [ACTION] = options.complete_action(place, own, DEFAULTS) } }
 end
 
--- A call's input is the name of its schedule, so each attempt uses the schedule's present URL.
+-- A call's input is its run, { name, time }. Each attempt uses the schedule's present URL.
 local function world_of(state, ctx)
-  local function decode(name)
-    local schedule = state.schedules[name]
-    return { name = name, url = schedule.url, time = schedule.time }
+  local function decode(run)
+    return { name = run.name, url = state.schedules[run.name].url, time = run.time }
   end
   return {
     state = state,
@@ -30,7 +29,7 @@ local function world_of(state, ctx)
   }
 end
 
----Adds the runner's commands to the table of the module `name`. `on_end(state, name, failure,
+---Adds the runner's commands to the table of the module `name`. `on_end(state, run, failure,
 ---ctx)` is called when the call of a schedule has succeeded, or has used up its attempts.
 ---Raises an error if the option `webhooks` is invalid.
 function M.mount(module, name, given, on_end)
@@ -40,7 +39,7 @@ function M.mount(module, name, given, on_end)
     for _, ending in ipairs(endings) do
       local schedule = world.state.schedules[ending.call.id]
       schedule.call = nil
-      on_end(world.state, ending.call.id, ending.failure or ending.error, world.ctx)
+      on_end(world.state, ending.call.input, ending.failure or ending.error, world.ctx)
     end
   end)
 end
@@ -48,7 +47,8 @@ end
 ---Queues the call for schedule.time. Its key is the same if the call is repeated after a restore.
 function M.start(state, ctx, name, schedule)
   schedule.call = sha256.hex(key(ctx.name, name, schedule.time)):sub(1, 32)
-  calls.add(world_of(state, ctx), schedule.call, ACTION, { id = name, input = name }, {})
+  local call = { id = name, input = { name = name, time = schedule.time } }
+  calls.add(world_of(state, ctx), schedule.call, ACTION, call, {})
 end
 
 ---Abandons the call of a schedule, if it has one.
