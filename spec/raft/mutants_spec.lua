@@ -82,11 +82,12 @@ local function run_stories(file, title, mutant)
   return passed, failed, output
 end
 
--- Asserts that the test fails with the mutant, or that an assertion in C aborts it.
+-- Asserts that the test fails with the mutant, or that an assertion in C aborts it. A violation in
+-- the simulator counts as a second failure if the cluster is closed in `after_each`.
 local function assert_noticed(file, title, mutant)
   local passed, failed, output = run_stories(file, title, mutant)
   assert(not output:find("has no mutant", 1, true), output)
-  assert(passed == nil or (passed == 0 and failed == 1), output)
+  assert(passed == nil or (passed == 0 and failed >= 1), output)
   assert(passed or output:find "Assertion", output)
 end
 
