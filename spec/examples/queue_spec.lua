@@ -81,3 +81,13 @@ describe("a queue", function()
     assert.equal(id, app:must "jobs.take".id)
   end)
 end)
+
+describe("a job that nobody has taken", function()
+  it("is not completed by an ack of attempt 0", function()
+    local c <close> =
+      require("support.problems").start 'fsm.use("jobs", require "moonclave.queue")'
+    local id = c:propose("jobs.push", {})
+    assert.is_nil((c:propose("jobs.ack", { id = id, attempt = 0 })))
+    assert.equal(id, c:propose("jobs.take").id)
+  end)
+end)

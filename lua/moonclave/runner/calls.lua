@@ -405,6 +405,7 @@ end
 -- counts until the next attempt begins, because that attempt may succeed.
 local function counts_late(call, answer)
   if call.dropped or answer.failure or answer.renew or answer.release then return false end
+  if answer.attempt < 1 then return false end
   return answer.attempt == call.attempt or answer.attempt < call.attempt and not answer.error
 end
 
