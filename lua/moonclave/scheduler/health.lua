@@ -1,5 +1,5 @@
--- The scheduler's health function: schedules that fail or are late. It reads state.failing and
--- state.waiting (init.lua), so that it need not walk over all schedules.
+-- The scheduler's health function: schedules that fail, will fail or are late. It reads the indexes
+-- in the state (init.lua), so that it need not walk over all schedules.
 --
 -- A schedule can also be late because all timers are. The node reports that itself.
 local health = require "moonclave.runner.health"
@@ -38,6 +38,22 @@ local function failing(state, ctx)
   }
 end
 
+-- Once such a schedule has run, it is reported as failed instead.
+local function invalid(state, ctx)
+  local names, total = select_from(
+    state.invalid,
+    function(name) return not state.failing[name] end
+  )
+  return {
+    code = "schedule_invalid",
+    count = total,
+    message = ("the next run of a schedule will fail: correct its arguments with %s.set"):format(
+      ctx.name
+    ),
+    detail = names[1] and health.detail(names, total, state.schedules[names[1]].invalid),
+  }
+end
+
 local function late(state, ctx)
   local names, total = select_from(
     state.waiting,
@@ -59,7 +75,8 @@ local function late(state, ctx)
 end
 
 return function(state, ctx)
-  return health.add_problems({ failing(state, ctx), late(state, ctx) }, state, ctx, {
+  local problems = { failing(state, ctx), invalid(state, ctx), late(state, ctx) }
+  return health.add_problems(problems, state, ctx, {
     subject = function() return "calls of webhooks" end,
     failing = "check the URL, and the service behind it",
     not_taken = "check that the leader runs api.lua",

@@ -12,9 +12,12 @@ local commands, queries = {}, {}
 -- scheduler would be deployed with the rules of all zones.
 local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
 
--- `failing` and `waiting` let a health check find schedules in trouble without a walk over all.
--- They map a name to the time since which its runs have failed, or have waited for an earlier run.
-local function init() return webhooks.init { schedules = {}, failing = {}, waiting = {} } end
+-- Three indexes let a health check find schedules in trouble without a walk over all. `failing` and
+-- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
+-- run. `invalid` has the names of the schedules whose command does not accept their arguments.
+local function init()
+  return webhooks.init { schedules = {}, failing = {}, waiting = {}, invalid = {} }
+end
 
 local TEXT = { type = "string", required = true }
 local ARGUMENTS = {
@@ -99,6 +102,7 @@ function commands.remove(state, command, ctx)
   webhooks.cancel(state, ctx, schedule)
   state.schedules[command.name] = nil
   state.failing[command.name], state.waiting[command.name] = nil, nil
+  state.invalid[command.name] = nil
   return true
 end
 
@@ -167,6 +171,7 @@ function commands.set(state, command, ctx)
     command.url, command.command, command.arguments
   schedule.missed, schedule.overlap = command.missed, command.overlap
   schedule.invalid = objection_to(command.name, schedule, ctx)
+  state.invalid[command.name] = schedule.invalid and true
   return schedule.time
 end
 
@@ -265,7 +270,7 @@ local function on_deploy(state, ctx)
     if objection and not schedule.invalid then
       return nil, ("the schedule %s would fail: %s: remove it first"):format(name, objection)
     end
-    schedule.invalid = objection
+    schedule.invalid, state.invalid[name] = objection, objection and true
   end
   webhooks.on_deploy(state, ctx)
 end
