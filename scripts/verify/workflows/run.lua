@@ -198,7 +198,7 @@ end
 
 local function check_bad()
   local text
-  local function names(action) return text:find("%f[%w_]" .. action .. "%f[^%w_]") end
+  local function names(action) return text:find("action " .. action .. "%f[^%w_]") end
   wait_until_none(function()
     text = select(2, cluster.moonclave("health", addresses()))
     for _, action in pairs(bad_ids) do
