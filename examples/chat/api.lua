@@ -3,11 +3,7 @@
 local cluster, config = require "moonclave.cluster", require "config"
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 
-local api = {
-  public = true,
-  routes = {},
-  access = { sign_up = "internal", attempt = "internal", forget = "internal" },
-}
+local api = { routes = {}, access = { ["*"] = "internal", ["GET /config"] = "public" } }
 for name in ("here create invite leave say rooms room messages"):gmatch "%S+" do
   api.access[name] = "user"
 end
@@ -19,6 +15,7 @@ local login = config.provider
 api.authenticate = jwt.verifier(login)
 if config.provider then return api end
 api.secrets = { "LOGIN_KEY" }
+api.access["POST /sign-up"], api.access["POST /sign-in"] = "public", "public"
 
 local function credentials(request)
   local form = request:json()

@@ -347,6 +347,19 @@ local function check_module(name, module)
       fail("the module %s has both a command and a query `%s`", name, command)
     end
   end
+  for own, rule in pairs(module.access or {}) do
+    local selects = (module.sql or {}).queries or {}
+    if not ((module.commands or {})[own] or (module.queries or {})[own] or selects[own]) then
+      fail("the module %s: `access` names `%s`, which is not its command or query", name, own)
+    elseif rule ~= "operate" and rule ~= "admin" and rule ~= "internal" then
+      fail(
+        "the module %s: `access` can only restrict `%s` to operate, admin or internal. "
+          .. "The app opens a module, in api.access",
+        name,
+        own
+      )
+    end
+  end
 end
 
 -- Sets owner[field][name]. Raises an error if the app or another module has already set it.
@@ -420,7 +433,7 @@ end
 
 -- Returns the description of the modules for the API workers, the simulator and deploys.
 local function describe(mounts)
-  local about = { list = {}, needs_api = false }
+  local about = { list = {} }
   for i, mount in ipairs(mounts) do
     local module = mount.module
     about.list[i] = {
@@ -431,7 +444,6 @@ local function describe(mounts)
       sim = module.sim,
       options = (module.api or module.sim) and data_of(mount.options),
     }
-    about.needs_api = about.needs_api or module.api ~= nil or next(module.access or {}) ~= nil
   end
   return about
 end

@@ -27,7 +27,7 @@ local routes = { ["PURGE /cache"] = print, ["GET /files/*rest"] = print }
 routes["GET /seats/:id"] = function(r) return 200, r.query.view end
 routes["PUT /seats/:number"] = function(r) return 200, r.body end
 require("luv").sleep(100)
-return { routes = routes, access = { nap = "admin", sell = "read" }, public = true }]]
+return { routes = routes, access = { nap = "admin", ["GET /*"] = "public", ["PUT /*"] = "public" } }]]
 
 local function start(c)
   c.app = c.folder .. "/app"
@@ -106,7 +106,7 @@ describe("a node", function()
       assert.equal("admin", paths["/v1/query/nap"].post["x-role"])
       assert.equal("write", paths["/v1/command/sell"].post["x-role"])
       assert.equal("Shows a seat.", seats.get.description)
-      assert.is_nil(seats.get["x-role"])
+      assert.equal("public", seats.get["x-role"])
       assert.same(
         { "id", "view" },
         { seats.get.parameters[1].name, seats.get.parameters[2].name }

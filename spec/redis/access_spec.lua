@@ -159,8 +159,8 @@ describe("a command that api.access protects", function()
 end)
 
 describe("pub/sub channels", function()
-  cluster.it("need the role operate if api.generic is false", function()
-    local node <close> = start "generic = false"
+  cluster.it('need the role operate if the rule "*" asks for it', function()
+    local node <close> = start [[access = { ["*"] = "operate" }]]
     local reader = node:connect "read"
     for _, command in ipairs {
       { "SUBSCRIBE", "news" },

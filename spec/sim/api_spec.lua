@@ -68,7 +68,8 @@ local SIGN_IN = [[
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 local own = { secret = moonclave.secret "KEY", cookie = "who", lifetime_s = 100 }
 local hash = crypto.hash_password "right"
-return { public = true, secrets = { "KEY" }, access = { me = "user" }, authenticate = jwt.verifier(own), routes = {
+return { secrets = { "KEY" }, access = { ["GET /*"] = "public", ["POST /*"] = "public", me = "user" },
+  authenticate = jwt.verifier(own), routes = {
   ["POST /sign-in"] = function(r)
     if not crypto.verify_password(r.body, hash) then return 401 end
     local token = jwt.sign({ sub = "ann" }, own)

@@ -9,7 +9,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#define ARRAY_OF_THREE 0x93
+#define ARRAY_OF_THREE    0x93
+#define ANONYMOUS_KEY_MIN 16
 
 void call_add_user(struct buffer *body, struct slice user)
 {
@@ -208,6 +209,12 @@ enum error_code http_idempotency_key(const struct http_request *request, struct 
     if (code != ERROR_OK || key->size == 0) return code;
     if (key->size >= 2 && key->data[0] == '"' && key->data[key->size - 1] == '"')
         *key = slice_of(key->data + 1, key->size - 2);
+    if (request->access != NULL && request->access->role <= ROLE_ANYBODY &&
+        key->size < ANONYMOUS_KEY_MIN)
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "clients without a token share their idempotency keys: send a "
+                         "random key of at least %d bytes, such as a UUID",
+                         ANONYMOUS_KEY_MIN);
     if (key->size > 0 && key->size <= REQUEST_KEY_MAX) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST, "idempotency-key has 1 to %d bytes",
                      REQUEST_KEY_MAX);

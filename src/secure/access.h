@@ -17,9 +17,9 @@
 /* Each role includes those before it. UNSET: no role was assigned, which is a bug. */
 enum role {
     ROLE_UNSET,
-    ROLE_ANYBODY, /* liveness checks */
-    ROLE_USER, /* a user of the app: only the commands and queries that api.access opens to users */
-    ROLE_READ, /* queries, status, members, health, events, metrics */
+    ROLE_ANYBODY,  /* liveness checks, and what api.access makes public */
+    ROLE_USER,     /* a user of the app: only what api.access opens to users */
+    ROLE_READ,     /* queries, status, members, health, events, metrics */
     ROLE_WRITE,    /* commands, sessions */
     ROLE_OPERATE,  /* members, transfer, snapshot, backup, settings */
     ROLE_ADMIN,    /* deploy, restore, skip, tokens */

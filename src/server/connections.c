@@ -23,8 +23,9 @@
 
 #include <assert.h>
 
-#define IDLE_MS  10000
-#define RESERVED 16
+#define IDLE_MS       10000
+#define RESERVED      16
+#define NOT_FOR_USERS "this is not open to users: give it the rule \"user\" in api.access"
 
 /* ---- the limit ---- */
 
@@ -237,11 +238,7 @@ static enum error_code check_role(const struct connection *connection, enum role
     const struct access *access = &connection->principal.access;
     if (access->role >= needed) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, asked);
-    if (access->role == ROLE_USER)
-        return error_set(error, ERROR_FORBIDDEN,
-                         "this is not open to users: api.access opens a command or query with "
-                         "\"user\", and api.public "
-                         "opens the routes");
+    if (access->role == ROLE_USER) return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
     if (needed == ROLE_INTERNAL)
         return error_set(error, ERROR_FORBIDDEN,
                          "api.access makes this internal: only the app's timers, tasks and "
@@ -317,22 +314,33 @@ enum error_code connections_know_roles(const struct server *server, struct error
     return ERROR_OK;
 }
 
+enum role connection_needs(const struct connection *connection, enum role rule, enum role usual)
+{
+    const enum role role = connection->principal.access.role;
+    /* An anonymous client gets the same rejection for every name, so it learns nothing about them.
+     */
+    if (role == ROLE_ANYBODY && rule != ROLE_ANYBODY)
+        return outline_authenticates(connection->server->app.outline) ? ROLE_USER : usual;
+    return rule == ROLE_UNSET || (rule == ROLE_USER && role > ROLE_USER) ? usual : rule;
+}
+
 /* An admin can replace the app, and so need not wait for its roles: the last ones that are known
  * apply. */
 enum error_code connection_may_name(const struct connection *connection, struct slice name,
-                                    struct error *error)
+                                    enum role usual, struct error *error)
 {
     const struct outline *outline = connection->server->app.outline;
     enum role role = connection->principal.access.role;
-    enum role needed = outline_access(outline, name, role == ROLE_USER);
+    enum role rule = outline_access(outline, name);
+    if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
     /* An ad hoc statement can read all rows, as a backup does. The request of the machine's
      * extension can call any name. */
-    if (slice_equal(name, slice_text(SELECT_NAME))) needed = ROLE_OPERATE;
+    if (slice_equal(name, slice_text(SELECT_NAME))) rule = ROLE_OPERATE;
     if (slice_equal(name, fsm_extension.request_name))
-        needed = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
+        rule = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
         return error->code;
-    return check_role(connection, needed, name, error);
+    return check_role(connection, connection_needs(connection, rule, usual), name, error);
 }
 
 enum error_code connection_may_call(const struct connection *connection,
@@ -345,14 +353,23 @@ enum error_code connection_may_call(const struct connection *connection,
                   request->kind == REQUEST_QUERY;
     if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name))
         return ERROR_OK;
-    if (connection_may_name(connection, name, error) != ERROR_OK) return error->code;
+    const struct fsm *fsm = connection->server->fsm;
+    const bool is_query = request->kind == REQUEST_QUERY;
+    if (connection_may_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
+        return error->code;
+    /* A deploy that this node has not applied yet may have added the name, with any rule. */
+    if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
+        !slice_equal(name, slice_text(SELECT_NAME))) {
+        name = utf8_for_message(name, NAME_MAX_BYTES);
+        return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no %s '%.*s'",
+                         is_query ? "query" : "command", (int)name.size, (const char *)name.data);
+    }
     /* A command that runs other commands must be told which of them its client may not call. HTTP
      * and msgpack-RPC do not tell it (ctx.denied). */
     enum role highest = outline_access_max(connection->server->app.outline);
-    bool is_user = access->role == ROLE_USER;
-    if ((access->role >= highest && !is_user) || !fsm_dispatches(connection->server->fsm, name))
-        return ERROR_OK;
-    if (is_user) return check_role(connection, ROLE_WRITE, name, error);
+    bool has_token = access->role > ROLE_USER;
+    if ((access->role >= highest && has_token) || !fsm_dispatches(fsm, name)) return ERROR_OK;
+    if (!has_token) return check_role(connection, ROLE_WRITE, name, error);
     audit(connection, EVENT_DENIED, access->name, name);
     return error_set(error, ERROR_FORBIDDEN,
                      "%.*s can run other commands, so it needs the highest role in api.access, "

@@ -72,11 +72,15 @@ enum error_code connection_admit(struct connection *connection, const struct ope
 /* Checks that the app's roles are known. Fails with UNAVAILABLE while api.lua is loading, and with
  * SCRIPT if it does not load. */
 enum error_code connections_know_roles(const struct server *server, struct error *error);
-/* Checks that api.access lets the client call the command or query of this name. Fails with
- * UNAUTHORIZED or FORBIDDEN, or as connections_know_roles does. */
+/* Returns the role that the client needs under a rule of api.access. A token needs the `usual` role
+ * if there is no rule, and for anything that is open to users. */
+enum role connection_needs(const struct connection *connection, enum role rule, enum role usual);
+/* Checks that api.access lets the client call this name. `usual` is READ for a query and WRITE for
+ * a command. Fails with UNAUTHORIZED or FORBIDDEN, or as connections_know_roles does. */
 enum error_code connection_may_name(const struct connection *connection, struct slice name,
-                                    struct error *error);
-/* Applies connection_may_name to a command or query. Other kinds of requests pass. */
+                                    enum role usual, struct error *error);
+/* Applies connection_may_name to a command or query. It may also fail with NO_SUCH_COMMAND. Other
+ * kinds of requests pass. */
 enum error_code connection_may_call(const struct connection *connection,
                                     const struct request *request, struct error *error);
 

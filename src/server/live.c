@@ -41,6 +41,7 @@ struct live_query {
     unsigned failures;
     /* the tag of a result that must wait until the app's roles are known; or empty */
     char withheld[LIVE_TAG_MAX];
+    bool anonymous;   /* its client had no credentials from the start */
     bool begun;       /* it has had its first answer, or the node was not ready for that */
     bool waits;       /* the host has not answered yet, or the query has ended */
     bool ends_stream; /* `deferred` closes the connection: an answer must not cancel requests */
@@ -189,8 +190,8 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
     struct net_stream *stream = live->connection->stream;
     bool waited = (reply->code == ERROR_UNAVAILABLE || reply->code == ERROR_TIMEOUT) &&
                   !server->stopping && net_loop_ms(server->net) > live->asked_ms;
-    bool alone =
-        live->how.position > 0 && !is_transient(reply->code) && reply->code != ERROR_UNAUTHORIZED;
+    bool alone = live->how.position > 0 && !is_transient(reply->code) &&
+                 (reply->code != ERROR_UNAUTHORIZED || live->anonymous);
     if (alone) write_id(live, "");
     live_write_json(net_stream_output(stream),
                     is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
@@ -234,6 +235,7 @@ static struct live_query *live_new(struct connection *connection, uint64_t id,
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
     *live = (struct live_query){connection, id, *query, *how,
                                 .deferred = {.run = submit, .context = live}};
+    live->anonymous = connection_is_anonymous(connection);
     live->query.body.data = memcpy(live + 1, query->body.data, query->body.size);
     net_stream_charge(connection->stream, (int64_t)query->body.size);
     if (!how->streams) return live;
@@ -365,8 +367,10 @@ static bool withhold(struct live_query *live, struct slice reply, bool loading)
 static enum error_code check_rights(struct live_query *live, struct error *error)
 {
     if (live->how.relayed) return web_still_valid(web_of(live), error);
-    enum error_code code =
-        auth_still_valid(live->connection->server, &live->connection->principal.access, error);
+    enum error_code code = live->anonymous
+                               ? ERROR_OK
+                               : auth_still_valid(live->connection->server,
+                                                  &live->connection->principal.access, error);
     return code == ERROR_OK ? connection_may_call(live->connection, &live->query, error) : code;
 }
 

@@ -129,6 +129,12 @@ enum operation_access operation_access(const struct operation *operation)
                : ACCESS_OPERATORS;
 }
 
+bool operation_calls_app(const struct operation *operation)
+{
+    return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_SESSION &&
+           operation->role <= ROLE_WRITE;
+}
+
 enum metrics_route metrics_route_of(enum request_kind kind)
 {
     static const enum metrics_route routes[] = {

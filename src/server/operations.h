@@ -72,6 +72,9 @@ enum operation_access {
 };
 /* Returns the operation's audience. Null stands for a request to the app. */
 enum operation_access operation_access(const struct operation *operation);
+/* Returns true if the operation calls a command or query by its name, so that api.access decides
+ * about it. */
+bool operation_calls_app(const struct operation *operation);
 /* Returns the series under which the metrics count the operation. Null stands for a route of the
  * app. */
 enum metrics_route operation_route(const struct operation *operation);

@@ -369,11 +369,11 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
     if (is_wrong_cluster(client, operation)) return refuse_wrong_cluster(client, id);
-    /* An anonymous client must not learn which names exist. */
-    bool only_reads = client->base.principal.access.role == ROLE_READ;
-    enum role needed = operation != NULL ? operation->role
-                       : only_reads && fsm_has_command(client->base.server->fsm, name) ? ROLE_WRITE
-                                                                                       : ROLE_READ;
+    /* This port serves only tokens. connection_may_call applies api.access to commands and queries.
+     */
+    bool has_rule = operation == NULL ||
+                    (operation_calls_app(operation) && !connection_is_anonymous(&client->base));
+    enum role needed = has_rule ? ROLE_READ : operation->role;
     enum error_code code =
         connection_admit(&client->base, operation, needed, message->method, error);
     if (code != ERROR_OK) return code;

@@ -132,9 +132,10 @@ end
 --          nil although the app has an API, the result has `roles_unknown`.
 --   version  the version of the app
 return function(names, types, sql, api, version)
-  local roles = api and api.commands or {}
+  local rules = api and api.rules or {}
   local result = {
     about = object(),
+    access = { commands = object(), queries = object(), routes = object() },
     arguments = object(),
     types = types,
     sql = sql,
@@ -142,16 +143,18 @@ return function(names, types, sql, api, version)
     modules = versions_of(names.modules),
     workflows = workflows_of(names.queries),
   }
-  if not api and (files["api.lua"] or (names.modules or {}).needs_api) then
-    result.roles_unknown = true
+  if not api and (files["api.lua"] or result.modules) then result.roles_unknown = true end
+  for pattern, rule in pairs(rules.routes or {}) do
+    if rule ~= "internal" then result.access.routes[pattern] = rule end
   end
   for kind, list in pairs { command = "commands", query = "queries" } do
     local open, about, arguments = {}, object(), object()
     for _, name in ipairs(names[list]) do
-      if roles[name] == "internal" then
+      local rule = (rules[list] or {})[name] or kind == "command" and "write" or "read"
+      if rule == "internal" then
         types[name] = nil
       else
-        open[#open + 1] = name
+        open[#open + 1], result.access[list][name] = name, rule
       end
     end
     for _, name in ipairs(open) do

@@ -7,6 +7,7 @@
 --   declare_secrets                   from secrets.lua
 --   has_file(module)                  returns true if the module is among the app's files
 local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
+local access = require "moonclave.api.access"
 local authenticator = require "moonclave.api.authenticate"
 local cors_of = require "moonclave.api.cors"
 local globals = require "moonclave.api.globals"
@@ -20,8 +21,6 @@ local function fail(format, ...) error(format:format(...), 0) end
 local fields = { -- name, type, how many characters may be mistyped
   { "routes", "table", 2 },
   { "access", "table", 2 },
-  { "generic", "boolean", 2 },
-  { "public", "boolean", 2 },
   { "on_event", "function", 2 },
   { "start", "function", 1 },
   { "stop", "function", 1 },
@@ -53,8 +52,7 @@ local function check_field(name, value)
     "warn",
     (
       "api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, "
-      .. "globals, access, "
-      .. "authenticate, generic, public, require_key, cors and secrets"
+      .. "globals, access, authenticate, require_key, cors and secrets"
     ):format(name)
   )
 end
@@ -200,77 +198,29 @@ end
 
 -- ---- access control ----
 
-local ROLES =
-  { user = true, internal = true, read = true, write = true, operate = true, admin = true }
-
--- Rejects a name that the app does not define, because a rule for it would protect nothing. `names`
--- has the lists `commands` and `queries`.
-local function check_name(name, names)
-  local meant, distance_min = nil, 3
-  for _, list in ipairs { names.commands, names.queries, { "SUBSCRIBE" } } do
-    for _, known in ipairs(list) do
-      if known == name then return end
-      local wrong = distance(name:lower(), known:lower())
-      if wrong < distance_min then
-        meant, distance_min = known, wrong
-      end
-    end
+-- Returns the access control part of the report for the node (src/script/api/routes.c).
+local function access_report(api, names, owners)
+  access.check(api, names, distance)
+  local report = { authenticates = api.authenticate ~= nil, public = false }
+  report.rules, report.declared = access.resolve(api, names or {}, owners)
+  for _, rule in pairs(api.access or {}) do
+    report.public = report.public or rule == "public"
   end
-  fail(
-    "api.lua: api.access names `%s`, but the app has no such command or query: %s",
-    name,
-    meant and ("did you mean `%s`?"):format(meant)
-      or name:find "/" and "to protect a route, check request.identity in its handler"
-      or "correct or remove the name"
-  )
+  return report
 end
 
--- Returns the role that the app requires for each command or query, in addition to the node's own
--- rules. The entry "" applies to all names. With `public`, the app's routes are open to everybody,
--- and its handlers check request.identity.
-local function access_of(api, names)
-  local needed, listed = { commands = {}, public = api.public == true }, {}
-  needed.authenticates = api.authenticate ~= nil
-  for name, role in pairs(api.access or {}) do
-    if type(name) ~= "string" or not ROLES[role] then
-      fail(
-        'api.access names a role for a command or query, as in { put = "write" }: '
-          .. "a role is read, write, operate or "
-          .. "admin, or else user or internal"
-      )
-    end
-    if role == "user" and not needed.authenticates then
-      fail(
-        "api.access opens `%s` to users, but the app has no api.authenticate to identify them",
-        name
-      )
-    end
-    needed.commands[name], listed[#listed + 1] = role, name
+-- Returns api.access as text, in order to detect a change.
+local function access_text(api)
+  local lines = {}
+  for key, rule in pairs(api.access or {}) do
+    lines[#lines + 1] = ("%s = %s"):format(key, rule)
   end
-  table.sort(listed)
-  for _, name in ipairs(names and listed or {}) do
-    check_name(name, names)
-  end
-  if api.generic == false then needed.commands[""] = "operate" end
-  return needed
-end
-
--- The node gets the roles from before start(), so a change in start() would have no effect.
-local function check_unchanged(before, after)
-  local same = before.public == after.public
-  for name, role in pairs(before.commands) do
-    same = same and after.commands[name] == role
-  end
-  for name, role in pairs(after.commands) do
-    same = same and before.commands[name] == role
-  end
-  if not same then
-    fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()"
-  end
+  table.sort(lines)
+  return table.concat(lines, "\n")
 end
 
 -- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is
--- nil if they are not known. Returns the access rules, and the API's functions `stop` and
+-- nil if they are not known. Returns the report for the node, and the API's functions `stop` and
 -- `on_event`.
 return function(config, names)
   table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
@@ -283,16 +233,8 @@ return function(config, names)
       fail("api.%s must be a table, not a %s", name, kind)
     end
   end
-  for _, name in pairs { "generic", "public" } do
-    local kind = type(api[name])
-    if kind ~= "nil" and kind ~= "boolean" then
-      fail("api.%s must be true or false, not a %s", name, kind)
-    end
-  end
-  local read = names
-      and names.modules
-      and require "moonclave.api.modules"(api, names.modules.list)
-    or {}
+  local read, owners =
+    require "moonclave.api.modules"(api, names and names.modules and names.modules.list or {})
   for name, value in pairs(api) do
     if type(name) == "string" and not read[name] then check_field(name, value) end
   end
@@ -304,10 +246,10 @@ return function(config, names)
       fail("api.%s is not a function", name)
     end
   end
-  local access = access_of(api, names)
-  access.routes = definitions_of(api.routes or {})
-  access.cors = cors_of(api.cors)
-  access.keyed = keyed
+  local report, rules = access_report(api, names, owners), access_text(api)
+  report.routes = definitions_of(api.routes or {})
+  report.cors = cors_of(api.cors)
+  report.keyed = keyed
   declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
   local authenticate = api.authenticate
@@ -321,7 +263,9 @@ return function(config, names)
   if api.require_key ~= require_key then
     fail "api.lua: start() changes api.require_key: set it outside start()"
   end
-  check_unchanged(access, access_of(api))
+  if access_text(api) ~= rules then
+    fail "api.lua: start() changes api.access: set it outside start()"
+  end
   globals.restrict(api.globals or {})
-  return access, stop, on_event
+  return report, stop, on_event
 end

@@ -1,5 +1,4 @@
--- Adds the access rules, tasks and routes of the state machine's modules to the table that api.lua
--- has returned.
+-- Adds the tasks and routes of the state machine's modules to the table that api.lua has returned.
 local PARTS = { tasks = true, routes = true, reads = true }
 
 local function fail(format, ...) error(format:format(...), 0) end
@@ -35,25 +34,22 @@ local function part_of(api, module)
   return part
 end
 
--- `modules` is a list of { name, options, access, api } from ../app.lua. Returns the set of the
--- fields of api.lua that the modules read.
+-- `modules` is a list of { name, options, api } from ../app.lua. Returns the set of the
+-- fields of api.lua that the modules read, and the name of the module for each added route.
 return function(api, modules)
-  local read = {}
+  local read, owners = {}, {}
   for _, module in ipairs(modules) do
     local part, prefix = module.api and part_of(api, module) or {}, module.name .. "."
-    for name, role in pairs(module.access or {}) do
-      api.access = api.access or {}
-      api.access[prefix .. name] = api.access[prefix .. name] or role
-    end
     for name, task in pairs(part.tasks or {}) do
       add(api, "tasks", prefix .. name, task, module.name)
     end
     for pattern, handler in pairs(part.routes or {}) do
       add(api, "routes", pattern, handler, module.name)
+      owners[pattern] = module.name
     end
     for _, field in ipairs(part.reads or {}) do
       read[field] = true
     end
   end
-  return read
+  return read, owners
 end

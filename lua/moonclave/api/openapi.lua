@@ -7,9 +7,10 @@
 --   errors      a list of { code, status, help }
 --   dispatches  the set of names that run other commands, and so need api.access's highest role
 local object, about, hash, app, files, api, errors, dispatches = ...
-api = api or { commands = {}, routes = {} }
+api = api or { declared = {}, routes = {} }
 
-local RANKS = { user = 0, read = 1, write = 2, operate = 3, admin = 4, internal = 5 }
+local RANKS =
+  { public = 0, user = 0, read = 1, write = 2, operate = 3, admin = 4, internal = 5 }
 -- The methods that OpenAPI knows, and whether a request may have a body.
 local METHODS = {
   get = false,
@@ -125,7 +126,7 @@ local function unique_id(name)
   return number == 1 and id or id .. "_" .. number
 end
 
--- Adds an operation, and returns it. Without a role, it is public.
+-- Adds an operation, and returns it. `role` is its rule of api.access.
 local function add(method, path, tag, name, comment, role, result)
   if not utf8.len(comment) then comment = comment:gsub("[\128-\255]", "?") end
   paths[path] = paths[path] or {}
@@ -134,7 +135,7 @@ local function add(method, path, tag, name, comment, role, result)
     tags = { tag },
     description = comment ~= "" and comment or nil,
     ["x-role"] = role,
-    security = not role and { ANY, { token = {} } } or nil,
+    security = role == "public" and { ANY, { token = {} } } or nil,
     responses = {
       ["200"] = { description = "The result.", content = result },
       default = { ["$ref"] = "#/components/responses/Failure" },
@@ -149,13 +150,11 @@ local function add_call(kind, tag, name, role, parameters)
   for _, field in ipairs(app.arguments[kind][name]) do
     properties[field] = ANY
   end
-  for _, raised in
-    pairs(dispatches[name] and api.commands or { api.commands[name], api.commands[""] })
-  do
+  if not dispatches[name] then role = app.access[tag][name] end
+  for _, raised in pairs(dispatches[name] and api.declared or {}) do
     if RANKS[raised] > RANKS[role] then role = raised end
   end
   if role == "internal" then return end
-  if api.commands[name] == "user" and not dispatches[name] then role = "user" end
   local path = ("/v1/%s/%s"):format(kind, escaped(name))
   local result = app.sql and app.sql.queries[name] and ROWS or ANY
   local operation = add("post", path, tag, name, app.about[kind][name], role, json(result))
@@ -187,10 +186,10 @@ end
 local function add_route(pattern, comment, query, request)
   local method, path = pattern:match "^(%u+) +(.*)$"
   method, path = method:lower(), template_of(path)
-  if METHODS[method] == nil then return end
+  local role = app.access.routes[pattern]
+  if METHODS[method] == nil or not role then return end
   local reads, parameters = method == "get" or method == "head", {}
   local name = method .. (path == "/" and "/root" or path:gsub("{(.-)}", "by_%1"))
-  local role = not api.public and (reads and "read" or "write") or nil
   local operation =
     add(method, path, "routes", name, comment, role, { ["*/*"] = { schema = ANY } })
   for field in path:gmatch "{(.-)}" do

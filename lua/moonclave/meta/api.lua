@@ -22,12 +22,11 @@ a node's own rocks.
 ---@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error? says
 ---  which of [the app's users](users.md) sends an HTTP request that has no token of the cluster;
 ---  nil: nobody. It may wait
----@field access? table<string, moonclave.role|"user"|"internal"> the role that a command or query
----  needs, if more than the usual one. "user" also opens it to the app's users, and "internal"
----  closes it to all clients.
----It applies to calls by name, not to the app's own handlers, which decide for themselves whom they
----serve. A name that the app lacks is an error, except SUBSCRIBE, which stands for subscriptions on
----the Redis port
+---@field access? table<string, moonclave.role|"public"|"user"|"internal"> says
+---  [who may call what](security.md#who-may-call-what). A key is a command, a query, a route,
+---  "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands and queries, or SUBSCRIBE for
+---  subscriptions on the Redis port. A key that covers nothing is an error. The rules apply to
+---  clients, not to the app's own handlers, tasks and timers
 ---@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }
 ---  lets pages of these origins use the app, with cookies if `credentials`. They may also send
 ---  `headers`, and read the headers of `expose`
@@ -37,10 +36,6 @@ a node's own rocks.
 ---  to the commands that the app's own handlers send
 ---@field secrets? string[] the names that moonclave.secret may be given. Each node must have all of
 ---  them
----@field generic? boolean false: only the roles operate and admin may call commands and queries by
----  name, or subscribe
----@field ["public"]? boolean true: clients without a token reach the routes. Handlers check
----  request.identity
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 

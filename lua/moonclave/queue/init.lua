@@ -114,7 +114,7 @@ return function(name, given)
     commands = {},
     queries = {},
     api = limits.action and "moonclave.queue.api",
-    access = limits.action and { work = "internal" },
+    access = { work = limits.action and "internal" },
     sim = "moonclave.queue.sim",
   }
   if limits.action then

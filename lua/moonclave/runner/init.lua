@@ -64,7 +64,7 @@ function M.add_timers(module, world_of, on_end)
   function module.queries.ready(state, query) return calls.ready(state, query.actions) end
 
   module.arguments.ready = { actions = ACTIONS }
-  for _, name in ipairs(module.access and { "end_lease", "end_pause", "end_period" } or {}) do
+  for _, name in ipairs { "end_lease", "end_pause", "end_period" } do
     module.access[name] = "internal"
   end
 end

@@ -15,7 +15,7 @@ local cluster = require "moonclave.cluster"
 if not os.getenv "FROM_ENVIRONMENT" then io.stderr:write "api.lua runs outside a node\n" end
 local at_load = moonclave.secret "FROM_ENVIRONMENT"
 return {
-  public = true,
+  access = { ["GET /*"] = "public", ["POST /*"] = "public", ["OPTIONS /own"] = "public" },
   secrets = { "FROM_ENVIRONMENT", "FROM_FILE", %s },
   cors = { origins = { "https://app.example" }, credentials = true, headers = { "x-own" }, expose = { "x-total" } },
   routes = {
@@ -368,10 +368,10 @@ describe("a web app", function()
   end)
 
   cluster.it(
-    'that allows the origin "*" rejects cookies, and runs an OPTIONS route without a token',
+    'that allows the origin "*" rejects cookies, and runs a public OPTIONS route',
     function()
       write {
-        ["api.lua"] = [[return { cors = { origins = { "*" } },
+        ["api.lua"] = [[return { cors = { origins = { "*" } }, access = { ["OPTIONS /own"] = "public" },
       routes = { ["OPTIONS /own"] = function() return 200, "the route" end } }]],
       }
       assert.equal(0, (operate("deploy", app, "-y")))

@@ -26,7 +26,7 @@ return fsm
 
 local API = [[
 local cluster = require "moonclave.cluster"
-local api = { routes = {}, tasks = {}, public = true }
+local api = { routes = {}, tasks = {}, access = { ["POST /*"] = "public" } }
 local function add(name, options) return cluster.propose("add", { name = name }, options) end
 local function count(name) return assert(cluster.query("count", { name = name })) end
 local shared

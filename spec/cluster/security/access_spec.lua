@@ -1,4 +1,4 @@
--- The roles that an app requires of its clients (api.access, api.generic, api.public), the identity
+-- The roles that an app requires of its clients (api.access), the identity
 -- that its handlers see, revoked tokens, and limits on the resources that an unauthenticated client
 -- can hold.
 local cluster = require "support.cluster"
@@ -44,6 +44,7 @@ return {
   },
 }]]
 
+local PUBLIC = 'access = { ["GET /*"] = "public", ["POST /*"] = "public", %s },'
 local FOREVER = 4102444800
 
 local function with_app(fields, body, nodes)
@@ -172,7 +173,7 @@ describe("an app", function()
   end)
 
   it("passes the caller's identity to its handlers, and can serve anonymous clients", function()
-    with_app("public = true, generic = false,", function(_, ask)
+    with_app(PUBLIC:format '["*"] = "operate", wipe = "admin"', function(_, ask)
       assert.same({ 200, '{"name":"","role":"anybody"}' }, { ask(nil, "GET", "/who") })
       assert.same({ 200, '{"name":"write","role":"write"}' }, { ask("write", "GET", "/who") })
       assert.same({ 200, "anybody100000" }, { ask(nil, "POST", "/who", ("x"):rep(100000)) })
@@ -202,7 +203,7 @@ describe("a client with a low role", function()
   it(
     "gets no error text or traceback of a failed command from a route, but the log does",
     function()
-      with_app("public = true,", function(c, ask)
+      with_app(PUBLIC:format "", function(c, ask)
         ask("write", "POST", "/v1/command/put", '{"value":"private"}')
         for path, wanted in pairs {
           ["/fail/relay"] = 500,

@@ -597,7 +597,7 @@ describe("the users of a module", function()
       folder .. "/fsm.lua",
       [[
       local fsm = require "moonclave.app" { version = 1 }
-      fsm.use("notes", { access = { add = "user", mine = "user" },
+      fsm.use("notes", {
         commands = { add = function(_, _, ctx) ctx.sql.put("rows", { owner = ctx.user.id }) end },
         queries = { me = function(_, _, ctx) return ctx.user.id end },
         sql = { tables = { rows = { columns = { owner = "string" }, key = { "owner" } } },
@@ -607,7 +607,7 @@ describe("the users of a module", function()
     )
     cluster.write_file(
       folder .. "/api.lua",
-      [[return { access = { nested = "user" },
+      [[return { access = { nested = "user", ["notes.add"] = "user", ["notes.mine"] = "user" },
       authenticate = function(request) return { id = request.headers.authorization:sub(8) } end }]]
     )
     return cluster.new { nodes = 1, app = folder }

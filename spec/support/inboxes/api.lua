@@ -2,7 +2,10 @@
 -- authenticate misbehave.
 -- luacheck: read globals sleep
 local cluster = require "moonclave.cluster"
-local api = { public = true, routes = {}, access = { sweep = "internal" } }
+local api = {
+  routes = {},
+  access = { ["GET /*"] = "public", ["POST /*"] = "public", sweep = "internal" },
+}
 for name in ("say caller sweep_soon crash inbox inbox_of me echo notice broken"):gmatch "%S+" do
   api.access[name] = "user"
 end

@@ -51,7 +51,7 @@ static void unknown(struct redis_call *call)
 
 /* Returns true if the client may use the app, and the command or query `name` unless that is empty.
  * Otherwise the client has got an error, or the command is served again later. */
-static bool admits(struct redis_call *call, enum role needed, struct slice name)
+static bool admits(struct redis_call *call, enum role usual, struct slice name)
 {
     struct redis_client *client = call->client;
     const struct access *access = &client->base.principal.access;
@@ -59,8 +59,9 @@ static bool admits(struct redis_call *call, enum role needed, struct slice name)
     bool is_admitted = access->role >= ROLE_ADMIN && access->until_s == 0 && !client->base.reserved;
     enum error_code code =
         is_admitted ? ERROR_OK
-                    : connection_admit(&client->base, NULL, needed, call->words[0], &error);
-    if (code == ERROR_OK && name.size > 0) code = connection_may_name(&client->base, name, &error);
+                    : connection_admit(&client->base, NULL, ROLE_READ, call->words[0], &error);
+    if (code == ERROR_OK && name.size > 0)
+        code = connection_may_name(&client->base, name, usual, &error);
     if (code == ERROR_UNAVAILABLE)
         redis_await(call);
     else if (code == ERROR_UNAUTHORIZED)

@@ -43,10 +43,9 @@ static bool may_listen(struct redis_client *client)
 {
     const struct server *server = client->redis->server;
     auth_recheck(server, &client->base.principal);
-    enum role needed =
-        server->app.api_failed
-            ? ROLE_ADMIN
-            : outline_access(server->app.outline, slice_text(REDIS_CHANNELS_NAME), false);
+    enum role needed = server->app.api_failed
+                           ? ROLE_ADMIN
+                           : outline_access(server->app.outline, slice_text(REDIS_CHANNELS_NAME));
     return client->base.principal.access.role >= ROLE_READ &&
            client->base.principal.access.role >= needed;
 }

@@ -296,7 +296,8 @@ bool api_is_needed(struct slice bundle, struct slice names)
 {
     struct slice found;
     return bundle_file(bundle, "api.lua", &found) ||
-           (mp_map_get(names, "modules", &found) && mp_is_true(found, "needs_api"));
+           (mp_map_get(names, "modules", &found) &&
+            mp_get_array(found, "list", &(struct mp_reader){0}) > 0);
 }
 
 enum error_code api_load(struct api *api, struct slice bundle, struct slice config,

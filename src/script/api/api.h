@@ -83,7 +83,7 @@ void api_free(struct api *api);
 /* Returns the bytes that count against ports.memory_max. */
 size_t api_memory_used(const struct api *api);
 
-/* Returns true if the app has an api.lua, or a module with `api` or `access`. Otherwise the
+/* Returns true if the app has an api.lua, or uses a module. Otherwise the
  * comments in this file call it an app "without api.lua". */
 bool api_is_needed(struct slice bundle, struct slice names);
 /* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls
@@ -140,15 +140,18 @@ void api_outline(const struct api *api, struct buffer *out);
 /* Copies the bytes from api_outline. Returns null if they are not valid. */
 struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
-/* Finds the route that api_serve would run, and returns its stats, which the outline owns. Returns
- * null if no route matches. */
-struct stats *outline_serves(const struct outline *outline, const struct http_request *request,
-                             size_t literals, bool *path_known);
+struct outline_route {
+    enum role rule; /* from api.access; ANYBODY stands for "public" */
+    struct stats stats;
+};
+/* Returns the route that api_serve would run, which the outline owns, or null if none matches. */
+struct outline_route *outline_serves(const struct outline *outline,
+                                     const struct http_request *request, size_t literals,
+                                     bool *path_known);
 /* Visits each route. */
 void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context);
-/* Returns the role that the app requires of a client that calls a command or query by its name, or
- * UNSET. For a user, the role is above USER unless api.access opens the name to users. */
-enum role outline_access(const struct outline *outline, struct slice name, bool is_user);
+/* Returns the rule of api.access for a command or query, or UNSET if no rule covers it. */
+enum role outline_access(const struct outline *outline, struct slice name);
 /* Returns true if api.require_key covers this command. */
 bool outline_requires_key(const struct outline *outline, struct slice name);
 /* Counts the names in api.access that need more than `role`. Unless `out` is null, appends them as
@@ -156,7 +159,7 @@ bool outline_requires_key(const struct outline *outline, struct slice name);
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
 /* Returns the highest role in api.access, or UNSET. */
 enum role outline_access_max(const struct outline *outline);
-/* Returns true if the handlers themselves decide who may call them. */
+/* Returns true if api.access opens anything to anonymous clients. */
 bool outline_is_public(const struct outline *outline);
 /* Returns true if the app has api.authenticate. */
 bool outline_authenticates(const struct outline *outline);

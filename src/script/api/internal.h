@@ -77,7 +77,7 @@ struct vm {
     struct routes tasks;        /* each has only a pattern, "task NAME", and a handler */
     struct routes authenticate; /* one route of the same form, or none */
     struct buffer bundle;       /* `require` searches this first. */
-    /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
+    /* {"declared": {NAME: RULE}, "rules": ..., "routes": ...}, from api/load.lua */
     struct buffer access;
     int stop, on_event; /* references to the api's functions; LUA_REFNIL: it has none */
     int run_luv;        /* a reference to the function that runs the callbacks of luv */

@@ -24,7 +24,6 @@
 
 /* Clients without a token share their idempotency keys, so a key that is short enough to collide by
  * accident is rejected. */
-#define ANONYMOUS_KEY_MIN 16
 
 /* Clients and proxies change these headers from one attempt to the next. */
 static const char varying_headers[] =
@@ -67,11 +66,6 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
     retries->owner = request->access != NULL ? access_owner(request->access) : OWNER_OPERATOR;
     enum error_code code = http_idempotency_key(request, &key, error);
     if (code != ERROR_OK || key.size == 0) return code;
-    if (retries->owner == OWNER_ANONYMOUS && key.size < ANONYMOUS_KEY_MIN)
-        return error_set(error, ERROR_BAD_REQUEST,
-                         "clients without a token share their idempotency keys: send a "
-                         "random key of at least %d bytes, such as a UUID",
-                         ANONYMOUS_KEY_MIN);
     memcpy(retries->key, key.data, key.size);
     retries->key_size = key.size;
     /* The hashes are stored in the log, and the body may contain a password. So they are salted

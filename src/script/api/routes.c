@@ -111,12 +111,19 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 /* ---- outlines: their bytes are vm->access, a boolean for on_event, and the patterns in their
  * order ---- */
 
+struct named_rule {
+    struct slice name; /* within outline->access */
+    enum role rule;
+};
+
 struct outline {
     struct buffer access;
-    struct mp_reader pairs; /* the pairs of names and roles, within `access` */
-    bool hears_events, authenticates;
+    struct named_rule *names; /* the commands and queries that a rule covers */
+    size_t name_count, name_capacity;
+    enum role rule_max; /* the strictest rule in `names` */
+    bool hears_events, authenticates, is_public;
     struct routes routes;
-    struct stats *stats; /* one for each route */
+    struct outline_route *served; /* one for each route */
 };
 
 void api_outline(const struct api *api, struct buffer *out)
@@ -139,6 +146,38 @@ static bool can_parse(struct slice pattern)
            strchr((const char *)pattern.data, ' ') != NULL;
 }
 
+/* A rule that is missing or not valid admits nobody. */
+static enum role rule_of(struct slice text)
+{
+    enum role role;
+    if (slice_is_word(text, "public")) return ROLE_ANYBODY;
+    if (slice_is_word(text, "user")) return ROLE_USER;
+    return role_from_name(text, &role) ? role : ROLE_INTERNAL;
+}
+
+static void read_rules(struct outline *outline, struct slice report)
+{
+    struct slice map = {0}, name, text;
+    outline->authenticates = mp_is_true(report, "authenticates");
+    outline->is_public = mp_is_true(report, "public");
+    (void)mp_map_get(report, "declared", &map);
+    struct mp_reader pairs = mp_reader_of(map);
+    (void)mp_read_map(&pairs, &(uint32_t){0});
+    while (mp_read_string(&pairs, &name) && mp_read_string(&pairs, &text)) {
+        const enum role rule = rule_of(text);
+        outline->names = memory_grow(outline->names, outline->name_count, &outline->name_capacity,
+                                     sizeof *outline->names);
+        outline->names[outline->name_count++] = (struct named_rule){name, rule};
+        if (rule > outline->rule_max) outline->rule_max = rule;
+    }
+    const bool has_rules = mp_map_get(report, "rules", &map) && mp_map_get(map, "routes", &map);
+    outline->served = memory_zero(outline->routes.count + 1, sizeof *outline->served);
+    for (size_t i = 0; i < outline->routes.count; i++) {
+        bool found = has_rules && mp_get_string(map, outline->routes.list[i].pattern, &text);
+        outline->served[i].rule = found ? rule_of(text) : ROLE_INTERNAL;
+    }
+}
+
 struct outline *outline_new(struct slice bytes)
 {
     struct outline *outline = memory_zero(1, sizeof *outline);
@@ -147,15 +186,11 @@ struct outline *outline_new(struct slice bytes)
     bool valid = bytes.size <= 1 << 20 && mp_skip(&reader, &part) &&
                  mp_read_boolean(&reader, &outline->hears_events);
     if (valid) buffer_append_slice(&outline->access, part);
-    if (mp_map_get(buffer_slice(&outline->access), "commands", &part))
-        outline->pairs = mp_reader_of(part);
-    if (!mp_read_map(&outline->pairs, &(uint32_t){0})) outline->pairs = (struct mp_reader){0};
-    outline->authenticates = mp_is_true(buffer_slice(&outline->access), "authenticates");
     while (valid && !mp_at_end(&reader)) {
         valid = mp_read_string(&reader, &part) && can_parse(part);
         if (valid) routes_add(&outline->routes, (const char *)part.data, LUA_NOREF);
     }
-    outline->stats = memory_zero(outline->routes.count + 1, sizeof *outline->stats);
+    read_rules(outline, buffer_slice(&outline->access));
     if (valid) return outline;
     outline_free(outline);
     return NULL;
@@ -166,76 +201,52 @@ void outline_free(struct outline *outline)
     if (outline == NULL) return;
     buffer_deinit(&outline->access);
     routes_deinit(&outline->routes);
-    memory_free(outline->stats);
+    memory_free(outline->served);
+    memory_free(outline->names);
     memory_free(outline);
 }
 
-struct stats *outline_serves(const struct outline *outline, const struct http_request *request,
-                             size_t literals, bool *path_known)
+struct outline_route *outline_serves(const struct outline *outline,
+                                     const struct http_request *request, size_t literals,
+                                     bool *path_known)
 {
     struct slice params[ROUTE_SEGMENTS_MAX];
     *path_known = false;
     if (outline == NULL) return NULL;
     const struct route *route = routes_match(&outline->routes, request->method, request->path,
                                              literals, params, path_known);
-    return route != NULL ? &outline->stats[route - outline->routes.list] : NULL;
+    return route != NULL ? &outline->served[route - outline->routes.list] : NULL;
 }
 
 void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context)
 {
     for (size_t i = 0; outline != NULL && i < outline->routes.count; i++)
-        visit(context, "route", slice_text(outline->routes.list[i].pattern), &outline->stats[i]);
+        visit(context, "route", slice_text(outline->routes.list[i].pattern),
+              &outline->served[i].stats);
 }
 
-/* Returns a reader of the pairs of names and roles. The empty name stands for all names
- * (api.generic). */
-static struct mp_reader access_pairs(const struct outline *outline)
+enum role outline_access(const struct outline *outline, struct slice name)
 {
-    return outline != NULL ? outline->pairs : (struct mp_reader){0};
-}
-
-static bool next_pair(struct mp_reader *pairs, struct slice *name, enum role *role)
-{
-    struct slice text;
-    if (mp_at_end(pairs) || !mp_read_string(pairs, name) || !mp_read_string(pairs, &text))
-        return false;
-    if (!role_from_name(text, role))
-        *role = slice_equal(text, slice_text(role_name(ROLE_USER))) ? ROLE_USER : ROLE_INTERNAL;
-    return true;
-}
-
-enum role outline_access(const struct outline *outline, struct slice name, bool is_user)
-{
-    struct slice key;
-    enum role needed = is_user ? ROLE_READ : ROLE_UNSET, listed;
-    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &key, &listed);) {
-        if (is_user && listed == ROLE_USER && slice_equal(key, name)) return listed;
-        if ((key.size == 0 || slice_equal(key, name)) && listed > needed) needed = listed;
+    for (size_t i = 0; outline != NULL && i < outline->name_count; i++) {
+        if (slice_equal(outline->names[i].name, name)) return outline->names[i].rule;
     }
-    return needed;
+    return ROLE_UNSET;
 }
 
 enum role outline_access_max(const struct outline *outline)
 {
-    struct slice name;
-    enum role highest = ROLE_UNSET, listed;
-    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &listed);) {
-        if (listed > highest) highest = listed;
-    }
-    return highest;
+    return outline != NULL ? outline->rule_max : ROLE_UNSET;
 }
 
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out)
 {
-    struct slice name;
-    enum role listed;
     uint32_t count = 0;
     if (out != NULL) mp_write_map(out, outline_denied(outline, role, NULL));
-    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &listed);) {
-        if (listed <= role) continue;
+    for (size_t i = 0; outline != NULL && i < outline->name_count; i++) {
+        if (outline->names[i].rule <= role) continue;
         count++;
         if (out == NULL) continue;
-        mp_write_string(out, name);
+        mp_write_string(out, outline->names[i].name);
         mp_write_boolean(out, true);
     }
     return count;
@@ -256,7 +267,7 @@ bool outline_requires_key(const struct outline *outline, struct slice name)
 
 bool outline_is_public(const struct outline *outline)
 {
-    return outline != NULL && mp_is_true(buffer_slice(&outline->access), "public");
+    return outline != NULL && outline->is_public;
 }
 
 struct slice outline_cors(const struct outline *outline)

@@ -189,7 +189,6 @@ static void reject_misplaced(lua_State *L, int module, const char *name, int typ
 static int push_fields(lua_State *L, int module)
 {
     reject_misplaced(L, module, "access", LUA_TTABLE);
-    reject_misplaced(L, module, "generic", LUA_TBOOLEAN);
     lua_newtable(L);
     for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields;
          field++) {

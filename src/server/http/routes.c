@@ -161,7 +161,7 @@ static enum error_code submit(const struct call *call, struct error *error)
         code = check_wait(call->server->fsm, buffer_slice(&arguments), request.body, error);
     if (code == ERROR_OK && live.asked)
         web_begin_live(call->connection, &request, &live);
-    else if (code == ERROR_OK && http->access->role == ROLE_USER)
+    else if (code == ERROR_OK && http->access->role <= ROLE_USER)
         web_relay(call->connection, &request);
     else if (code == ERROR_OK)
         pending_pass(call->server, web_wait(call->connection), &request);
@@ -301,8 +301,9 @@ static void route(struct web_connection *connection, const struct http_request *
         server->app.api_loading && asked != NULL &&
         (asked->does == OPERATION_OPENAPI ||
          (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
-    connection->stats =
+    struct outline_route *served =
         outline_serves(server->app.outline, http, segments_of(operation), &path_known);
+    connection->stats = served != NULL ? &served->stats : NULL;
     connection->stats_outline = server->app.outlines;
     if (needs_roles || connection->stats != NULL) {
         server->api.serve(server->api.context, connection, http, segments_of(operation), false);
@@ -339,13 +340,13 @@ static struct slice address_of(const struct web_connection *connection)
     return slice_of(name + skipped, size - skipped);
 }
 
-/* Returns true for a preflight request for an OPTIONS route of the app. That needs no token,
- * because browsers send none. */
-static bool is_routed_preflight(const struct server *server, const struct http_request *http,
-                                const struct operation *operation)
+/* Returns the rule of the app's route that serves the request, or UNSET if no route does. */
+static enum role rule_of_route(const struct server *server, const struct http_request *http,
+                               const struct operation *operation)
 {
-    return cors_is_preflight(http) &&
-           outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
+    const struct outline_route *route =
+        outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
+    return route != NULL ? route->rule : ROLE_UNSET;
 }
 
 /* Returns true if the request is for a command or query, or for a path that only a route of the app
@@ -360,18 +361,18 @@ static enum error_code admit(struct web_connection *connection, const struct htt
                              const struct operation *operation, struct error *error)
 {
     const struct operation *asked = operation_with_verb(operation, http->method);
-    const struct outline *outline = connection->base.server->app.outline;
-    /* The app's own routes need the role that their verb suggests. */
-    enum role needed = slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
-    if (asked != NULL) needed = asked->role;
-    if (operation == NULL && outline_is_public(outline)) needed = ROLE_ANYBODY;
-    /* connection_may_call checks the names that users call. It is not asked if a route replaces the
-     * operation. */
-    if (http->access->role <= ROLE_USER && asked != NULL && is_for_app(asked) &&
-        outline_authenticates(outline) &&
-        !outline_serves(outline, http, segments_of(operation), &(bool){false}))
-        needed = ROLE_USER;
-    if (is_routed_preflight(connection->base.server, http, operation)) needed = ROLE_ANYBODY;
+    const struct server_app *app = &connection->base.server->app;
+    const struct outline *outline = app->outline;
+    const enum role rule = rule_of_route(connection->base.server, http, operation);
+    const enum role usual = slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
+    enum role needed = asked != NULL ? asked->role : usual;
+    if (rule != ROLE_UNSET) {
+        needed = connection_needs(&connection->base, rule, usual);
+    } else if (operation == NULL || operation_calls_app(operation)) {
+        /* Either the answer is 404 or 405, or connection_may_call applies the rule of the name. */
+        if (outline_authenticates(outline)) needed = ROLE_USER;
+        if (outline_is_public(outline) || app->api_loading) needed = ROLE_ANYBODY;
+    }
     return connection_admit(&connection->base, operation, needed, http->path, error);
 }
 
@@ -414,14 +415,16 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         return;
     }
     if (connection->cors != NULL && cors_is_preflight(&http) &&
-        !is_routed_preflight(server, &http, operation)) {
+        rule_of_route(server, &http, operation) != ROLE_ANYBODY) {
         cors_answer_preflight(connection);
         return;
     }
     enum error_code code = may_be_user ? check_app_known(server, &error) : ERROR_OK;
     if (code == ERROR_OK) code = web_identify(connection, &http, for_app, &error);
-    if (code == ERROR_OK && operation == NULL && http.access->role == ROLE_ANYBODY)
-        code = check_app_known(server, &error); /* the path may be a page or a public route */
+    /* An anonymous request may be for something public. During a deploy it waits in `route`. */
+    if (code == ERROR_OK && for_app && http.access->role == ROLE_ANYBODY &&
+        !(server->caught_up && server->app.api_loading))
+        code = check_app_known(server, &error);
     if (code == ERROR_OK && may_be_user && answer.size > 0) {
         code = users_take(server, principal, &http, answer, current, &error);
         if (code == ERROR_UNAUTHORIZED) connection_deny(&connection->base, http.path);

@@ -74,7 +74,6 @@ local function add_tag(entry, tag, rest)
     entry.name, entry.signature = rest:match "^(%S+) (.*)"
   elseif tag == "field" or tag == "param" then
     name, rest = rest:match "^(%S+) +(.*)"
-    name = name:gsub('[]["]', "") -- ["public"], which is a keyword of LuaLS
     kind, rest = split_type(rest)
   elseif tag == "return" then
     kind, rest = split_type(rest)

@@ -1,0 +1,160 @@
+-- Resolves api.access into one rule for each command, query and route of an app. guide/security.md
+-- describes the table, and the node enforces the result (src/server/connections.c).
+local M = {}
+
+---The rank of each rule. A rule with a lower rank admits more callers.
+M.LEVELS = { public = 1, user = 2, read = 3, write = 4, operate = 5, admin = 6, internal = 7 }
+
+local LEVELS = M.LEVELS
+local MODULE_DEFAULT = "operate"
+local CHANNELS = "SUBSCRIBE" -- stands for all subscriptions on the Redis port
+
+local function fail(format, ...) error("api.lua: " .. format:format(...), 0) end
+
+-- Either rule may be nil.
+local function stricter(a, b) return (LEVELS[a] or 0) >= (LEVELS[b] or 0) and a or b end
+
+local function sorted_keys(map)
+  local keys = {}
+  for key in pairs(map) do
+    keys[#keys + 1] = key
+  end
+  table.sort(keys)
+  return keys
+end
+
+local function modules_of(names)
+  local modules = {}
+  for _, module in ipairs(names.modules and names.modules.list or {}) do
+    modules[module.name] = module
+  end
+  return modules
+end
+
+-- Returns the keys that cover a route, the most specific first. For "GET /a/:b" they are that
+-- pattern, "GET /a/*" and "GET /*".
+local function keys_of_route(pattern)
+  local keys, plain = { pattern }, pattern:gsub(" +", " ")
+  for position in plain:gmatch "()/" do
+    table.insert(keys, 2, plain:sub(1, position) .. "*")
+  end
+  return keys
+end
+
+-- Returns nil if no rule covers the name, so that tokens need the usual role.
+local function rule_of_name(access, modules, name)
+  if access[name] then return access[name] end
+  local prefix, own = name:match "^([^.]+)%.(.+)"
+  local module = modules[prefix]
+  if not module then return access["*"] end
+  return stricter(access[prefix .. ".*"] or MODULE_DEFAULT, (module.access or {})[own])
+end
+
+-- `module` is the name of the module that has added the route, or nil. A prefix such as "GET /*"
+-- can restrict a module's route, but does not open it.
+local function rule_of_route(access, pattern, module)
+  local rule
+  for _, key in ipairs(keys_of_route(pattern)) do
+    rule = rule or access[key]
+  end
+  if module and not access[pattern] then
+    return stricter(rule, access[module .. ".*"] or MODULE_DEFAULT)
+  end
+  return rule or (pattern:find "^GET " or pattern:find "^HEAD ") and "read" or "write"
+end
+
+---Returns the effective rules, `{ commands = { NAME = rule }, queries = ..., routes = ... }`. The
+---second result has the rules by name for the node, without those that are only defaults.
+---@param api table what api.lua has returned, or an empty table
+---@param names table the lists `commands` and `queries` of the state machine, and its `modules`
+---@param owners? table<string, string> for each route that a module has added, the module's name
+function M.resolve(api, names, owners)
+  local access, modules = api.access or {}, modules_of(names)
+  local rules = { commands = {}, queries = {}, routes = {} }
+  local declared = { [CHANNELS] = rule_of_name(access, modules, CHANNELS) }
+  for list, usual in pairs { commands = "write", queries = "read" } do
+    for _, name in ipairs(names[list] or {}) do
+      local rule = rule_of_name(access, modules, name)
+      declared[name], rules[list][name] = rule, rule ~= "read" and rule or usual
+    end
+  end
+  for pattern in pairs(api.routes or {}) do
+    rules.routes[pattern] = rule_of_route(access, pattern, (owners or {})[pattern])
+  end
+  return rules, declared
+end
+
+-- Returns all keys that would cover something. The value is "command" for the name of a command.
+local function valid_keys(api, names)
+  local valid = { ["*"] = true, [CHANNELS] = true }
+  for _, name in ipairs(names.queries) do
+    valid[name] = true
+  end
+  for _, name in ipairs(names.commands) do
+    valid[name] = "command"
+  end
+  for name in pairs(modules_of(names)) do
+    valid[name .. ".*"] = true
+  end
+  for pattern in pairs(api.routes or {}) do
+    for _, key in ipairs(keys_of_route(pattern)) do
+      valid[key] = true
+    end
+  end
+  return valid
+end
+
+local function reject_unknown(key, valid, distance)
+  local meant, distance_min = nil, math.min(#key, 3)
+  for _, known in ipairs(sorted_keys(valid)) do
+    local wrong = known == key .. ".*" and 0 or distance(key:lower(), known:lower())
+    if wrong < distance_min then
+      meant, distance_min = known, wrong
+    end
+  end
+  local is_route = key:find "/"
+  fail(
+    "api.access names `%s`, but the app has no such %s: %s",
+    key,
+    is_route and "route" or key:find "%.%*$" and "module" or "command or query",
+    meant and ("did you mean `%s`?"):format(meant)
+      or is_route and 'write the route as in api.routes, or a prefix such as "GET /reports/*"'
+      or "correct or remove the name"
+  )
+end
+
+---Raises an error if api.access has a rule that is malformed, or that would have no effect.
+---@param names? table as for M.resolve. If it is nil, the keys are not checked
+---@param distance fun(a: string, b: string): integer counts the characters that differ
+function M.check(api, names, distance)
+  local access, valid = api.access or {}, names and valid_keys(api, names)
+  for key, rule in pairs(access) do
+    if type(key) ~= "string" or not LEVELS[rule] then
+      fail(
+        'api.access has rules such as { search = "public" }, and the rule of `%s` is not one of '
+          .. "public, user, read, write, operate, admin and internal",
+        key
+      )
+    end
+  end
+  for _, key in ipairs(sorted_keys(access)) do
+    local rule = access[key]
+    if rule == "user" and not api.authenticate then
+      fail(
+        "api.access opens `%s` to users, but the app has no api.authenticate to identify them",
+        key
+      )
+    elseif key == CHANNELS and LEVELS[rule] < LEVELS.read then
+      fail('api.access cannot make `%s` "%s": the Redis port always needs a token', key, rule)
+    elseif valid and not valid[key] then
+      reject_unknown(key, valid, distance)
+    elseif valid and valid[key] == "command" and rule == "read" then
+      fail(
+        'api.access gives the command `%s` to the role read, which cannot write: use "write"',
+        key
+      )
+    end
+  end
+end
+
+return M

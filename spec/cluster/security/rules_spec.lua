@@ -1,0 +1,265 @@
+-- api.access on a node with a secret: every kind of caller against every kind of entry point, over
+-- HTTP, msgpack-RPC and the Redis port.
+local base = require "native.base"
+local cluster = require "support.cluster"
+local resp = require "support.resp"
+local secret = require "moonclave.secret"
+local shell = require "support.shell"
+local uv = require "luv"
+
+local CALLERS = { "anonymous", "user", "read", "write", "operate", "admin" }
+
+-- For each rule: who may call an entry point that reads, and who may call one that writes.
+local ADMITTED = {
+  public = {
+    "anonymous user read write operate admin",
+    "anonymous user read write operate admin",
+  },
+  user = { "user read write operate admin", "user write operate admin" },
+  none = { "read write operate admin", "write operate admin" },
+  write = { "write operate admin", "write operate admin" },
+  operate = { "operate admin", "operate admin" },
+  admin = { "admin", "admin" },
+  internal = { "", "" },
+}
+
+-- Each rule has a command, a query, a SELECT, a module, two routes and a prefix, named after it.
+local FILES = {}
+FILES["rules.lua"] =
+  'return { "public", "user", "none", "write", "operate", "admin", "internal" }'
+FILES["fsm.lua"] = [[
+local fsm = require "moonclave.app" { version = 1 }
+fsm.sql = { tables = { t = { columns = { k = "string" }, key = { "k" } } }, queries = {} }
+local function run() return "ran" end
+local function module()
+  return { commands = { set = run, tick = run }, queries = { get = run }, api = "hooks",
+    access = { tick = "internal" } }
+end
+for _, rule in ipairs(require "rules") do
+  fsm.commands["set_" .. rule], fsm.queries["get_" .. rule] = run, run
+  fsm.sql.queries["select_" .. rule] = "SELECT k FROM t"
+  fsm.use(rule, module)
+end
+fsm.use("read", module)
+fsm.use("mixed", module)
+function fsm.commands.fail() error "private words" end
+function fsm.queries.broken() error "private words" end
+return fsm]]
+FILES["hooks.lua"] = [[
+return function(name) return { routes = { ["PUT /hooks/" .. name] = function() return 200 end } } end]]
+FILES["api.lua"] = [[
+local api = { routes = {}, access = { fail = "public", broken = "public", ["read.*"] = "read",
+  ["mixed.*"] = "admin", ["mixed.get"] = "public", ["PUT /*"] = "public", ["POST /search"] = "read",
+  ["GET /below/public/staff/*"] = "operate", ["GET /below/admin/open"] = "public" } }
+function api.authenticate(request) return request.headers["x-user"] and { id = "ann" } end
+local function run() return 200 end
+for _, rule in ipairs(require "rules") do
+  for _, route in ipairs { "GET /@/:id", "POST /@/:id", "GET /below/@/a/:b" } do
+    api.routes[route:gsub("@", rule)] = run
+  end
+  for _, key in ipairs { "set_@", "get_@", "select_@", "@.*", "GET /@/:id", "POST /@/:id", "GET /below/@/*" } do
+    api.access[key:gsub("@", rule)] = rule ~= "none" and rule or nil
+  end
+end
+for _, route in ipairs { "POST /search", "GET /below/public/staff/a", "GET /below/admin/open", "OPTIONS /a" } do
+  api.routes[route] = run
+end
+return api]]
+
+local c
+
+local function token(caller)
+  if caller == "anonymous" or caller == "user" then return nil end
+  return assert(secret.token(c.folder .. "/secret", caller, "the-" .. caller, 4102444800))
+end
+
+local function http(caller, request, headers)
+  local method, path = request:match "(%u+) (.*)"
+  headers = headers or {}
+  headers["x-user"] = caller == "user" and "ann" or nil
+  headers.authorization = token(caller) and "Bearer " .. token(caller)
+  return assert(c:http("n1", method, path, nil, { headers = headers }))
+end
+
+-- Returns the error and the result of one call.
+local function rpc(caller, method, options)
+  local socket = uv.new_tcp()
+  local function call(...)
+    socket:write(base.pack { 0, 1, ... })
+    local _, bytes = cluster.await(function(resume) socket:read_start(resume) end)
+    socket:read_stop()
+    return base.unpack(bytes)
+  end
+  assert.is_nil(
+    cluster.await(function(resume) socket:connect("127.0.0.1", c.nodes.n1.port, resume) end)
+  )
+  if token(caller) then call("auth", { token(caller) }) end
+  local answer = call(method, { {}, options })
+  socket:close()
+  return type(answer[3]) == "table" and answer[3].code, answer[4]
+end
+
+local function redis(caller, name)
+  local client = assert(resp.connect(c.redis_port))
+  if token(caller) then client:call("AUTH", token(caller)) end
+  local reply = client:call(name)
+  client:close()
+  return reply
+end
+
+-- Each of these returns true if the call ran, and fails unless a rejection has the right code.
+local ADMITS = {}
+
+function ADMITS.HTTP(caller, request)
+  local answer = http(caller, request)
+  if answer.status == 200 then return true end
+  assert.equal(caller == "anonymous" and 401 or 403, answer.status, answer.body)
+end
+
+function ADMITS.RPC(caller, method)
+  local code = rpc(caller, method)
+  if not code then return true end
+  assert.equal(token(caller) and "forbidden" or "unauthorized", code)
+end
+
+function ADMITS.Redis(caller, name)
+  local reply = redis(caller, name)
+  if not reply.err then return true end
+  assert.matches(token(caller) and "^NOPERM" or "^NOAUTH", reply.err)
+end
+
+local function admitted(protocol, request)
+  local callers = {}
+  for _, caller in ipairs(CALLERS) do
+    if ADMITS[protocol](caller, request) then callers[#callers + 1] = caller end
+  end
+  return table.concat(callers, " ")
+end
+
+local READS, WRITES = 1, 2
+local ENTRY_POINTS = { -- @ stands for the rule
+  { "HTTP", WRITES, "POST /v1/command/set_@" },
+  { "HTTP", READS, "GET /v1/query/get_@" },
+  { "HTTP", READS, "POST /v1/query/get_@" },
+  { "HTTP", READS, "GET /v1/query/get_@?wait=1s" },
+  { "HTTP", READS, "GET /v1/query/select_@" },
+  { "HTTP", READS, "GET /@/1" },
+  { "HTTP", READS, "HEAD /@/1" },
+  { "HTTP", WRITES, "POST /@/1" },
+  { "HTTP", READS, "GET /below/@/a/1" },
+  { "HTTP", READS, "GET /%62elow/@/a/1" },
+  { "HTTP", WRITES, "POST /v1/command/@.set", in_module = true },
+  { "HTTP", READS, "GET /v1/query/@.get", in_module = true },
+  { "HTTP", WRITES, "PUT /hooks/@", in_module = true },
+  { "RPC", WRITES, "set_@" },
+  { "RPC", WRITES, "command/set_@" },
+  { "RPC", READS, "get_@" },
+  { "RPC", READS, "query/select_@" },
+  { "RPC", READS, "live/get_@" },
+  { "RPC", WRITES, "@.set", in_module = true },
+  { "RPC", READS, "@.get", in_module = true },
+  { "Redis", WRITES, "set_@" },
+  { "Redis", READS, "GET_@" },
+  { "Redis", WRITES, "@.set", in_module = true },
+  { "Redis", READS, "@.get", in_module = true },
+}
+
+setup(function()
+  cluster.run(function()
+    c = cluster.new { nodes = 1, redis = true }
+    c.app, c.flags = c.folder .. "/app", { "--secret-file=" .. c.folder .. "/secret" }
+    cluster.write_file(c.folder .. "/secret", secret.make())
+    shell.must("chmod 600 '%s/secret' && mkdir '%s'", c.folder, c.app)
+    for name, text in pairs(FILES) do
+      cluster.write_file(c.app .. "/" .. name, text)
+    end
+    c:start()
+  end)
+end)
+
+teardown(function()
+  cluster.run(function() c:close() end)
+end)
+
+describe("api.access", function()
+  for _, row in ipairs(ENTRY_POINTS) do
+    local protocol, kind, request = table.unpack(row)
+    cluster.it(
+      ("admits exactly the callers of each rule to %s over %s"):format(
+        request:gsub("@", "RULE"),
+        protocol
+      ),
+      function()
+        for rule in pairs(ADMITTED) do
+          local expected =
+            ADMITTED[row.in_module and rule == "none" and "operate" or rule][kind]
+          if protocol ~= "HTTP" then expected = expected:gsub("^.*user ", "") end
+          assert.equal(expected, admitted(protocol, (request:gsub("@", rule))), rule)
+        end
+      end
+    )
+  end
+
+  for _, row in ipairs {
+    { "prefers a name to its module", "GET /v1/query/mixed.get", ADMITTED.public[READS] },
+    { "prefers a route to a prefix", "GET /below/admin/open", ADMITTED.public[READS] },
+    { "prefers the longer of two prefixes", "GET /below/public/staff/a", "operate admin" },
+    {
+      "keeps the internal names of a public module closed",
+      "POST /v1/command/public.tick",
+      "",
+    },
+    {
+      "gives no command of a module to the role read",
+      "POST /v1/command/read.set",
+      "write operate admin",
+    },
+    { "can give a POST route to the role read", "POST /search", "read write operate admin" },
+  } do
+    cluster.it(row[1], function() assert.equal(row[3], admitted("HTTP", row[2])) end)
+  end
+
+  cluster.it("does not open the node's own paths", function()
+    for _, request in ipairs { "GET /v1/status", "POST /v1/sessions", "POST /v1/sql" } do
+      assert.equal(401, http("anonymous", request).status)
+      assert.equal(request:find "sql" and 403 or 401, http("user", request).status)
+    end
+  end)
+
+  cluster.it("also applies to an OPTIONS request that looks like a preflight", function()
+    local headers = { ["access-control-request-method"] = "GET" }
+    assert.equal(401, http("anonymous", "OPTIONS /a", headers).status)
+  end)
+
+  cluster.it("does not propose a command whose rule the node cannot know", function()
+    local before = select(2, rpc("read", "status")).commit_index
+    assert.equal("no_such_command", (rpc("write", "command/later.set")))
+    assert.equal(assert(before), select(2, rpc("read", "status")).commit_index)
+  end)
+end)
+
+describe("an anonymous client", function()
+  cluster.it("cannot tell a closed name from one that does not exist", function()
+    local missing = http("anonymous", "POST /v1/command/missing").body
+    assert.equal(missing, http("anonymous", "POST /v1/command/set_internal").body)
+    assert.equal(missing, http("anonymous", "POST /v1/command/set_admin").body)
+  end)
+
+  cluster.it("does not see the text of a Lua error", function()
+    for _, request in ipairs {
+      "POST /v1/command/fail",
+      "GET /v1/query/broken",
+      "GET /v1/query/broken?wait=1s",
+    } do
+      local body = http("anonymous", request).body
+      assert.matches("command_failed", body)
+      assert.not_matches("private words", body)
+    end
+  end)
+
+  cluster.it("cannot use an idempotency key that others could guess", function()
+    local answer =
+      http("anonymous", "POST /v1/command/set_public", { ["idempotency-key"] = "1" })
+    assert.matches("send a random key", answer.body)
+  end)
+end)
