@@ -217,19 +217,23 @@ static bool set_value(lua_State *L, const char *name, struct slice bytes)
     return true;
 }
 
-/* A command is [name, arguments] or [name, arguments, user]. It is not read as one value, which
+/* A command is [name, arguments], followed by its caller. It is not read as one value, which
  * could then be nested too deeply. */
 static bool set_command(lua_State *L, struct slice payload)
 {
     struct mp_reader reader = mp_reader_of(payload);
-    struct slice name, arguments, user = {0};
+    struct slice name, arguments, caller, client;
+    call_split(payload, &caller);
+    const struct slice user = caller_user(caller);
     uint32_t count;
     if (!mp_read_array(&reader, &count) || count < 2 || !mp_read_string(&reader, &name) ||
         !utf8_valid(name) || !mp_skip(&reader, &arguments) ||
-        (count == 3 && !mp_skip(&reader, &user)) || !mp_at_end(&reader))
+        (caller.size == 0 && !mp_at_end(&reader)))
         return false;
     lua_createtable(L, 0, 2);
     set_slice(L, "command", name);
+    reader.at += user.size;
+    if (mp_read_string(&reader, &client)) set_slice(L, "caller", client);
     if (set_value(L, "arguments", arguments) && (user.size == 0 || set_value(L, "user", user))) {
         lua_setfield(L, -2, "payload");
         return true;

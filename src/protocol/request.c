@@ -9,28 +9,49 @@
 #include <stdio.h>
 #include <string.h>
 
-#define ARRAY_OF_THREE    0x93
+#define ARRAY_OF_TWO      0x92
 #define ANONYMOUS_KEY_MIN 16
 
-void call_add_user(struct buffer *body, struct slice user)
+void call_add_caller(struct buffer *out, size_t start, const struct access *access)
 {
-    if (user.size == 0) return;
-    body->data[0] = ARRAY_OF_THREE;
-    buffer_append_slice(body, user);
+    if (access->user.size > 0) {
+        out->data[start]++;
+        buffer_append_slice(out, access->user);
+    }
+    if (access->role == ROLE_UNSET || access->role == ROLE_USER) return;
+    const struct slice role = slice_text(role_name(access->role)), name = slice_text(access->name);
+    out->data[start]++;
+    mp_write_string_head(out, (uint32_t)(role.size + 1 + name.size), true);
+    buffer_append_slice(out, role);
+    buffer_append_byte(out, '.');
+    buffer_append_slice(out, name);
 }
 
-struct slice call_split(struct slice body, struct slice *user)
+struct slice call_split(struct slice body, struct slice *caller)
 {
-    *user = (struct slice){0};
+    *caller = (struct slice){0};
     if (body.size == 0) return body;
-    struct slice call = slice_of(body.data + 1, body.size - 1);
-    struct mp_reader reader = mp_reader_of(call);
-    if (body.data[0] != ARRAY_OF_THREE || !mp_skip(&reader, NULL) || !mp_skip(&reader, NULL))
-        return call;
-    struct slice third = slice_of(reader.at, (size_t)(reader.end - reader.at));
-    uint32_t count;
-    if (mp_read_map(&reader, &count)) *user = third;
-    return slice_of(call.data, call.size - user->size);
+    struct mp_reader reader = mp_reader_of(slice_of(body.data + 1, body.size - 1));
+    const bool has_caller = body.data[0] == ARRAY_OF_TWO + 1 || body.data[0] == ARRAY_OF_TWO + 2;
+    if (has_caller && mp_skip(&reader, NULL) && mp_skip(&reader, NULL))
+        *caller = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    return slice_of(body.data + 1, body.size - 1 - caller->size);
+}
+
+struct slice caller_user(struct slice caller)
+{
+    struct mp_reader reader = mp_reader_of(caller), head = reader;
+    struct slice user;
+    return mp_read_map(&head, &(uint32_t){0}) && mp_skip(&reader, &user) ? user : (struct slice){0};
+}
+
+struct slice caller_role(struct slice caller, struct slice *name)
+{
+    struct mp_reader reader = mp_reader_of(caller);
+    *name = slice_text("");
+    const bool has_user = mp_get_string(caller, "id", name) && mp_skip(&reader, NULL);
+    if (mp_read_string(&reader, name)) return slice_split(name, '.');
+    return slice_text(role_name(has_user ? ROLE_USER : ROLE_INTERNAL));
 }
 
 void reply_write_error(struct buffer *out, enum error_code code, const char *message)

@@ -29,7 +29,7 @@ enum request_kind {
 enum consistency { CONSISTENCY_LINEARIZABLE = 0, CONSISTENCY_LEASE = 1, CONSISTENCY_STALE = 2 };
 
 /* `body` is the canonical msgpack array [name, arguments]: for a command, exactly the payload of
- * its log entry, encoded once by its sender. The call of a user is [name, arguments, user].
+ * its log entry, encoded once by its sender. Its caller may follow (call_add_caller).
  * Borrowed for the call. */
 struct request {
     enum request_kind kind;
@@ -46,13 +46,21 @@ struct request {
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
      * or if its state has diverged or is disputed. */
     bool inspects;
+    /* the map of the user as whom an admin calls, until the server has added it to the body */
+    struct slice as_user;
 };
 
-/* Appends `user` to the body [name, arguments] in the buffer, which makes it that user's call. Does
- * nothing if `user` is empty. */
-void call_add_user(struct buffer *body, struct slice user);
-/* Returns the bytes of a body's name and arguments. *user is its user, or empty. */
-struct slice call_split(struct slice body, struct slice *user);
+/* Appends the caller to a call, which is the short msgpack array from the offset `start` to the end
+ * of the buffer. A caller has up to two elements: the map of a user, and the string "ROLE.NAME" of
+ * any other client. An admin who calls as a user has both. The app's own calls, whose role is
+ * UNSET, have neither. */
+void call_add_caller(struct buffer *out, size_t start, const struct access *access);
+/* Returns the bytes of a body's name and arguments. *caller is the rest, which may be empty. */
+struct slice call_split(struct slice body, struct slice *caller);
+/* Returns the map of a caller's user, or no bytes. */
+struct slice caller_user(struct slice caller);
+/* Returns the role of a caller. *name is the name of its token, the id of its user, or empty. */
+struct slice caller_role(struct slice caller, struct slice *name);
 
 /* If `code` is OK, `body` is the result as one msgpack value. Otherwise it is a msgpack map with at
  * least "code" and "message", and for REJECTED its "code" is the app's own. Borrowed for the

@@ -10,8 +10,8 @@
 #include <stdio.h>
 #include <string.h>
 
-static const char *const names[] = {"unset",   "anybody", "user", "read",    "write",
-                                    "operate", "admin",   "node", "internal"};
+static const char *const names[] = {"unset",   "anonymous", "user", "read",    "write",
+                                    "operate", "admin",     "node", "internal"};
 
 const char *role_name(enum role role)
 {

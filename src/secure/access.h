@@ -35,7 +35,8 @@ struct access {
     enum role role;
     char name[ACCESS_NAME_MAX + 1]; /* a token's name, "node" or "operator"; empty: anonymous */
     uint64_t until_s;               /* expiry time, since 1970; 0: never */
-    /* borrowed: the msgpack map from api.authenticate; empty unless the role is USER */
+    /* borrowed: the msgpack map from api.authenticate; empty unless the role is USER, or an admin
+     * calls as that user */
     struct slice user;
     uint64_t user_until_ms; /* its `expires`; 0: never */
 };
@@ -52,7 +53,8 @@ bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_
 /* Returns the owner of this client's sessions and idempotency keys (raft/provenance.h). It depends
  * only on a token's name or a user's id, so it stays the same when credentials are renewed. */
 uint64_t access_owner(const struct access *access);
-/* Like access_owner, for a user given as a msgpack map. Returns 0 if `user` is empty. */
+/* Like access_owner, for bytes that begin with the msgpack map of a user. Returns 0 for other
+ * bytes. */
 uint64_t access_user_owner(struct slice user);
 
 #endif

@@ -343,16 +343,21 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     return check_role(connection, connection_needs(connection, rule, usual), name, error);
 }
 
+/* Returns false unless the request is a command or query with a name. */
+static bool read_name(const struct request *request, struct slice *name)
+{
+    struct mp_reader reader = mp_reader_of(request->body);
+    bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED ||
+                  request->kind == REQUEST_QUERY;
+    return called && mp_read_array(&reader, &(uint32_t){0}) && mp_read_string(&reader, name);
+}
+
 enum error_code connection_may_call(const struct connection *connection,
                                     const struct request *request, struct error *error)
 {
     const struct access *access = &connection->principal.access;
-    struct mp_reader reader = mp_reader_of(request->body);
     struct slice name;
-    bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED ||
-                  request->kind == REQUEST_QUERY;
-    if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name))
-        return ERROR_OK;
+    if (!read_name(request, &name)) return ERROR_OK;
     const struct fsm *fsm = connection->server->fsm;
     const bool is_query = request->kind == REQUEST_QUERY;
     if (connection_may_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
@@ -375,4 +380,51 @@ enum error_code connection_may_call(const struct connection *connection,
                      "%.*s can run other commands, so it needs the highest role in api.access, "
                      "which is %s: use such a token, or the port for which the app declares it",
                      (int)name.size, (const char *)name.data, role_name(highest));
+}
+
+/* Only an admin may call as a user, because an admin could also deploy code that does so. The
+ * call must be one that the user could make. */
+static enum error_code check_as_user(const struct connection *connection, struct slice name,
+                                     struct slice user, struct error *error)
+{
+    const struct server *server = connection->server;
+    const enum role rule = outline_access(server->app.outline, name);
+    struct slice id = {0};
+    char asked[ERROR_TEXT_MAX];
+    if (check_role(connection, ROLE_ADMIN, name, NULL) != ERROR_OK)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "calling as a user needs a token with the role admin");
+    if (user.size > ACCESS_USER_MAX || !mp_get_string(user, "id", &id) || id.size == 0)
+        return error_set(
+            error, ERROR_BAD_REQUEST,
+            "a user is a map of at most 4 KiB with a string `id`, as in {\"id\":\"ann\"}");
+    if (connections_know_roles(server, error) != ERROR_OK) return error->code;
+    if (rule == ROLE_UNSET || rule > ROLE_USER || fsm_dispatches(server->fsm, name))
+        return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
+    snprintf(asked, sizeof asked, "%.*s as the user %.*s", (int)name.size, name.data, (int)id.size,
+             id.data);
+    if (auth_required(server))
+        audit(connection, EVENT_AUDIT, connection->principal.access.name, slice_text(asked));
+    return ERROR_OK;
+}
+
+enum error_code connection_prepare_call(const struct connection *connection,
+                                        struct request *request, struct buffer *body,
+                                        struct error *error)
+{
+    struct access caller = connection->principal.access;
+    struct slice name;
+    request->body = buffer_slice(body);
+    if (!read_name(request, &name)) return ERROR_OK;
+    if (connection_may_call(connection, request, error) != ERROR_OK) return error->code;
+    if (request->as_user.size > 0) {
+        if (check_as_user(connection, name, request->as_user, error) != ERROR_OK)
+            return error->code;
+        caller.user = request->as_user;
+        request->as_user = (struct slice){0};
+    }
+    /* The request of the machine's extension names the callers of its calls itself. */
+    if (!slice_equal(name, fsm_extension.request_name)) call_add_caller(body, 0, &caller);
+    request->body = buffer_slice(body);
+    return ERROR_OK;
 }

@@ -83,6 +83,12 @@ enum error_code connection_may_name(const struct connection *connection, struct 
  * kinds of requests pass. */
 enum error_code connection_may_call(const struct connection *connection,
                                     const struct request *request, struct error *error);
+/* Makes `body` the body of the request, applies connection_may_call, and adds the caller to a
+ * command or query. Also fails with BAD_REQUEST or FORBIDDEN if request->as_user is not valid or
+ * not allowed. */
+enum error_code connection_prepare_call(const struct connection *connection,
+                                        struct request *request, struct buffer *body,
+                                        struct error *error);
 
 static inline bool connection_is_anonymous(const struct connection *connection)
 {

@@ -320,11 +320,10 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
         struct request query = *options;
         struct error refusal;
         (void)read_one(item, &body, &how, error);
-        call_add_user(&body, base->principal.access.user);
-        query.body = buffer_slice(&body);
+        const bool allowed = connection_prepare_call(base, &query, &body, &refusal) == ERROR_OK;
         struct live_query *live = live_new(base, 0, &query, &how);
         if (!connection->endless) web_begin_events(connection);
-        if (connection_may_call(base, &query, &refusal) == ERROR_OK)
+        if (allowed)
             submit(live);
         else
             stream_failure(live, server_error(base->server, refusal.code, refusal.text));

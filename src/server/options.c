@@ -240,8 +240,9 @@ enum error_code options_read_params(struct slice params, struct slice *arguments
     if (options.data[0] != EMPTY_ARRAY && options.data[0] != NIL && !mp_read_map(&reader, &count))
         return error_set(error, ERROR_BAD_REQUEST, "options are a map");
     const char *known = request->kind == REQUEST_LIVE
-                            ? "consistency, timeout, after, wait"
-                            : "consistency, timeout, session, sequence, key";
+                            ? "consistency, timeout, after, wait, user"
+                            : "consistency, timeout, session, sequence, key, user";
+    (void)mp_map_get(options, "user", &request->as_user);
     if (options_check_names(options, known, error) != ERROR_OK ||
         read_common(options, false, request, error) != ERROR_OK)
         return error->code;

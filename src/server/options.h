@@ -40,9 +40,9 @@ enum error_code options_take_live(const struct http_request *http, struct buffer
                                   struct live_options *live, struct error *error);
 
 /* Reads the params of msgpack-RPC: [], [arguments] or [arguments, {"consistency": ..., "timeout":
- * seconds}]. A command may also have "session" and "sequence", or "key". A live query may have
- * "after" and "wait", which go to *live. The caller sets request->kind first. *arguments is one
- * value, and [] if none is given. */
+ * seconds, "user": ...}]. A command may also have "session" and "sequence", or "key". A live query
+ * may have "after" and "wait", which go to *live. The caller sets request->kind first. *arguments
+ * is one value, and [] if none is given. */
 enum error_code options_read_params(struct slice params, struct slice *arguments,
                                     struct request *request, struct live_options *live,
                                     struct error *error);

@@ -183,11 +183,11 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
     } else if (!write_session(operation->session, arguments, &request, body)) {
         return error_set(error, ERROR_BAD_REQUEST, "params are [{\"session\": its number}]");
     }
-    request.body = buffer_slice(body);
     request.provenance.owner = access_owner(&client->base.principal.access);
     bool live = request.kind == REQUEST_LIVE;
     if (live) request.kind = REQUEST_QUERY;
-    if (connection_may_call(&client->base, &request, error) != ERROR_OK) return error->code;
+    if (connection_prepare_call(&client->base, &request, body, error) != ERROR_OK)
+        return error->code;
     if (live) {
         live_begin(&client->base, id, &request, &how);
     } else {

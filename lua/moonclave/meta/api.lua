@@ -39,6 +39,13 @@ a node's own rocks.
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
+---[Who has made a call](security.md#who-has-called). The role "internal" stands for the app itself,
+---as in timers and tasks. On a node without a secret, clients are admins with an empty name, except
+---for the users and visitors of an app with api.authenticate.
+---@class moonclave.caller
+---@field role moonclave.role|"user"|"anonymous"|"internal"
+---@field name string the name of the token, the id of the user, "operator" for the secret, or ""
+
 ---A user of the app: plain data of at most 4 KiB, with any fields besides these. Each of its
 ---commands logs a copy.
 ---@class moonclave.user
@@ -99,8 +106,8 @@ a node's own rocks.
 ---@field cookies table<string, string>  percent-decoded; the first of equal names
 ---@field body string                    any bytes; gzip is unpacked
 ---@field address string the client's address without a port: "127.0.0.1"; or the address of a proxy
----@field identity { name: string, role: moonclave.role|"user"|"anybody" } the client's token.
----  Without a secret every client is admin, with an empty name, unless the app has api.authenticate
+---@field caller moonclave.caller who sends the request. The handler's commands and queries get it
+---  as ctx.caller
 ---@field user? moonclave.user from api.authenticate. The handler's commands and queries get it as
 ---  ctx.user
 local request = {}

@@ -121,7 +121,8 @@ The sandbox has these parts of Lua 5.4:
 ---@field downtime integer the total milliseconds for which the cluster has been unavailable, as in
 ---  a failover. It grows before any command or timer sees the time after the outage
 ---@field session integer  0: no session
----@field user? moonclave.user a copy of the caller, from api.authenticate; nil for tokens, timers
+---@field caller moonclave.caller who has sent the command or query
+---@field user? moonclave.user a copy of the user, from api.authenticate; nil for tokens, timers
 ---  and tasks
 ---@field due? integer in a timer's command: the time for which the timer was set; nil if a client
 ---  calls the command

@@ -27,7 +27,7 @@ local cluster = require "moonclave.cluster"
 return {
   access = { wipe = "admin", audit = "operate" }, %s
   routes = {
-    ["GET /who"] = function(request) return 200, request.identity end,
+    ["GET /who"] = function(request) return 200, request.caller end,
     ["POST /order/:action"] = function(request)
       return 200, assert(cluster.admin(request.params.action))
     end,
@@ -40,7 +40,7 @@ return {
         if item.value then return 200, item.value end
       end
     end,
-    ["POST /who"] = function(request) return 200, request.identity.role .. #request.body end,
+    ["POST /who"] = function(request) return 200, request.caller.role .. #request.body end,
   },
 }]]
 
@@ -174,9 +174,9 @@ describe("an app", function()
 
   it("passes the caller's identity to its handlers, and can serve anonymous clients", function()
     with_app(PUBLIC:format '["*"] = "operate", wipe = "admin"', function(_, ask)
-      assert.same({ 200, '{"name":"","role":"anybody"}' }, { ask(nil, "GET", "/who") })
+      assert.same({ 200, '{"name":"","role":"anonymous"}' }, { ask(nil, "GET", "/who") })
       assert.same({ 200, '{"name":"write","role":"write"}' }, { ask("write", "GET", "/who") })
-      assert.same({ 200, "anybody100000" }, { ask(nil, "POST", "/who", ("x"):rep(100000)) })
+      assert.same({ 200, "anonymous100000" }, { ask(nil, "POST", "/who", ("x"):rep(100000)) })
       assert.equal(401, (ask(nil, "GET", "/v1/status")))
       assert.equal(403, (ask("write", "POST", "/v1/command/put", '{"value":1}')))
       assert.equal(200, (ask("operate", "POST", "/v1/command/put", '{"value":1}')))

@@ -42,6 +42,13 @@ for _, rule in ipairs(require "rules") do
 end
 fsm.use("read", module)
 fsm.use("mixed", module)
+local function who(_, _, ctx)
+  return ("%s/%s/%s"):format(ctx.caller.role, ctx.caller.name, ctx.user and ctx.user.id or "")
+end
+fsm.commands.who, fsm.queries.me = who, who
+function fsm.commands.note(state, _, ctx) state.noted = who(state, _, ctx) end
+function fsm.commands.note_soon(_, _, ctx) ctx.after(0, "note") end
+function fsm.queries.noted(state) return state.noted end
 function fsm.commands.fail() error "private words" end
 function fsm.queries.broken() error "private words" end
 return fsm]]
@@ -64,6 +71,8 @@ end
 for _, route in ipairs { "POST /search", "GET /below/public/staff/a", "GET /below/admin/open", "OPTIONS /a" } do
   api.routes[route] = run
 end
+api.access.who, api.access.me = "public", "public"
+api.routes["PUT /who"] = function() return require("moonclave.cluster").relay "who" end
 return api]]
 
 local c
@@ -261,5 +270,72 @@ describe("an anonymous client", function()
     local answer =
       http("anonymous", "POST /v1/command/set_public", { ["idempotency-key"] = "1" })
     assert.matches("send a random key", answer.body)
+  end)
+end)
+
+describe("ctx.caller", function()
+  cluster.it("names the client in every protocol, also through a handler", function()
+    for caller, expected in pairs {
+      anonymous = "anonymous//",
+      user = "user/ann/ann",
+      read = "read/the-read/",
+      admin = "admin/the-admin/",
+    } do
+      for _, request in ipairs {
+        "POST /v1/command/who",
+        "GET /v1/query/me",
+        "GET /v1/query/me?wait=1s",
+        "PUT /who",
+      } do
+        assert.matches('"' .. expected .. '"', http(caller, request).body, 1, true)
+      end
+      for _, name in ipairs(token(caller) and { "who", "me" } or {}) do
+        assert.same(
+          { expected, expected },
+          { redis(caller, name), (select(2, rpc(caller, name))) }
+        )
+      end
+    end
+  end)
+
+  cluster.it("is the app itself in a timer that a client has set", function()
+    rpc("admin", "note_soon")
+    cluster.eventually(
+      "the timer runs",
+      function() return select(2, rpc("read", "noted")) == "internal//" end
+    )
+  end)
+end)
+
+describe("a call as a given user", function()
+  local function as_bob(caller, request, json)
+    return http(caller, request, { ["moonclave-user"] = json or '{"id":"bob"}' })
+  end
+
+  cluster.it("has that ctx.user, keeps the admin as its caller, and is audited", function()
+    assert.equal('"admin/the-admin/bob"', as_bob("admin", "POST /v1/command/who").body)
+    assert.same(
+      { false, "admin/the-admin/bob" },
+      { rpc("admin", "me", { user = { id = "bob" } }) }
+    )
+    cluster.eventually(
+      "the log has the call",
+      function() return c:log "n1":find "the%-admin at %S+ asks for who as the user bob" end
+    )
+  end)
+
+  cluster.it("is forbidden to all callers but admins", function()
+    for _, caller in ipairs { "anonymous", "user", "read", "write", "operate" } do
+      assert.equal(403, as_bob(caller, "GET /v1/query/me").status)
+    end
+    assert.equal("forbidden", (rpc("operate", "who", { user = { id = "bob" } })))
+  end)
+
+  cluster.it("is rejected if the user could not make it, or if it is malformed", function()
+    assert.equal(403, as_bob("admin", "GET /v1/query/get_none").status)
+    assert.equal(400, as_bob("admin", "PUT /who").status)
+    for _, json in ipairs { "bob", '"bob"', '{"id":7}', "null" } do
+      assert.equal(400, as_bob("admin", "GET /v1/query/me", json).status)
+    end
   end)
 end)

@@ -134,7 +134,7 @@ describe("an app with users", function()
         must("ann", "GET", "/who", nil, nil, name)
       )
     end
-    assert.equal('["nobody","anybody","nobody","nobody"]', must(nil, "GET", "/who"))
+    assert.equal('["nobody","anonymous","nobody","nobody"]', must(nil, "GET", "/who"))
     assert.equal('["nobody","admin","nobody","nobody"]', must(admin, "GET", "/who"))
     must("ann", "POST", "/say", message("bob", "hello"))
     for _, name in ipairs(c.names) do
@@ -642,7 +642,7 @@ describe("an app with users, on a node without a secret", function()
 
   cluster.it("enforces the same access rules", function()
     assert.equal('{"id":"ann"}', must("ann", "POST", "/v1/command/caller"))
-    assert.equal('["nobody","anybody","nobody","nobody"]', must(nil, "GET", "/who"))
+    assert.equal('["nobody","anonymous","nobody","nobody"]', must(nil, "GET", "/who"))
     closes_the_rest()
     must(nil, "GET", "/v1/status", nil, { cookie = "session=1" })
   end)

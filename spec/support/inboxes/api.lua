@@ -55,7 +55,7 @@ api.routes["GET /who"] = function(request)
   return 200,
     {
       request.user or "nobody",
-      request.identity.role,
+      request.caller.role,
       assert(cluster.query "me"),
       (assert(cluster.propose "caller")),
     }

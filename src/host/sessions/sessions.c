@@ -329,16 +329,13 @@ static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
     put_u64(name + 8, entry->sequence);
 }
 
-/* Only the id of the command's user is hashed, because a retry may come with renewed
+/* Of the command's caller only a user's id is hashed, because a retry may come with renewed
  * credentials. */
 static uint64_t command_hash(const struct raft_entry *entry)
 {
-    struct slice user, call = call_split(entry->payload.bytes, &user);
-    if (user.size > 0)
-        return hash_seeded(call.data, call.size,
-                           entry->provenance.request_hash ^ access_user_owner(user));
-    return hash_seeded(entry->payload.bytes.data, entry->payload.bytes.size,
-                       entry->provenance.request_hash);
+    struct slice caller, call = call_split(entry->payload.bytes, &caller);
+    return hash_seeded(call.data, call.size,
+                       entry->provenance.request_hash ^ access_user_owner(caller));
 }
 
 static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
@@ -383,9 +380,9 @@ static bool replay(const struct raft_entry *entry, const struct kept *kept, enum
 /* Returns the owner against whose share a new key counts, or 0 if it counts against none. */
 static uint64_t sharer_of(const struct raft_entry *entry)
 {
-    struct slice user;
-    call_split(entry->payload.bytes, &user);
-    return entry->provenance.owner == OWNER_ANONYMOUS ? OWNER_ANONYMOUS : access_user_owner(user);
+    struct slice caller;
+    call_split(entry->payload.bytes, &caller);
+    return entry->provenance.owner == OWNER_ANONYMOUS ? OWNER_ANONYMOUS : access_user_owner(caller);
 }
 
 static bool admit_keyed(struct sessions *sessions, const struct settings *settings,

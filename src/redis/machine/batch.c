@@ -40,10 +40,15 @@ bool batch_next_reply(struct mp_reader *replies, struct reply *reply)
 static bool read_call(struct mp_reader *reader, struct fsm_call *call, bool *query)
 {
     uint32_t count;
-    return mp_read_array(reader, &count) && (count == 4 || count == 5) &&
-           mp_read_string(reader, &call->name) && mp_read_boolean(reader, query) &&
-           mp_read_integer(reader, &call->database) && mp_skip(reader, &call->arguments) &&
-           (count == 4 || mp_skip(reader, &call->denied));
+    bool valid = mp_read_array(reader, &count) && count >= 4 && count <= 6 &&
+                 mp_read_string(reader, &call->name) && mp_read_boolean(reader, query) &&
+                 mp_read_integer(reader, &call->database) && mp_skip(reader, &call->arguments);
+    for (; valid && count > 4; count--) {
+        struct mp_reader next = *reader;
+        valid = mp_skip(reader,
+                        mp_read_string(&next, &(struct slice){0}) ? &call->caller : &call->denied);
+    }
+    return valid;
 }
 
 /* Replaces the reply of a call that has run out of steps by BUSY, Redis' code for a script that

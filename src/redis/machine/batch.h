@@ -4,8 +4,8 @@
  * are frozen.
  *
  *   the body     [BATCH_NAME, [seed, call, call ...]]
- *   a call       [name, is it a query?, database, arguments], and perhaps a fifth element: {NAME:
- *                true} for ctx.denied
+ *   a call       [name, is it a query?, database, arguments], then perhaps {NAME: true} for
+ *                ctx.denied, and then perhaps the string for ctx.caller
  *   the result   a binary string; for each call that has run, a byte with its error code, then its
  *                reply
  *

@@ -144,6 +144,7 @@ void redis_add_denied(struct redis_client *client, size_t begun)
 void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query)
 {
     struct redis_client *client = call->client;
+    call_add_caller(&client->steps, begun + sizeof(struct step), &client->base.principal.access);
     if (client->steps.size - begun > redis_bytes_max(client)) {
         client->steps.size = begun;
         resp_error(&call->out, "ERR the command has more than %zu bytes. %s",

@@ -322,8 +322,11 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
     struct exchange *exchange = exchange_add(api->vm, id, route);
     struct error error = {.text = "the path or the query has a broken escape (%XX)"};
     const struct access *access = request->access;
-    if (access != NULL && access->user.size > 0)
-        exchange->user = blob_new(access->user.data, access->user.size);
+    if (access != NULL && route != api->vm->authenticate.list) exchange->caller = *access;
+    if (exchange->caller.user.size > 0) {
+        exchange->user = blob_new(exchange->caller.user.data, exchange->caller.user.size);
+        exchange->caller.user.data = exchange->user->data;
+    }
     exchange->is_head = slice_equal(request->method, slice_text("HEAD"));
     if (request_push(exchange->thread.L, route, request, params) ||
         (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))

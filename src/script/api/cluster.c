@@ -169,8 +169,8 @@ static int failed(lua_State *L, bool relays)
 }
 
 /* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns
- * that. A call of the app also gets the user of the running handler. Handlers often pass on a name
- * that a client has chosen, so only cluster.sql may name the query for ad hoc statements. */
+ * that. A call of the app also gets the caller of the running handler. Handlers often pass on a
+ * name that a client has chosen, so only cluster.sql may name the query for ad hoc statements. */
 static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
 {
     if (slice_equal(value_text(L, 1), slice_text(SELECT_NAME)) && strcmp(verb, "sql") != 0)
@@ -184,8 +184,7 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
         mp_write_array(body, 0); /* Commands index their arguments, so they get an empty table. */
     else
         value_encode(L, 2, body);
-    if (for_app && running != NULL && running->user != NULL)
-        call_add_user(body, slice_of(running->user->data, running->user->size));
+    if (for_app && running != NULL) call_add_caller(body, 0, &running->caller);
     return body;
 }
 

@@ -119,7 +119,8 @@ struct exchange {
     struct thread thread;
     const struct route *route;
     struct retries retries;
-    struct blob *user;    /* for ctx.user in its commands and queries; null: none */
+    struct access caller; /* of its commands and queries; zero unless it handles a route */
+    struct blob *user;    /* from which caller.user borrows; null: none */
     bool relays;          /* the handler waits in cluster.relay */
     bool is_head;         /* the request's method is HEAD */
     bool relayed;         /* The node answers the client, so the exchange sends no response. */

@@ -250,14 +250,15 @@ enum error_code request_push(lua_State *L, const struct route *route,
     set_string(L, "path", request->path);
     set_string(L, "body", request->body);
     set_string(L, "address", request->address);
+    static const struct access anonymous = {.role = ROLE_ANYBODY};
+    const struct access *access = request->access != NULL ? request->access : &anonymous;
+    struct slice name = slice_text(access->name);
+    (void)mp_get_string(access->user, "id", &name);
     lua_createtable(L, 0, 2);
-    set_string(L, "name", slice_text(request->access != NULL ? request->access->name : ""));
-    set_string(
-        L, "role",
-        slice_text(role_name(request->access != NULL ? request->access->role : ROLE_ANYBODY)));
-    lua_setfield(L, -2, "identity");
-    struct mp_reader user =
-        mp_reader_of(request->access != NULL ? request->access->user : (struct slice){0});
+    set_string(L, "name", name);
+    set_string(L, "role", slice_text(role_name(access->role)));
+    lua_setfield(L, -2, "caller");
+    struct mp_reader user = mp_reader_of(access->user);
     if (!mp_at_end(&user) && value_push_arguments(L, &user)) lua_setfield(L, -2, "user");
     enum error_code code = push_params(L, route, params);
     if (code) return code;

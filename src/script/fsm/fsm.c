@@ -35,11 +35,26 @@ static int push_user(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     fsm->seen |= MACHINE_USER;
-    if (fsm->user.size == 0) return 0;
-    budget_charge(L, fsm->user.size);
-    return fsm_push_arguments(L, fsm->user, false)
+    const struct slice user = caller_user(fsm->caller);
+    if (user.size == 0) return 0;
+    budget_charge(L, user.size);
+    return fsm_push_arguments(L, user, false)
                ? 1
                : sandbox_raise(L, "the user of this call is not valid");
+}
+
+static int push_caller(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct slice name, role = caller_role(fsm->caller, &name);
+    fsm->seen |= MACHINE_USER;
+    budget_charge(L, FSM_ITEM_STEPS + fsm->caller.size);
+    lua_createtable(L, 0, 2);
+    value_push_text(L, role);
+    lua_setfield(L, -2, "role");
+    value_push_text(L, name);
+    lua_setfield(L, -2, "name");
+    return 1;
 }
 
 /* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
@@ -70,6 +85,7 @@ static int context_index(lua_State *L)
     }
     if (strcmp(name, "user") == 0) return push_user(L);
     if (strcmp(name, "sql") == 0) return rows_push_functions(L);
+    if (strcmp(name, "caller") == 0) return push_caller(L);
     if (strcmp(name, "denied") == 0) return push_denied(L);
     if (strcmp(name, "publish") == 0) {
         lua_pushcfunction(L, fsm_publish);
@@ -289,7 +305,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     if (fsm->budget.until_tick > 0) fsm_observe_end(fsm);
     budget_finish(&fsm->budget, status);
     fsm->mode = FSM_IDLE;
-    fsm->denied = fsm->user = (struct slice){0};
+    fsm->denied = fsm->caller = (struct slice){0};
     fsm_end_handles(fsm);
     if (fsm->budget.has_lazy_fields) frozen_end_lazy_fields(L);
     if (fsm->logged.size > 0) fsm_end_log(fsm, fsm->budget.stop != BUDGET_INTERRUPTED);
@@ -312,7 +328,7 @@ static int run_named(lua_State *L)
     struct fsm *fsm = call->fsm;
     bool query = fsm->mode == FSM_QUERY;
     fsm->denied = call->denied;
-    fsm->user = call->user;
+    fsm->caller = call->caller;
     const struct fsm_function *function = call->function =
         fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
     if (!fsm->loaded || !function) {
@@ -394,16 +410,16 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     return ERROR_OK;
 }
 
-/* Reads the msgpack array [name, arguments, user], or returns false. fsm_push_arguments checks the
- * values' bytes. */
+/* Reads the msgpack array [name, arguments] with its caller, or returns false. fsm_push_arguments
+ * checks the values' bytes. */
 bool fsm_read_body(struct slice body, struct fsm_call *call)
 {
     struct mp_reader reader = mp_reader_of(body);
     uint32_t count;
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &call->name)) return false;
-    if (count == 3) call_split(body, &call->user);
-    call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at) - call->user.size);
-    return count == 1u + (call->arguments.size > 0) + (call->user.size > 0);
+    call_split(body, &call->caller);
+    call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at) - call->caller.size);
+    return call->caller.size > 0 || count == 1u + (call->arguments.size > 0);
 }
 
 /* Logs one line, in the same form as a handler's failure, because `moonclave dev` reads both. */

@@ -109,7 +109,7 @@ struct fsm {
     struct buffer places; /* Where the commands and queries are defined (describe.c). */
     const struct fsm_subscriber *subscriber;
     struct slice denied; /* The running call's ctx.denied. */
-    struct slice user;   /* The running call's ctx.user. */
+    struct slice caller; /* The running call's ctx.user and ctx.caller. */
     struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;
@@ -159,7 +159,7 @@ struct fsm_call {
     bool has_database; /* In a batch, the function gets `database` as a fourth parameter. */
     int64_t database;
     struct slice denied; /* for ctx.denied: one msgpack value, or empty */
-    struct slice user;   /* for ctx.user: one msgpack value, or empty */
+    struct slice caller; /* for ctx.user and ctx.caller, as from call_split */
     struct buffer *reply;
     enum error_code code;
     struct fsm_function *function; /* the function of that name, once it is found */

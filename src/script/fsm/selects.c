@@ -4,6 +4,7 @@
  */
 #include "script/fsm/internal.h"
 
+#include "protocol/request.h"
 #include "script/values.h"
 
 /* Stands in for a query of the app, and returns its checked arguments. Only a batch passes a fourth
@@ -51,8 +52,8 @@ static bool find_select(void *context, struct slice body, struct select_query *s
     struct fsm_call call = {0};
     struct slice queries, name, sql;
     if (!mp_map_get(fsm_sql(fsm), "queries", &queries) || !fsm_read_body(body, &call)) return false;
-    *select =
-        (struct select_query){.name = call.name, .arguments = call.arguments, .user = call.user};
+    *select = (struct select_query){
+        .name = call.name, .arguments = call.arguments, .user = caller_user(call.caller)};
     struct mp_reader reader = mp_reader_of(queries);
     (void)mp_read(&reader, &(struct mp_item){0});
     while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {

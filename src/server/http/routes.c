@@ -12,6 +12,8 @@
 #include "server/options.h"
 #include "server/users.h"
 
+#define USER_HEADER "moonclave-user"
+
 struct call {
     struct server *server;
     struct web_connection *connection;
@@ -136,11 +138,12 @@ static enum error_code check_key(const struct outline *outline, const struct req
                      "same one in each retry");
 }
 
-static enum error_code submit(const struct call *call, struct error *error)
+static enum error_code submit(const struct call *call, struct slice as_user, struct error *error)
 {
     const struct http_request *http = call->http;
     struct request request = {.kind = call->operation->kind,
-                              .provenance.owner = access_owner(http->access)};
+                              .provenance.owner = access_owner(http->access),
+                              .as_user = as_user};
     struct buffer arguments = {0}, body = {0};
     struct live_options live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
@@ -153,9 +156,8 @@ static enum error_code submit(const struct call *call, struct error *error)
     if (code == ERROR_OK)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
-    if (code == ERROR_OK) call_add_user(&body, http->access->user);
-    request.body = buffer_slice(&body);
-    if (code == ERROR_OK) code = connection_may_call(&call->connection->base, &request, error);
+    if (code == ERROR_OK)
+        code = connection_prepare_call(&call->connection->base, &request, &body, error);
     if (code == ERROR_OK) code = check_key(call->server->app.outline, &request, error);
     if (code == ERROR_OK && arguments.size > 0)
         code = check_wait(call->server->fsm, buffer_slice(&arguments), request.body, error);
@@ -170,15 +172,32 @@ static enum error_code submit(const struct call *call, struct error *error)
     return code;
 }
 
-static enum error_code submit_many(const struct call *call, struct error *error)
+static enum error_code submit_many(const struct call *call, struct slice as_user,
+                                   struct error *error)
 {
-    struct request options = {.kind = REQUEST_QUERY};
+    struct request options = {.kind = REQUEST_QUERY, .as_user = as_user};
     struct buffer list = {0};
     enum error_code code = options_read_query(call->http->query, &options, NULL, error);
     if (code == ERROR_OK) code = read_json(call, true, &list, error);
     if (code == ERROR_OK)
         code = live_begin_many(call->connection, &options, buffer_slice(&list), error);
     buffer_deinit(&list);
+    return code;
+}
+
+/* Reads the header with which an admin calls as a user, and submits the request. */
+static enum error_code submit_as_asked(const struct call *call, struct error *error)
+{
+    struct buffer user = {0};
+    struct slice json;
+    enum error_code code = http_single_header(call->http, USER_HEADER, &json, error);
+    if (code == ERROR_OK && json.size > 0 && json_to_value(json, &user, NULL) != ERROR_OK)
+        code = error_set(error, ERROR_BAD_REQUEST,
+                         "the header Moonclave-User is JSON, as in {\"id\":\"ann\"}");
+    if (code == ERROR_OK)
+        code = (call->operation->kind == REQUEST_LIVE ? submit_many
+                                                      : submit)(call, buffer_slice(&user), error);
+    buffer_deinit(&user);
     return code;
 }
 
@@ -246,9 +265,7 @@ static enum error_code serve(const struct call *call, struct error *error)
         !describes)
         return error_set(error, ERROR_NOT_FOUND,
                          "the test kit does not serve the routes for operators");
-    if (does == OPERATION_SUBMIT)
-        return call->operation->kind == REQUEST_LIVE ? submit_many(call, error)
-                                                     : submit(call, error);
+    if (does == OPERATION_SUBMIT) return submit_as_asked(call, error);
     if (does == OPERATION_STATE) return browse(call, error);
     if (does == OPERATION_OPENAPI) return describe_app(call, error);
     if (does == OPERATION_EVENTS) return subscribers_stream(call->connection, call->http, error);
@@ -296,6 +313,7 @@ static void route(struct web_connection *connection, const struct http_request *
     struct server *server = connection->base.server;
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct error error;
+    struct slice user;
     bool path_known = false;
     bool needs_roles =
         server->app.api_loading && asked != NULL &&
@@ -305,7 +323,12 @@ static void route(struct web_connection *connection, const struct http_request *
         outline_serves(server->app.outline, http, segments_of(operation), &path_known);
     connection->stats = served != NULL ? &served->stats : NULL;
     connection->stats_outline = server->app.outlines;
-    if (needs_roles || connection->stats != NULL) {
+    if (served != NULL &&
+        (http_single_header(http, USER_HEADER, &user, NULL) != ERROR_OK || user.size > 0)) {
+        web_fail(connection, ERROR_BAD_REQUEST,
+                 "the header Moonclave-User applies to commands and queries, not to routes: sign "
+                 "in as the user");
+    } else if (needs_roles || served != NULL) {
         server->api.serve(server->api.context, connection, http, segments_of(operation), false);
     } else if (asked != NULL) {
         const struct call call = {server, connection, http, asked, rest};
