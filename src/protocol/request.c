@@ -30,11 +30,15 @@ void call_add_caller(struct buffer *out, size_t start, const struct access *acce
 struct slice call_split(struct slice body, struct slice *caller)
 {
     *caller = (struct slice){0};
-    if (body.size == 0) return body;
+    if (body.size == 0 || body.data[0] < ARRAY_OF_TWO || body.data[0] > ARRAY_OF_TWO + 2)
+        return body;
     struct mp_reader reader = mp_reader_of(slice_of(body.data + 1, body.size - 1));
-    const bool has_caller = body.data[0] == ARRAY_OF_TWO + 1 || body.data[0] == ARRAY_OF_TWO + 2;
-    if (has_caller && mp_skip(&reader, NULL) && mp_skip(&reader, NULL))
-        *caller = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    if (body.data[0] > ARRAY_OF_TWO && mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) {
+        const struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
+        struct mp_item first;
+        if (mp_read(&reader, &first) && (first.type == MP_MAP || first.type == MP_STRING))
+            *caller = rest;
+    }
     return slice_of(body.data + 1, body.size - 1 - caller->size);
 }
 

@@ -8,6 +8,7 @@
 --   has_file(module)                  returns true if the module is among the app's files
 local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
 local access = require "moonclave.api.access"
+local add_modules = require "moonclave.api.modules"
 local authenticator = require "moonclave.api.authenticate"
 local cors_of = require "moonclave.api.cors"
 local globals = require "moonclave.api.globals"
@@ -233,8 +234,7 @@ return function(config, names)
       fail("api.%s must be a table, not a %s", name, kind)
     end
   end
-  local read, owners =
-    require "moonclave.api.modules"(api, names and names.modules and names.modules.list or {})
+  local read, owners = add_modules(api, names and names.modules and names.modules.list or {})
   for name, value in pairs(api) do
     if type(name) == "string" and not read[name] then check_field(name, value) end
   end

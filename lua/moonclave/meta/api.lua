@@ -24,8 +24,8 @@ a node's own rocks.
 ---  nil: nobody. It may wait
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"> says
 ---  [who may call what](security.md#who-may-call-what). A key is a command, a query, a route,
----  "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands and queries, or SUBSCRIBE for
----  subscriptions on the Redis port. A key that covers nothing is an error. The rules apply to
+---  "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands and queries, or SUBSCRIBE
+---  for subscriptions on the Redis port. A key that covers nothing is an error. The rules apply to
 ---  clients, not to the app's own handlers, tasks and timers
 ---@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }
 ---  lets pages of these origins use the app, with cookies if `credentials`. They may also send

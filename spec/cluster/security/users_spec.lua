@@ -210,7 +210,10 @@ describe("an app with users", function()
     refused(400, "no option", "ann", "POST", "/v1/command/caller?user=bob")
     local channel, waiting = assert(rpc.open(c:address(leader))), rpc.set()
     waiting:add(channel)
-    channel:send("auth", pack { admin })
+    channel:send(
+      "auth",
+      pack { (secret.token(folder .. "/secret", "operate", "ann", 4102444800)) }
+    )
     channel:send("command/caller", pack { {}, { user = { id = "bob" } } })
     channel:send("command/caller", pack { {}, {}, { id = "bob" } })
     local codes = {}
@@ -222,7 +225,7 @@ describe("an app with users", function()
     end
     channel:close()
     waiting:close()
-    assert.same({ "ok", "bad_request", "bad_request" }, codes)
+    assert.same({ "ok", "forbidden", "bad_request" }, codes)
   end)
 
   cluster.it("scopes idempotency keys to the user, even across a renewed token", function()
