@@ -53,6 +53,7 @@ static const struct row rows[] = {
     ROW(tls_key, TEXT),
     ROW(insecure, BOOLEAN),
     ROW(origins, LIST),
+    ROW(proxies, LIST),
     ROW(api_user, TEXT),
     ROW(temporary_data, BOOLEAN),
     ROW(redis, TEXT),

@@ -41,6 +41,8 @@ void app_open(struct node *node)
         .tls_key = options->tls_key,
         .origins = options->origins.items,
         .origin_count = options->origins.count,
+        .proxies = options->proxies.items,
+        .proxy_count = options->proxies.count,
     };
     const struct server_ports ports = ports_for_server(node);
     node->server = server_new(&server, &ports);

@@ -50,11 +50,12 @@ struct node_options {
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
     /* the origins of web pages that may send requests, such as "https://shop.example" */
     struct node_list origins;
-    bool temporary_data;   /* the data may be lost, so tmpfs causes no warning */
-    bool insecure;         /* no secret, although other machines can reach the node */
-    const char *log_level; /* null: info */
-    bool log_json;         /* log lines are JSON objects */
-    bool stop_with_stdin;  /* the end of standard input is a request to stop */
+    struct node_list proxies; /* of --trusted-proxies */
+    bool temporary_data;      /* the data may be lost, so tmpfs causes no warning */
+    bool insecure;            /* no secret, although other machines can reach the node */
+    const char *log_level;    /* null: info */
+    bool log_json;            /* log lines are JSON objects */
+    bool stop_with_stdin;     /* the end of standard input is a request to stop */
 };
 
 /* Runs the node until it is told to stop or fails. Errors are written to stderr. */

@@ -31,7 +31,8 @@ struct connection {
     LIST_ENTRY(connection) link;
     struct principal principal;
     struct pending_list pending;
-    size_t kept_bytes; /* as last given to client_memory_keep */
+    size_t kept_bytes;    /* as last given to client_memory_keep */
+    uint64_t address_key; /* a hash of the address of the last HTTP request; 0: there was none */
     struct deferred deferred;
     bool ended;    /* the client sends no more */
     bool asked;    /* a request of the client has been checked, so its role is known */
@@ -93,6 +94,15 @@ enum error_code connection_prepare_call(const struct connection *connection,
 static inline bool connection_is_anonymous(const struct connection *connection)
 {
     return connection->principal.access.role <= ROLE_ANYBODY;
+}
+
+/* Returns the key under which the limits for one client count this connection: a hash of its user,
+ * or of its address if it is anonymous. Returns 0 for a token of the cluster. */
+static inline uint64_t connection_client_key(const struct connection *connection)
+{
+    const struct access *access = &connection->principal.access;
+    if (access->role == ROLE_USER) return access_owner(access);
+    return connection_is_anonymous(connection) ? connection->address_key : 0;
 }
 
 /* ---- rpc.c ---- */

@@ -89,6 +89,7 @@ struct server {
     struct client_memory client_memory;
     struct server_extension *extension; /* null: there is none, or it is closed */
     struct users *users;                /* null: no app has had api.authenticate */
+    struct subnet *proxies;             /* options.proxies, parsed */
     struct server_metrics metrics;
 
     struct {

@@ -54,6 +54,7 @@ enum error_code server_start(struct server *server, struct host *host, struct er
          * change. */
         signal(SIGHUP, SIG_IGN);
     }
+    if (address_read_proxies(server, error) != ERROR_OK) return error->code;
     return auth_open(server, error);
 }
 
@@ -103,6 +104,7 @@ void server_free(struct server *server)
         buffer_deinit(&server->events.ring[i].data);
     memory_free(server->events.ring);
     users_close(server);
+    memory_free(server->proxies);
     outline_free(server->app.outline);
     buffer_deinit(&server->app.bundle);
     buffer_deinit(&server->app.config);

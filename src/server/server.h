@@ -40,6 +40,8 @@ struct server_options {
     const char *tls_cert, *tls_key; /* for HTTP and the extension; null: no TLS */
     const char *const *origins;     /* of the web pages that may send requests */
     size_t origin_count;
+    const char *const *proxies; /* the addresses and ranges whose X-Forwarded-For is believed */
+    size_t proxy_count;
     /* for the test kit, which has no server_ports: HTTP serves only what belongs to the app */
     bool app_only;
 };
@@ -112,7 +114,7 @@ struct server_api {
 struct server *server_new(const struct server_options *options, const struct server_ports *ports);
 void server_set_api(struct server *server, const struct server_api *api);
 /* Borrows the host, and reads the secret file and the certificate. Fails with USAGE if one of these
- * files is not valid. */
+ * files, or a proxy, is not valid. */
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
 /* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
  * each event loop iteration. `leader_commit` is the commit index in the last hello of a leader. */

@@ -68,6 +68,14 @@ struct buffer *web_body(struct web_connection *connection);
 void web_begin_live(struct web_connection *connection, const struct request *query,
                     const struct live_options *how);
 
+/* ---- address.c ---- */
+
+/* Parses options.proxies. Fails with USAGE. */
+enum error_code address_read_proxies(struct server *server, struct error *error);
+/* Returns the client's address without a port, borrowed from the request or the stream. Sets
+ * connection->address_key. */
+struct slice address_find(struct connection *connection, const struct http_request *http);
+
 /* ---- cors.c ---- */
 
 /* Sets connection->cors for the answer to this request, which is null if its head is not known. */

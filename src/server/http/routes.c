@@ -346,23 +346,6 @@ static void route(struct web_connection *connection, const struct http_request *
     }
 }
 
-/* Returns the client's address without port and brackets. An IPv4 client of an IPv6 socket
- * ("::ffff:127.0.0.1") is shown as IPv4. */
-static struct slice address_of(const struct web_connection *connection)
-{
-    static const char mapped[] = "::ffff:";
-    const char *name = net_stream_name(connection->base.stream), *port = strrchr(name, ':');
-    size_t size = port != NULL ? (size_t)(port - name) : strlen(name);
-    if (name[0] == '[') {
-        name++;
-        size -= 2;
-    }
-    size_t skipped = strncmp(name, mapped, sizeof mapped - 1) == 0 && strchr(name, '.') != NULL
-                         ? sizeof mapped - 1
-                         : 0;
-    return slice_of(name + skipped, size - skipped);
-}
-
 /* Returns the rule of the app's route that serves the request, or UNSET if no route does. */
 static enum role rule_of_route(const struct server *server, const struct http_request *http,
                                const struct operation *operation)
@@ -423,7 +406,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     struct slice rest;
     struct error error;
     const struct operation *operation = operation_of_path(http.path, &rest);
-    http.address = address_of(connection);
+    http.address = address_find(&connection->base, &http);
     http.access = &connection->base.principal.access;
     connection->route = operation_route(operation);
     connection->stats = NULL;

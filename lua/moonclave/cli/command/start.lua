@@ -5,7 +5,7 @@ local program = require "moonclave.program"
 
 local usage = flags.usage
 
-local PEERS_MAX = 64
+local PEERS_MAX, PROXIES_MAX = 64, 64
 
 -- ---- the config file ----
 
@@ -154,6 +154,17 @@ local function read_origins(options)
   return list
 end
 
+local function read_proxies(options)
+  local list = {}
+  for proxy in (options.trusted_proxies or ""):gmatch "[^,%s]+" do
+    list[#list + 1] = proxy
+  end
+  if #list > PROXIES_MAX then
+    usage("--trusted-proxies takes at most %d items: use ranges, as in 10.0.0.0/8", PROXIES_MAX)
+  end
+  return list
+end
+
 local function read_labels(options)
   if not options.label then return nil end
   if not options.join then
@@ -244,6 +255,11 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
       value = "A,B,C",
     },
     {
+      "trusted-proxies",
+      "believe X-Forwarded-For from these addresses or ranges, as in 10.0.0.0/8",
+      value = "A,B,C",
+    },
+    {
       "api-user",
       "run api.lua as this user, who cannot read the data or the secret",
       value = "NAME",
@@ -318,6 +334,7 @@ function start.run(options)
         data = options.data or "./data/" .. options.id,
         app = options[1] or (options.peers or not options.join) and "examples/kv" or nil,
         origins = read_origins(options),
+        proxies = read_proxies(options),
         config = options.app_config,
         log_level = options.log_level,
         log_json = options.log_json,
