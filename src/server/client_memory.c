@@ -68,15 +68,15 @@ static enum error_code check_total(struct server *server, size_t own, struct err
 enum error_code client_memory_check_user(struct connection *connection, struct error *error)
 {
     const struct server *server = connection->server;
-    const struct access *access = &connection->principal.access;
-    uint64_t user = access->role == ROLE_USER ? access_owner(access) : 0;
+    uint64_t user = connection_client_key(connection);
     size_t max = server->settings->client_memory_max / 4;
     net_stream_set_account(connection->stream, user);
     if (user == 0 || net_held_bytes(server->net) <= max ||
         net_account_bytes(server->net, user) <= max)
         return ERROR_OK;
-    return reject("the connections of this user hold more than a quarter of client_memory_max",
-                  error);
+    return reject(
+        "the connections of this user or address hold more than a quarter of client_memory_max",
+        error);
 }
 
 enum error_code client_memory_check_request(struct connection *connection, size_t arrived,

@@ -70,7 +70,7 @@ void client_memory_log_pause(const struct connection *connection);
  * `awaits_input`, the connection counts as stalled if the client sends nothing. */
 void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input);
 
-/* Checks the limit of the connection's user, if it has a user. Fails with OVERLOADED. */
+/* Checks the limit of the connection's user or anonymous address. Fails with OVERLOADED. */
 enum error_code client_memory_check_user(struct connection *connection, struct error *error);
 /* Checks that the rest of a request may be read, after `arrived` bytes of it. Fails with
  * OVERLOADED, and the caller must then send the error and close the connection. */

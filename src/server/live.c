@@ -259,8 +259,7 @@ void web_begin_live(struct web_connection *connection, const struct request *que
     struct error error;
     connection->live = true;
     size_t count = 1 + query->body.size / QUERY_BYTES;
-    if (users_add_streams(connection->base.server, &connection->base.principal, count, &error) ==
-        ERROR_OK)
+    if (users_add_streams(&connection->base, count, &error) == ERROR_OK)
         live_begin(&connection->base, 0, query, how);
     else
         web_fail(connection, error.code, error.text);
@@ -311,8 +310,7 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
     if (!mp_read_array(&reader, &count) || count == 0 || count > MANY_MAX)
         return error_set(error, ERROR_BAD_REQUEST,
                          "the body is a JSON array of 1 to %d live queries", MANY_MAX);
-    enum error_code code =
-        users_add_streams(base->server, &base->principal, count + list.size / QUERY_BYTES, error);
+    enum error_code code = users_add_streams(base, count + list.size / QUERY_BYTES, error);
     for (struct mp_reader all = reader; code == ERROR_OK && mp_skip(&all, &item);)
         code = read_one(item, &body, &(struct live_options){0}, error);
     for (uint32_t position = 1; code == ERROR_OK && mp_skip(&reader, &item); position++) {

@@ -224,7 +224,7 @@ void server_api_loaded(struct server *server, struct outline *outline)
     server->app.outline = outline;
     server->app.outlines++;
     users_forget(server, UINT64_MAX);
-    if (outline_authenticates(outline) && server->users == NULL) {
+    if (outline_authenticates(outline)) {
         users_open(server);
         uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
     }

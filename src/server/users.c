@@ -5,7 +5,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "server/internal.h"
+#include "server/connections.h"
 
 #include <inttypes.h>
 
@@ -37,7 +37,7 @@ struct users {
 
 void users_open(struct server *server)
 {
-    server->users = memory_zero(1, sizeof *server->users);
+    if (server->users == NULL) server->users = memory_zero(1, sizeof *server->users);
 }
 
 void users_close(struct server *server)
@@ -157,18 +157,20 @@ enum error_code users_take(struct server *server, struct principal *principal,
 
 /* ---- streams ---- */
 
-enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count,
-                                  struct error *error)
+enum error_code users_add_streams(struct connection *connection, size_t count, struct error *error)
 {
-    if (principal->access.role != ROLE_USER) return ERROR_OK;
-    uint64_t owner = access_owner(&principal->access), max = server->settings->user_streams_max;
+    struct server *server = connection->server;
+    struct principal *principal = &connection->principal;
+    uint64_t owner = connection_client_key(connection), max = server->settings->user_streams_max;
+    if (owner == 0) return ERROR_OK;
+    users_open(server);
     struct user_streams *streams = LIST_FIRST(&server->users->streams[owner % SLOTS]);
     while (streams != NULL && streams->owner != owner)
         streams = LIST_NEXT(streams, link);
     if (count + (streams != NULL ? streams->count : 0) > max)
         return error_set(
             error, ERROR_OVERLOADED,
-            "a user may have %" PRIu64
+            "a user or an anonymous address may have %" PRIu64
             " live queries and streams on a node, and a query with large arguments counts as "
             "several: close some, or raise user_streams_max",
             max);

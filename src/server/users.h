@@ -1,6 +1,6 @@
 /*
  * The users of an app: the recent answers of api.authenticate, and the number of streams of each
- * user.
+ * user and anonymous address.
  *
  * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its answer is a
  * msgpack map:
@@ -16,7 +16,9 @@
 
 #include "server/auth.h"
 
-void users_open(struct server *server);
+struct connection;
+
+void users_open(struct server *server); /* may be called again */
 /* These two do nothing unless users_open was called. */
 void users_close(struct server *server);
 /* Drops the remembered answers that expire by `until_ms`, on the clock of net_loop_ms. */
@@ -31,10 +33,9 @@ enum error_code users_take(struct server *server, struct principal *principal,
                            const struct http_request *http, struct slice answer, bool current,
                            struct error *error);
 
-/* Counts streams or live queries, if the client is a user. Fails with OVERLOADED if that would
- * exceed user_streams_max. */
-enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count,
-                                  struct error *error);
+/* Counts streams or live queries, unless the client has a token. Fails with OVERLOADED if that
+ * would exceed user_streams_max. */
+enum error_code users_add_streams(struct connection *connection, size_t count, struct error *error);
 /* Releases all streams that were counted for this client. */
 void users_end_streams(struct principal *principal);
 

@@ -73,17 +73,16 @@ static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
 }
 
 /* api.authenticate and handlers decide only once about a stream. So the stream ends after a deploy,
- * and a user's stream also after user_stream_ms. A handler's own events may not be resumable, so
- * they last until the user's `expires`. */
+ * and one without a token also after user_stream_ms. A handler's own events may not be resumable,
+ * so they last until the user's `expires`. */
 static bool must_ask_again(const struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
     const struct access *access = &connection->base.principal.access;
-    if (!connection->endless || (access->role != ROLE_USER && connection->stats == NULL))
-        return false;
+    bool is_limited = connection->base.principal.streams != NULL;
+    if (!connection->endless || (!is_limited && connection->stats == NULL)) return false;
     if (connection->stats_outline != server->app.outlines) return true;
-    return access->role == ROLE_USER &&
-           (connection->source.gone != NULL || access->user_until_ms == 0) &&
+    return is_limited && (connection->source.gone != NULL || access->user_until_ms == 0) &&
            net_now_us() - connection->began_us > server->settings->user_stream_ms * 1000;
 }
 
@@ -498,9 +497,7 @@ enum error_code web_write_events(struct web_connection *connection, struct slice
 {
     if (web_still_valid(connection, error) != ERROR_OK) return error->code;
     if (!connection->endless) {
-        if (users_add_streams(connection->base.server, &connection->base.principal, 1, error) !=
-            ERROR_OK)
-            return error->code;
+        if (users_add_streams(&connection->base, 1, error) != ERROR_OK) return error->code;
         web_begin_events(connection);
     }
     connection->live = true;

@@ -439,8 +439,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         return;
     }
     if (code == ERROR_OK) code = admit(connection, &http, operation, &error);
-    if (code == ERROR_OK &&
-        (server->users == NULL || client_memory_check_user(&connection->base, &error) == ERROR_OK))
+    if (code == ERROR_OK && client_memory_check_user(&connection->base, &error) == ERROR_OK)
         route(connection, &http, operation, rest);
     else if (code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on connections */
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
