@@ -57,6 +57,7 @@ enum progress { PROGRESS_NONE, PROGRESS_HEAD, PROGRESS_BODY, PROGRESS_DONE };
 struct http_connection {
     http_parser parser;
     struct http_parser_limits limits;
+    size_t body_bytes_max; /* for the current request */
     enum progress progress;
     bool in_value; /* the name of the current header is complete */
     bool keep_alive, head_only, expects_continue;
@@ -257,9 +258,12 @@ static int on_value(http_parser *parser, const char *at, size_t size)
 static int body_too_large(struct http_connection *connection)
 {
     error_set(&connection->failure, ERROR_TOO_LARGE,
-              "the request's body has more than %zu bytes (http_body_bytes_max). "
-              "Send the data in several requests" OR_RAISE_ON_NODE(http_body_bytes_max),
-              connection->limits.body_bytes_max);
+              connection->body_bytes_max < connection->limits.body_bytes_max
+                  ? "the request's body has more than %zu bytes, the limit without a token of the "
+                    "cluster. Send less" OR_RAISE_ON_NODE(user_body_bytes_max)
+                  : "the request's body has more than %zu bytes (http_body_bytes_max). "
+                    "Send the data in several requests" OR_RAISE_ON_NODE(http_body_bytes_max),
+              connection->body_bytes_max);
     return STOP;
 }
 
@@ -274,9 +278,15 @@ static int on_head(http_parser *parser)
     connection->head_only = parser->method == HTTP_HEAD;
     connection->progress = PROGRESS_BODY;
     bool has_length = parser->flags & F_CONTENTLENGTH;
-    if (has_length && parser->content_length > connection->limits.body_bytes_max)
+    size_t length = has_length ? (size_t)parser->content_length : 0, max = SIZE_MAX;
+    const struct http_parser_limits *limits = &connection->limits;
+    if (limits->user_bytes_max != NULL)
+        max = limits->user_bytes_max(limits->context, &connection->request,
+                                     connection->gzipped || parser->flags & F_CHUNKED ? SIZE_MAX
+                                                                                      : length);
+    connection->body_bytes_max = max < limits->body_bytes_max ? max : limits->body_bytes_max;
+    if (has_length && parser->content_length > connection->body_bytes_max)
         return body_too_large(connection);
-    size_t length = has_length ? (size_t)parser->content_length : 0;
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
     return 0;
 }
@@ -284,7 +294,7 @@ static int on_head(http_parser *parser)
 static int on_chunk(http_parser *parser)
 {
     struct http_connection *connection = parser->data;
-    size_t remaining = connection->limits.body_bytes_max - connection->body.size;
+    size_t remaining = connection->body_bytes_max - connection->body.size;
     return parser->content_length > remaining ? body_too_large(connection) : 0;
 }
 
@@ -295,7 +305,7 @@ static int on_body(http_parser *parser, const char *at, size_t size)
     if (count_gap(connection, at)) return STOP;
     connection->gap = 0;
     connection->mark = at + size;
-    if (size > connection->limits.body_bytes_max - connection->body.size)
+    if (size > connection->body_bytes_max - connection->body.size)
         return body_too_large(connection);
     buffer_append(&connection->body, at, size);
     return 0;
@@ -328,7 +338,7 @@ static enum error_code gunzip(const struct buffer *compressed, size_t bytes_max,
 static int decompress_body(struct http_connection *connection)
 {
     struct buffer plain = {0};
-    enum error_code code = gunzip(&connection->body, connection->limits.body_bytes_max, &plain);
+    enum error_code code = gunzip(&connection->body, connection->body_bytes_max, &plain);
     buffer_deinit(&connection->body);
     connection->body = plain;
     if (code == ERROR_TOO_LARGE) return body_too_large(connection);

@@ -135,13 +135,26 @@ enum error_code web_identify(struct web_connection *connection, const struct htt
 static bool may_send_body(struct web_connection *connection, struct error *error)
 {
     const struct http_request *head = http_head(connection->parser);
-    if (head == NULL || outline_is_public(connection->base.server->app.outline)) return true;
-    if (auth_may_be_user(connection->base.server, head)) return true;
+    if (head == NULL || auth_may_be_user(connection->base.server, head)) return true;
     if (web_identify(connection, head, false, error) != ERROR_OK) return false;
-    if (!connection_is_anonymous(&connection->base)) return true;
+    if (!connection_is_anonymous(&connection->base) ||
+        outline_is_public(connection->base.server->app.outline))
+        return true;
     connection_deny(&connection->base, head->path);
     error_set(error, ERROR_UNAUTHORIZED, "this needs a token: `moonclave token` makes one");
     return false;
+}
+
+/* For http_parser_limits. Most bodies are small, and need no check of the token. */
+static size_t user_bytes_max(void *context, const struct http_request *head, size_t size)
+{
+    struct connection *base = context;
+    size_t max = base->server->settings->user_body_bytes_max;
+    if (size <= max) return max;
+    bool for_app =
+        operation_access(operation_of_path(head->path, &(struct slice){0})) == ACCESS_CLIENTS;
+    (void)auth_identify_http(base->server, &base->principal, head, for_app, &(struct error){0});
+    return connection_is_anonymous(base) ? max : SIZE_MAX;
 }
 
 /* Reads one request, or as much of it as has arrived. Returns true if the caller is to call
@@ -172,7 +185,9 @@ static bool take_request(struct web_connection *connection)
     struct error error;
     enum error_code code = http_feed(connection->parser, input, &consumed, &request, &error);
     if (code != ERROR_OK) {
-        refuse(connection, code, &error);
+        /* If a missing or invalid token has caused the low limit, that is the error to report. */
+        if (code == ERROR_TOO_LARGE) (void)may_send_body(connection, &error);
+        refuse(connection, error.code, &error);
         return false;
     }
     if (request != NULL) {
@@ -252,12 +267,14 @@ static const struct connection_type web_type = {
 
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler)
 {
+    struct web_connection *connection = connection_new(server, &web_type, stream, false);
+    if (connection == NULL) return;
     const struct http_parser_limits limits = {
         .head_bytes_max = server->settings->http_head_bytes_max,
         .body_bytes_max = server->settings->http_body_bytes_max,
+        .user_bytes_max = user_bytes_max,
+        .context = connection,
     };
-    struct web_connection *connection = connection_new(server, &web_type, stream, false);
-    if (connection == NULL) return;
     connection->parser = http_connection_new(&limits);
     connection->handler = handler;
     connection->quiet_since_ms = net_loop_ms(server->net);
