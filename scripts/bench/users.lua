@@ -23,7 +23,7 @@ end
 -- ---- live queries: each user has a connection to one node ----
 
 local function follow(title, query, write)
-  local flags = kit.split(options.flags .. ",--clients-max=20000")
+  local flags = kit.split(options.flags .. ",--clients-max=20000,--user-rate-max=0")
   local c <close> = systems.moonclave {
     nodes = 1,
     secret = true,

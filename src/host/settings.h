@@ -53,6 +53,7 @@
     X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, "memory for the requests and unsent answers of all clients; one connection may hold an eighth of it, and one user a quarter. By default at most an eighth of the node's memory") \
     X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "maximum number of client connections; above this only operators' requests are served") \
     X(user_body_bytes_max,     65536, 1024, 1073741824, "bytes", NODE, true, "maximum size of the body of a request from a user or an anonymous client, after decompression") \
+    X(user_rate_max,           50, 0, 100000, "requests", NODE, true, "requests per second that one user or anonymous address may send to this node, and ten times as many at once; each KiB counts as a further request. 0: no limit") \
     X(user_stream_ms,          60000, 100, 86400000, "ms", NODE, true, "the live query of a user or anonymous client ends after this long, and its client connects again; so signing out ends it") \
     X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, "maximum number of live queries and streams that one user or anonymous address has on this node") \
     X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \

@@ -89,6 +89,7 @@ struct server {
     struct client_memory client_memory;
     struct server_extension *extension; /* null: there is none, or it is closed */
     struct users *users;                /* null: not needed yet */
+    struct rates *rates;                /* null: not needed yet */
     struct subnet *proxies;             /* options.proxies, parsed */
     struct server_metrics metrics;
 

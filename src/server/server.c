@@ -104,6 +104,7 @@ void server_free(struct server *server)
         buffer_deinit(&server->events.ring[i].data);
     memory_free(server->events.ring);
     users_close(server);
+    memory_free(server->rates);
     memory_free(server->proxies);
     outline_free(server->app.outline);
     buffer_deinit(&server->app.bundle);

@@ -207,6 +207,7 @@ struct server_metrics {
     uint64_t events[EVENT_TYPES];
     size_t clients;          /* connections that are open now */
     uint64_t clients_closed; /* for their memory, or to let a client with a higher role in */
+    uint64_t rate_limited;   /* requests that were rejected for user_rate_max */
     uint64_t pending;        /* requests that wait for an answer now */
 };
 

@@ -16,8 +16,9 @@
 
 struct answer {
     uint64_t hash, until_ms;
-    struct blob *credentials; /* null: the slot is free */
+    struct blob *credentials; /* null: there is no answer */
     struct blob *user;        /* null: the client is anonymous */
+    uint64_t owner; /* of that user, or 0; it stays with the hash when the answer is forgotten */
 };
 
 struct user_streams {
@@ -54,7 +55,7 @@ static void forget(struct users *users, struct answer *answer)
     users->bytes -= answer->credentials->size + (answer->user != NULL ? answer->user->size : 0);
     blob_unref(answer->credentials);
     blob_unref(answer->user);
-    *answer = (struct answer){0};
+    answer->credentials = answer->user = NULL;
 }
 
 void users_forget(struct server *server, uint64_t until_ms)
@@ -101,11 +102,22 @@ bool users_recall(struct server *server, struct principal *principal,
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
     const struct answer *answer = slot_of(server->users, hash);
-    if (answer->hash != hash || answer->until_ms <= net_loop_ms(server->net) ||
+    if (answer->hash != hash || answer->credentials == NULL ||
+        answer->until_ms <= net_loop_ms(server->net) ||
         !slice_equal(credentials, slice_of(answer->credentials->data, answer->credentials->size)))
         return false;
     return answer->user == NULL ||
            auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
+}
+
+uint64_t users_last_owner(struct server *server, const struct http_request *http, bool rejected)
+{
+    struct slice credentials = credentials_of(server, http);
+    uint64_t hash = hash_bytes(credentials.data, credentials.size);
+    struct answer *answer = slot_of(server->users, hash);
+    if (answer->hash != hash) return 0;
+    if (rejected) answer->owner = 0;
+    return answer->owner;
 }
 
 /* Credentials that were not accepted are not remembered, because they may become valid at any
@@ -121,8 +133,9 @@ static void remember(struct server *server, const struct http_request *http, str
     struct answer *answer = slot_of(users, hash);
     forget(users, answer);
     uint64_t until_ms = net_loop_ms(server->net) + REMEMBER_MS;
-    *answer = (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size),
-                              blob_ref(user)};
+    *answer = (struct answer){
+        hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user),
+        user != NULL ? access_user_owner(slice_of(user->data, user->size)) : 0};
     users->bytes += credentials.size + (user != NULL ? user->size : 0);
 }
 

@@ -27,6 +27,9 @@ void users_forget(struct server *server, uint64_t until_ms);
 /* Sets the anonymous client's user from a remembered answer. Returns false if there is none. */
 bool users_recall(struct server *server, struct principal *principal,
                   const struct http_request *http);
+/* Returns the owner of the user for whom these credentials were last accepted, or 0. That is only a
+ * hint for the rate limit, and is erased if they have now been `rejected`. */
+uint64_t users_last_owner(struct server *server, const struct http_request *http, bool rejected);
 /* Sets the anonymous client's user from a new answer, which is remembered only if `current`.
  * Fails with UNAUTHORIZED, UNAVAILABLE or INTERNAL. */
 enum error_code users_take(struct server *server, struct principal *principal,

@@ -238,6 +238,8 @@ return {
     { "clients", "node_counters.clients", "connections of clients" },
     { "clients_closed_total", "node_counters.clients_closed",
       "clients that were closed for their memory or for a higher role" },
+    { "rate_limited_total", "node_counters.rate_limited",
+      "requests of users and anonymous clients that exceeded user_rate_max" },
     { "streams", "node_counters.net_streams", "connections of any kind" },
     { "append_messages_total", "counters.append_messages", "append messages sent to followers" },
     { "append_entries_total", "counters.append_entries", "entries sent to followers" },

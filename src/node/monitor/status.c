@@ -39,6 +39,7 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "accepts_failed", net.accepts_failed);
     mp_put_u64(&map, "clients", server->clients);
     mp_put_u64(&map, "clients_closed", server->clients_closed);
+    mp_put_u64(&map, "rate_limited", server->rate_limited);
     mp_put_u64(&map, "disk_batches", disk.batches);
     mp_put_u64(&map, "disk_bytes", disk.store.bytes);
     mp_put_u64(&map, "disk_checkpoints", disk.store.checkpoints);

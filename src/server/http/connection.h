@@ -30,6 +30,7 @@ struct web_connection {
     enum metrics_route route; /* under which the metrics count that request */
     struct stats *stats;      /* of that request's route of api.lua; null: it has none */
     uint64_t stats_outline;   /* `stats` is valid while server_app.outlines has this value */
+    uint64_t deposit_key;     /* the rate limit that has paid for its call of api.authenticate */
     char *cors;               /* owned; for http_response.cors of that request's answer */
 };
 
@@ -67,6 +68,14 @@ struct buffer *web_body(struct web_connection *connection);
 /* Calls live_begin, or rejects the request if its user has too many live queries. */
 void web_begin_live(struct web_connection *connection, const struct request *query,
                     const struct live_options *how);
+
+/* ---- rate.c ---- */
+
+/* Counts the request against user_rate_max for `key`, unless that is 0. Returns false if the limit
+ * is reached. The request is then answered, and the connection may be freed. */
+bool rate_take(struct web_connection *connection, const struct http_request *http, uint64_t key);
+/* Reverses a successful rate_take. */
+void rate_refund(struct server *server, const struct http_request *http, uint64_t key);
 
 /* ---- address.c ---- */
 

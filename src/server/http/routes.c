@@ -396,6 +396,18 @@ static enum error_code check_app_known(const struct server *server, struct error
     return error->code = ERROR_UNAVAILABLE;
 }
 
+/* Calls of api.authenticate have a rate limit of their own, under the complement of a client's key,
+ * and a user gets the cost back. Credentials that were valid before count for their user, so
+ * invented ones from the same address do not lock that user out. */
+static void authenticate(struct web_connection *connection, const struct http_request *http)
+{
+    struct server *server = connection->base.server;
+    uint64_t owner = users_last_owner(server, http, false);
+    connection->deposit_key = ~(owner != 0 ? owner : connection->base.address_key);
+    if (rate_take(connection, http, connection->deposit_key))
+        server->api.serve(server->api.context, connection, http, 0, true);
+}
+
 /* `answer` is empty if api.authenticate has not run for this request. */
 void web_authenticated(struct web_connection *connection, const struct http_request *request,
                        struct slice answer, bool current)
@@ -434,10 +446,17 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     if (code == ERROR_OK && may_be_user && answer.size > 0) {
         code = users_take(server, principal, &http, answer, current, &error);
         if (code == ERROR_UNAUTHORIZED) connection_deny(&connection->base, http.path);
+        if (http.access->role != ROLE_USER) users_last_owner(server, &http, true);
     } else if (code == ERROR_OK && may_be_user && !users_recall(server, principal, &http)) {
-        server->api.serve(server->api.context, connection, &http, 0, true);
+        authenticate(connection, &http);
         return;
     }
+    bool is_probe = operation != NULL && operation->role == ROLE_ANYBODY;
+    if (!is_probe && code != ERROR_UNAVAILABLE &&
+        !rate_take(connection, &http, connection_client_key(&connection->base)))
+        return;
+    if (answer.size > 0 && http.access->role == ROLE_USER)
+        rate_refund(server, &http, connection->deposit_key);
     if (code == ERROR_OK) code = admit(connection, &http, operation, &error);
     if (code == ERROR_OK && client_memory_check_user(&connection->base, &error) == ERROR_OK)
         route(connection, &http, operation, rest);

@@ -42,13 +42,15 @@ async function errorOf(response) {
 }
 
 // Waits longer after each failure, for a random time, so that clients do not return all at once.
-const pause = (failures, signal) => new Promise(resume => {
+// The node may ask for a longer wait.
+const pause = (failures, signal, { retry_after_ms = 0 }) => new Promise(resume => {
   const end = () => {
     clearTimeout(timer);
     signal.removeEventListener("abort", end);
     resume();
   };
-  const timer = setTimeout(end, signal.aborted ? 0 : Math.min(25 * 2 ** failures, 2000) * (0.5 + Math.random()));
+  const ms = retry_after_ms + Math.min(25 * 2 ** failures, 2000) * (0.5 + Math.random());
+  const timer = setTimeout(end, signal.aborted ? 0 : ms);
   signal.addEventListener("abort", end);
 });
 
@@ -158,7 +160,7 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
           continue;
         }
         if (error instanceof MoonclaveError && isTransient(error)) {
-          await pause(failures, signal);
+          await pause(failures, signal, error);
           if (!isOver()) continue;
         }
         // These refusals come before the node looks at the key, so they say nothing about an earlier attempt.
@@ -235,7 +237,7 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
         } else if (error.status < 500 && error.status !== 429) {
           for (const query of queries) end(query, error);
         }
-        await pause(failures, signal);
+        await pause(failures, signal, error);
       }
     }
   }
