@@ -146,6 +146,7 @@ struct http_request {
     struct slice body;
     struct slice address;        /* the client's, without the port */
     const struct access *access; /* who the client is, and its role; null: not known */
+    uint64_t client; /* a hash of the user or anonymous address; 0: the client has a token */
 };
 
 /* Returns true if the header's name is a token and its value has no control characters, which could

@@ -105,6 +105,7 @@ void link_write_request(struct buffer *out, const struct http_request *http)
                                   slice_text(http->access->name)};
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++)
         mp_write_string(out, texts[i]);
+    mp_write_u64(out, http->client);
     mp_write_u64(out, http->access->role);
     mp_write_u64(out, http->access->until_s);
     mp_write_string(out, http->access->user);
@@ -124,8 +125,8 @@ void link_read_request(struct slice bytes, struct link_request *request)
                  mp_read_string(&reader, &http->query) && mp_read_string(&reader, &http->address) &&
                  mp_read_string(&reader, &name) &&
                  slice_to_text(name, access->name, sizeof access->name) &&
-                 mp_read_u64(&reader, &role) && mp_read_u64(&reader, &access->until_s) &&
-                 mp_read_string(&reader, &access->user) &&
+                 mp_read_u64(&reader, &http->client) && mp_read_u64(&reader, &role) &&
+                 mp_read_u64(&reader, &access->until_s) && mp_read_string(&reader, &access->user) &&
                  read_headers(&reader, request->headers, &http->header_count);
     assert(whole); /* the node has written these bytes */
     access->role = (enum role)role;

@@ -11,7 +11,8 @@ local RANDOM_BYTES_MAX, SALT_BYTES = 65536, 16
 local LOG_N, R, P = 14, 8, 5
 -- the limit on N * r * p of a stored hash, about 25 times that of a new hash
 local WORK_MAX = 1 << 24
-local WAITING_MAX = 64 -- pending hash computations in one worker
+-- hash computations in one worker: those on the threads of libuv, and all that are pending
+local RUNNING_MAX, PENDING_MAX = 4, 64
 local PASSWORD_BYTES_MAX = 4096 -- so that the waiting hashes cannot fill the worker's memory
 
 local function check_strings(name, ...)
@@ -51,8 +52,7 @@ end
 
 -- ---- passwords: a hash is a string in the PHC format, which has base64 without padding ----
 
-local waiting = 0
-local place = setmetatable({}, { __close = function() waiting = waiting - 1 end })
+local enter = native.library "moonclave/api/fair_queue.lua"(native, RUNNING_MAX, PENDING_MAX)
 
 -- Errors are raised, so that a caller cannot mistake them for a wrong password.
 local function scrypt(password, salt, log_n, r, p)
@@ -62,15 +62,15 @@ local function scrypt(password, salt, log_n, r, p)
       message = ("a password may have at most %d bytes"):format(PASSWORD_BYTES_MAX),
     }
   end
-  if waiting == WAITING_MAX then
+  local client = native.client()
+  local place <close> = client and enter(client)
+  if place and not place:wait() then
     error {
       code = "overloaded",
       status = 503,
       message = "too many passwords wait to be checked: try again",
     }
   end
-  waiting = waiting + 1
-  local _ <close> = place
   local hash = native.scrypt { password = password, salt = salt, n = 1 << log_n, r = r, p = p }
   if hash == "" then
     error("scrypt has failed: its parameters are not valid, or api_memory_max is too low", 3)

@@ -42,9 +42,9 @@ function crypto.hex(bytes) end
 function crypto.equal(a, b) end
 
 ---Returns a salted hash to store in place of the password: "$scrypt$ln=14,r=8,p=5$...". It takes
----about a quarter of a second and 16 MiB, on another thread, so other handlers run meanwhile. If 64
----hashes wait in the worker, it raises an error that the client gets as 503. A password of more
----than 4096 bytes gets 400.
+---about a quarter of a second and 16 MiB, on another thread, so other handlers run meanwhile. Users
+---and anonymous addresses take turns. If 64 hashes wait in the worker, the one whose turn is last
+---raises an error that the client gets as 503. A password of more than 4096 bytes gets 400.
 ---@param password string
 ---@return string
 function crypto.hash_password(password) end

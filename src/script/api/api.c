@@ -327,6 +327,7 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
         exchange->user = blob_new(exchange->caller.user.data, exchange->caller.user.size);
         exchange->caller.user.data = exchange->user->data;
     }
+    exchange->client = request->client;
     exchange->is_head = slice_equal(request->method, slice_text("HEAD"));
     if (request_push(exchange->thread.L, route, request, params) ||
         (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))

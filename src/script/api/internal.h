@@ -126,6 +126,7 @@ struct exchange {
     bool relayed;         /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback; /* The handler has yielded, and a callback of luv resumes it. */
     uint64_t term;        /* For a task, the fence of its commands. 0 for a handler. */
+    uint64_t client;      /* as in http_request; 0 for a task */
     uint32_t slot;
     struct exchange *next_free;
 };

@@ -54,6 +54,14 @@ static int suspend(lua_State *L)
     return vm_wait(L);
 }
 
+/* client() -> http_request.client of the running handler, or nothing if the caller cannot wait */
+static int client(lua_State *L)
+{
+    if (!exchange_can_wait(L)) return 0;
+    lua_pushinteger(L, (lua_Integer)vm_of(L)->api->running->client);
+    return 1;
+}
+
 static int wake(lua_State *L)
 {
     const struct api_ports *ports = &vm_of(L)->api->ports;
@@ -120,6 +128,7 @@ const luaL_Reg tasks_functions[] = {{"report_tasks", report_tasks},
                                     {"pack", pack},
                                     {"suspend", suspend},
                                     {"wake", wake},
+                                    {"client", client},
                                     {"spawn", spawn},
                                     {"cancel", cancel},
                                     {"post", post},

@@ -448,12 +448,13 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         if (code == ERROR_UNAUTHORIZED) connection_deny(&connection->base, http.path);
         if (http.access->role != ROLE_USER) users_last_owner(server, &http, true);
     } else if (code == ERROR_OK && may_be_user && !users_recall(server, principal, &http)) {
+        http.client = connection->base.address_key;
         authenticate(connection, &http);
         return;
     }
+    http.client = connection_client_key(&connection->base);
     bool is_probe = operation != NULL && operation->role == ROLE_ANYBODY;
-    if (!is_probe && code != ERROR_UNAVAILABLE &&
-        !rate_take(connection, &http, connection_client_key(&connection->base)))
+    if (!is_probe && code != ERROR_UNAVAILABLE && !rate_take(connection, &http, http.client))
         return;
     if (answer.size > 0 && http.access->role == ROLE_USER)
         rate_refund(server, &http, connection->deposit_key);
