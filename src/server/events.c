@@ -7,8 +7,10 @@
 
 /* The most DENIED events per second, so that rejections cannot push all other events out of the
  * ring. */
-#define DENIED_MAX 10
-#define ASKED_MAX  256 /* bytes of a request's name in an event */
+#define FAILURES_BURST 100   /* log lines */
+#define FAILURE_MS     10000 /* the burst regains one line in this time */
+#define DENIED_MAX     10
+#define ASKED_MAX      256 /* bytes of a request's name in an event */
 
 void events_note(struct server *server, enum event_type type, struct slice data)
 {
@@ -35,6 +37,16 @@ static bool is_flood(struct events *events, uint64_t now_ms)
         events->denied = 0;
     }
     return events->denied++ >= DENIED_MAX;
+}
+
+bool server_may_log_failure(struct server *server)
+{
+    uint64_t now_ms = net_loop_ms(server->net);
+    if (server->failures_full_ms < now_ms) server->failures_full_ms = now_ms;
+    if (server->failures_full_ms >= now_ms + FAILURES_BURST * FAILURE_MS)
+        return server->options.app_only || net_may_log(server->net, &server->failures, NULL);
+    server->failures_full_ms += FAILURE_MS;
+    return true;
 }
 
 void events_audit(struct server *server, enum event_type type, const char *identity,

@@ -118,10 +118,11 @@ struct server {
 
     uv_timer_t auth_timer;  /* checks the secret file and the certificate for changes */
     uv_timer_t sweep_timer; /* closes idle HTTP connections */
-    struct log_gate bad_client;
-    struct reply error;       /* the last result of server_error */
-    struct buffer error_body; /* the body of that reply */
-    struct buffer scratch;    /* for use within one call */
+    struct log_gate bad_client, failures;
+    uint64_t failures_full_ms; /* when a whole burst of failures may be logged again */
+    struct reply error;        /* the last result of server_error */
+    struct buffer error_body;  /* the body of that reply */
+    struct buffer scratch;     /* for use within one call */
 };
 
 #endif

@@ -150,6 +150,10 @@ size_t server_clients_max(const struct server *server);
  * clients. */
 size_t server_sockets_max(const struct server *server);
 
+/* Returns true if a failure that a user or anonymous client has caused may be logged now. After a
+ * burst of such lines, about one a second passes, and the others are counted. */
+bool server_may_log_failure(struct server *server);
+
 /* ---- the app ---- */
 
 /* The server's information about the app that the cluster runs. */

@@ -146,7 +146,9 @@ static void get_report(void *context, const char *what, struct buffer *out)
 static void log_line(void *context, enum log_level level, const char *text)
 {
     (void)context;
-    send_message(LINK_LOG, level, slice_of(text, strnlen(text, LOG_TEXT_MAX)), NOTHING);
+    bool is_limited = level >= LOG_LEVEL_WARN && api_runs_for_user(self.api);
+    send_message(is_limited ? LINK_ALERT : LINK_LOG, level,
+                 slice_of(text, strnlen(text, LOG_TEXT_MAX)), NOTHING);
     flush(); /* the line may be the last before a crash */
 }
 

@@ -302,9 +302,11 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
     case LINK_FAULT: return receive_fault(worker, body);
     case LINK_LEAD: return tasks_ended(worker);
     case LINK_TASKS: return tasks_set_state(worker, body);
+    case LINK_ALERT:
     case LINK_LOG:
         if (head->number > LOG_LEVEL_ERROR) return false;
-        log_write((enum log_level)head->number, "app", "%.*s", shown(body), body.data);
+        if (head->type == LINK_LOG || server_may_log_failure(worker->pool->server))
+            log_write((enum log_level)head->number, "app", "%.*s", shown(body), body.data);
         return true;
     default: return receive_post(worker, head, body);
     }

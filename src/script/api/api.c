@@ -96,6 +96,7 @@ uint64_t exchange_spawn(lua_State *L)
     struct exchange *exchange = exchange_add(vm_of(L), 0, api->running->route);
     lua_xmove(L, exchange->thread.L, 1);
     exchange->relayed = true; /* no client waits for it */
+    exchange->client = api->client;
     exchange->request_id = ++api->waits << SLOT_BITS | exchange->slot;
     api->ports.sleep(api->ports.context, exchange->request_id, 0);
     return exchange->id = SPAWNED | api->waits;
@@ -203,6 +204,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
     lua_State *L = exchange->thread.L;
     int results;
     api->running = exchange;
+    api->client = exchange->client;
     if (api->ports.runs)
         api->ports.runs(api->ports.context, exchange->id, exchange->route->pattern);
     vm_enter(vm, api->ports.time_limit_ms);
@@ -239,6 +241,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
             finish(api, exchange);
     }
     api->running = NULL;
+    api->client = 0;
     const uint64_t cancelled = api->cancelled;
     api->cancelled = 0;
     if (cancelled != 0) api_cancel(api, cancelled);
@@ -416,6 +419,11 @@ void api_event(struct api *api, struct slice event)
 }
 
 /* ---- the log ---- */
+
+bool api_runs_for_user(const struct api *api)
+{
+    return api->client != 0;
+}
 
 void api_log(lua_State *L, enum log_level level, const char *text)
 {

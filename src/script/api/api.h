@@ -107,6 +107,8 @@ bool api_authenticate(struct api *api, uint64_t exchange, const struct http_requ
 /* Resumes the handler that waits for this request id. Does nothing if its exchange was
  * cancelled. */
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
+/* Returns true while the request of a user or anonymous client runs. The port `log` may call it. */
+bool api_runs_for_user(const struct api *api);
 /* Ends a handler without an answer, because its client has disconnected. */
 void api_cancel(struct api *api, uint64_t exchange);
 

@@ -140,6 +140,7 @@ struct api {
     uint64_t waits;     /* how many request ids were given out */
     struct vm *entered; /* the VM in which a script is running; null: none is running */
     struct exchange *running;
+    uint64_t client;       /* of the exchange that runs, or whose failure is being logged; else 0 */
     uint64_t cancelled;    /* the exchange to cancel when the running one waits or ends; 0: none */
     struct buffer scratch; /* a temporary buffer, valid for one call */
 };

@@ -402,9 +402,11 @@ const struct reply *web_hide_failure(const struct web_connection *connection, st
     (void)mp_get_string(failure, "traceback", &traceback);
     char id[LOG_ID_SIZE];
     log_new_id(id);
-    log_write(LOG_LEVEL_ERROR, "app", "id %s: a command or query for %s failed: %.*s | %.*s", id,
-              net_stream_name(connection->base.stream), (int)message.size,
-              (const char *)message.data, (int)traceback.size, (const char *)traceback.data);
+    if (connection->base.principal.access.role > ROLE_USER ||
+        server_may_log_failure(connection->base.server))
+        log_write(LOG_LEVEL_ERROR, "app", "id %s: a command or query for %s failed: %.*s | %.*s",
+                  id, net_stream_name(connection->base.stream), (int)message.size,
+                  (const char *)message.data, (int)traceback.size, (const char *)traceback.data);
     struct server *server = connection->base.server;
     buffer_clear(&server->error_body);
     reply_write_logged(&server->error_body, ERROR_COMMAND_FAILED, id,
