@@ -91,8 +91,11 @@ return {
 }]]
 
 local function commands()
-  local c <close> =
-    systems.moonclave { nodes = 3, secret = true, flags = kit.split(options.flags) }
+  local c <close> = systems.moonclave {
+    nodes = 3,
+    secret = true,
+    flags = kit.split(options.flags .. ",--user-rate-max=0"),
+  }
   c.app, c.title, c.over_http, c.token = c.folder .. "/app", "moonclave", true, nil
   shell.must("mkdir '%s' && cp examples/kv/fsm.lua '%s'", c.app, c.app)
   cluster.write_file(c.app .. "/api.lua", API)

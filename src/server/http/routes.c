@@ -397,8 +397,8 @@ static enum error_code check_app_known(const struct server *server, struct error
 }
 
 /* Calls of api.authenticate have a rate limit of their own, under the complement of a client's key,
- * and a user gets the cost back. Credentials that were valid before count for their user, so
- * invented ones from the same address do not lock that user out. */
+ * and a request that is then served gets the cost back. Credentials that were valid before count
+ * for their user, so invented ones from the same address do not lock that user out. */
 static void authenticate(struct web_connection *connection, const struct http_request *http)
 {
     struct server *server = connection->base.server;
@@ -453,11 +453,10 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         return;
     }
     http.client = connection_client_key(&connection->base);
+    /* A request that has failed already keeps its error, which costs no more than a 429. */
     bool is_probe = operation != NULL && operation->role == ROLE_ANYBODY;
-    if (!is_probe && code != ERROR_UNAVAILABLE && !rate_take(connection, &http, http.client))
-        return;
-    if (answer.size > 0 && http.access->role == ROLE_USER)
-        rate_refund(server, &http, connection->deposit_key);
+    if (code == ERROR_OK && !is_probe && !rate_take(connection, &http, http.client)) return;
+    if (answer.size > 0 && code == ERROR_OK) rate_refund(server, &http, connection->deposit_key);
     if (code == ERROR_OK) code = admit(connection, &http, operation, &error);
     if (code == ERROR_OK && client_memory_check_user(&connection->base, &error) == ERROR_OK)
         route(connection, &http, operation, rest);
