@@ -105,7 +105,7 @@ a node's own rocks.
 ---@field headers table<string, string>  names in lower case; equal names as one list
 ---@field cookies table<string, string>  percent-decoded; the first of equal names
 ---@field body string                    any bytes; gzip is unpacked
----@field address string the client's address without a port: "127.0.0.1"; or the address of a proxy
+---@field address string the client's address without a port: "127.0.0.1"; see --trusted-proxies
 ---@field caller moonclave.caller who sends the request. The handler's commands and queries get it
 ---  as ctx.caller
 ---@field user? moonclave.user from api.authenticate. The handler's commands and queries get it as

@@ -8,7 +8,12 @@ local function start(nodes)
   local c = cluster.new {
     nodes = nodes,
     app = uv.cwd() .. "/spec/support/inboxes",
-    flags = { "--heartbeat-ms=20", "--election-timeout-ms=300" },
+    flags = {
+      "--heartbeat-ms=20",
+      "--election-timeout-ms=300",
+      "--user-rate-max=0",
+      "--user-body-bytes-max=8MiB",
+    },
   }
   local file = c.folder .. "/secret"
   cluster.write_file(file, secret.make() .. "\n")

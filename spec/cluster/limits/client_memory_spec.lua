@@ -120,6 +120,7 @@ local function scenario(title, body, options)
         app = folder,
         redis = true,
         flags = {
+          "--user-rate-max=0",
           "--client-memory-max=" .. (options.budget or "8MiB"),
           "--block-bytes-max=2MiB",
           "--request-timeout-ms=60s",
@@ -278,7 +279,7 @@ describe("the client memory limit", function()
         crowd:open(self.http, request):read_until "\r\n\r\n"
       end
       assert.matches(
-        "^HTTP/1.1 429.*user hold more than a quarter",
+        "^HTTP/1.1 429.*user or address hold more than a quarter",
         (crowd[24]:read_until "}}")
       )
       assert.equal(429, (status "ann"))

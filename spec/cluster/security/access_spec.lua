@@ -174,6 +174,7 @@ describe("an app", function()
 
   it("passes the caller's identity to its handlers, and can serve anonymous clients", function()
     with_app(PUBLIC:format '["*"] = "operate", wipe = "admin"', function(_, ask)
+      assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"user_body_bytes_max":100000}')))
       assert.same({ 200, '{"name":"","role":"anonymous"}' }, { ask(nil, "GET", "/who") })
       assert.same({ 200, '{"name":"write","role":"write"}' }, { ask("write", "GET", "/who") })
       assert.same({ 200, "anonymous100000" }, { ask(nil, "POST", "/who", ("x"):rep(100000)) })

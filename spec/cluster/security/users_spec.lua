@@ -117,7 +117,12 @@ describe("an app with users", function()
     local new = cluster.new {
       nodes = 3,
       app = APP,
-      flags = { "--secret-file=" .. file, "--user-streams-max=60" },
+      flags = {
+        "--secret-file=" .. file,
+        "--user-streams-max=60",
+        "--user-rate-max=0",
+        "--user-body-bytes-max=8MiB",
+      },
       redis = true,
     }
     new.headers = { authorization = "Bearer " .. admin }

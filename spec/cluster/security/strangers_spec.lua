@@ -1,0 +1,204 @@
+-- The limits for users and anonymous clients (guide/security.md). The tests act as a trusted proxy,
+-- so that each has its own addresses.
+local cluster = require "support.cluster"
+local secret = require "moonclave.secret"
+local shell = require "support.shell"
+local streams = require "support.streams"
+
+local FSM = [[
+return {
+  commands = { crash = function() error "a bug" end },
+  queries = { one = function() return 1 end },
+}]]
+
+local API = [[
+local crypto = require "moonclave.crypto"
+local api, calls = { routes = {}, access = { crash = "public", one = "public" } }, 0
+function api.authenticate(request)
+  local name = (request.headers.authorization or ""):match "^Bearer (.+)"
+  calls = calls + 1
+  if name == "raises" then error "a bug" end
+  if name == "invented" then return nil, { code = "unauthorized" } end
+  return name and { id = name }
+end
+local function route(pattern, handler)
+  api.routes[pattern], api.access[pattern] = handler, "public"
+end
+route("POST /address", function(request) return 200, request.address end)
+route("POST /calls", function() return 200, calls end)
+route("POST /crash", function() error "a bug" end)
+
+local function check(log_n)
+  local hash = ("$scrypt$ln=%d,r=8,p=1$$%s"):format(log_n, ("A"):rep(43))
+  return (pcall(crypto.verify_password, "a", hash))
+end
+local flooding, full
+route("POST /flood", function()
+  flooding = true
+  for _ = 1, 65 do
+    moonclave.spawn(function()
+      while flooding and check(8) do end
+      full = true
+    end)
+  end
+  repeat sleep(1) until full
+  return 200, "full"
+end)
+route("POST /sign-in", function()
+  local checked = check(1)
+  flooding = false
+  return 200, checked
+end)
+return api]]
+
+describe("a node that serves strangers", function()
+  local c, folder, admin
+  -- At one request a second, this body uses up a client's limit for almost a minute.
+  local LARGE = ("x"):rep(65536)
+
+  local function post(address, token, path, body, headers)
+    headers = headers or {}
+    headers["x-forwarded-for"], headers.authorization = address, token and "Bearer " .. token
+    return assert(c:http("n1", "POST", path or "/address", body, { headers = headers }))
+  end
+
+  setup(function()
+    cluster.run(function()
+      folder = cluster.folder()
+      local file = folder .. "/secret"
+      cluster.write_file(file, secret.make() .. "\n")
+      shell.must("chmod 600 '%s' && mkdir '%s/app'", file, folder)
+      cluster.write_file(folder .. "/app/fsm.lua", FSM)
+      cluster.write_file(folder .. "/app/api.lua", API)
+      admin = assert(secret.token(file, "admin", "ann", 4102444800))
+      c = cluster.new {
+        nodes = 1,
+        app = folder .. "/app",
+        flags = {
+          "--secret-file=" .. file,
+          "--api-workers=1",
+          "--trusted-proxies=127.0.0.1,172.16.0.0/12,fd00::/8",
+          "--user-rate-max=1",
+          "--user-streams-max=1",
+        },
+      }
+      c.headers = { authorization = "Bearer " .. admin }
+      c:start()
+      c:leader()
+    end)
+  end)
+  teardown(function()
+    cluster.run(function() c:close() end)
+    cluster.remove(folder)
+  end)
+
+  cluster.it("reads X-Forwarded-For from the right, as far as proxies are trusted", function()
+    for header, address in pairs {
+      ["10.9.9.9, 10.0.0.1"] = "10.0.0.1",
+      ["10.0.0.1,172.31.0.1 , fd00::1"] = "10.0.0.1",
+      ["10.0.0.1, 172.32.0.1"] = "172.32.0.1",
+      ["10.0.0.1:4711"] = "10.0.0.1",
+      ["::ffff:10.0.0.1"] = "10.0.0.1",
+      ["[2001:db8::1]:4711"] = "2001:db8::1",
+      ["10.0.0.1, unknown"] = "127.0.0.1",
+      ["["] = "127.0.0.1",
+      [","] = "127.0.0.1",
+    } do
+      assert.equal(address, post(header, admin).body)
+    end
+  end)
+
+  cluster.it("limits a body without a token, also after decompression", function()
+    cluster.write_file(folder .. "/body", LARGE .. "x")
+    local packed = shell.output("gzip -nc " .. folder .. "/body")
+    for body, headers in pairs {
+      [LARGE .. "x"] = {},
+      [packed] = { ["content-encoding"] = "gzip" },
+    } do
+      assert.equal(200, post("10.0.1.1", admin, nil, body, headers).status)
+      assert.equal(401, post("10.0.1.1", "mct1.admin.dev", nil, body, headers).status)
+      assert.equal(413, post("10.0.1.1", "ann", nil, body, headers).status)
+      assert.matches("user_body_bytes_max", post("10.0.1.1", nil, nil, body, headers).body)
+    end
+  end)
+
+  cluster.it("limits the rate of an address, but not its users, tokens or probes", function()
+    assert.equal(200, post("10.0.2.1", nil, nil, LARGE).status)
+    local answer = post "10.0.2.1"
+    assert.equal(429, answer.status)
+    assert.equal(200, post("10.0.2.2").status)
+    assert.equal(200, post("10.0.2.1", "bob").status)
+    assert.equal(200, post("10.0.2.1", admin).status)
+    local options = { headers = { ["x-forwarded-for"] = "10.0.2.1" } }
+    assert.equal(200, c:http("n1", "GET", "/readyz", nil, options).status)
+    assert.matches("\nmoonclave_rate_limited_total [1-9]", c:http("n1", "GET", "/metrics").body)
+    cluster.eventually(
+      "the log has advice",
+      function() return c:log("n1"):find "%-%-trusted%-proxies" end
+    )
+    assert.matches('"retry_after_ms":%d+', answer.body)
+  end)
+
+  cluster.it("counts an IPv6 /64 as one address, and a user across addresses", function()
+    assert.equal(200, post("2001:db8:0:1::1", nil, nil, LARGE).status)
+    assert.equal(429, post("2001:db8:0:1:ffff::2").status)
+    assert.equal(200, post("2001:db8:0:2::1").status)
+    assert.equal(200, post("10.0.3.1", "cat", nil, LARGE).status)
+    assert.equal(429, post("10.0.3.2", "cat").status)
+    assert.equal(200, post("10.0.3.1", "dan").status)
+  end)
+
+  cluster.it("stops checking invented credentials, but still checks known ones", function()
+    assert.equal(200, post("10.0.4.1", "eve").status)
+    assert.equal(401, post("10.0.4.1", "invented", nil, LARGE).status)
+    local calls = post(nil, admin, "/calls").body
+    assert.equal(429, post("10.0.4.1", "invented").status)
+    assert.equal(calls, post(nil, admin, "/calls").body)
+    -- A deploy makes the node forget the answers of api.authenticate.
+    cluster.write_file(folder .. "/app/api.lua", (API:gsub("}, 0\n", "}, -1000\n")))
+    shell.must(
+      "build/moonclave deploy '%s/app' --yes --addr %s --secret-file '%s/secret'",
+      folder,
+      c:address "n1",
+      folder
+    )
+    cluster.eventually(
+      "the new app runs",
+      function() return post(nil, admin, "/calls").body == "-1000" end
+    )
+    assert.equal("-999", post("10.0.4.1", "eve", "/calls").body)
+  end)
+
+  cluster.it("limits the live queries of each anonymous address", function()
+    local function open(address)
+      return streams.open(c, "n1", "/v1/query/one?live", "x-forwarded-for: " .. address)
+    end
+    local first <close> = open "10.0.5.1"
+    first:sees "data: 1"
+    local second <close> = open "10.0.5.1"
+    second:sees "user_streams_max"
+    local other <close> = open "10.0.5.2"
+    other:sees "data: 1"
+  end)
+
+  cluster.it("checks a password while another address keeps the queue full", function()
+    assert.equal("full", post("10.0.6.1", nil, "/flood").body)
+    assert.equal("true", post("10.0.6.2", nil, "/sign-in").body)
+  end)
+
+  cluster.it("logs a bounded number of the failures that strangers cause", function()
+    local began = os.time()
+    for i = 1, 80 do
+      assert.equal(500, post("10.0.7." .. i, nil, "/v1/command/crash").status)
+      assert.equal(500, post("10.0.7." .. i, nil, "/crash").status)
+      assert.equal(500, post("10.0.7." .. i, "raises").status)
+    end
+    local id = post(nil, admin, "/crash").body:match '"id":"(%x+)"'
+    cluster.eventually(
+      "a token's failure is logged",
+      function() return c:log("n1"):find(id) end
+    )
+    local _, lines = c:log("n1"):gsub("a bug[^\n]*", "")
+    assert.is_true(lines > 100 and lines <= 105 + 2 * (os.time() - began), lines)
+  end)
+end)
