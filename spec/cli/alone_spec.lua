@@ -45,7 +45,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     assert.matches("^created shop:\n", alone("new", "shop"))
     assert.equal(
       "check: 2 files, 0 findings; 200 entries applied alike by three machines\n",
-      alone("check", "shop", "--entries=200")
+      alone("check", "shop", "--entries=200"):match "\n(check: .*)"
     )
     assert.matches("sim: 2 seeds, 0 violations", alone("sim", "shop", "--seeds=2"), 1, true)
     local process = cluster.process(command {

@@ -6,8 +6,8 @@ local shim = require "support.shim"
 
 local folder = shell.folder()
 
--- Writes the app's files, and returns the exit code of check and its lines. `environment`: a list
--- of NAME=VALUE.
+-- Writes the app's files, and returns the exit code of check and its lines without the access
+-- rules. `environment`: a list of NAME=VALUE.
 local function check(files, flags, environment)
   shell.must("rm -rf '%s/app' && mkdir '%s/app'", folder.path, folder.path)
   for path, text in pairs(files) do
@@ -20,6 +20,7 @@ local function check(files, flags, environment)
     shell.program,
     flags or "--entries 0"
   )
+  text = shell.without_access(text)
   return code, shell.lines(text), text
 end
 
@@ -128,12 +129,48 @@ describe("moonclave check", function()
     end
   end)
 
+  it("prints the access rules, and notes an open command with undeclared arguments", function()
+    local code, lines = check {
+      ["fsm.lua"] = [[local function f() end
+        return { commands = { bid = f, join = f, put = f, tick = f }, queries = { top = f, put = f },
+          arguments = { join = {} } }]],
+      ["api.lua"] = [[return { authenticate = function() end, routes = { ["GET /"] = print },
+        access = { bid = "user", join = "public", top = "public", tick = "internal" } }]],
+    }
+    assert.same({ 0, 2 }, { code, #lines })
+    assert.matches(
+      "note: every user may call `bid` with any arguments.*%[undeclared%]$",
+      lines[1]
+    )
+    local _, text = shell.run("'%s' check '%s/app' --entries 0", shell.program, folder.path)
+    assert.same({
+      "access    public    join, top",
+      "          user      bid",
+      "          read      put (the query), GET /",
+      "          write     put",
+      "          internal  tick",
+    }, { table.unpack(shell.lines(text), 1, 5) })
+  end)
+
+  it("shortens a long list of access rules only if its names need a token", function()
+    local function text_of(rule)
+      local rules = { commands = {}, queries = {}, routes = {} }
+      for i = 101, 200 do
+        rules.commands["c" .. i] = rule
+      end
+      return table.concat(require "moonclave.cli.check.access".lines(rules), "\n")
+    end
+    assert.matches("c130,%s+and 70 more", text_of "write")
+    assert.equal(100, select(2, text_of("user"):gsub("c%d+", "")))
+  end)
+
   it("has no findings for the examples", function()
     for app, files in pairs { ["examples/kv"] = "3 files", ["examples/counter.lua"] = "1 file" } do
+      local code, text = shell.run("'%s' check %s --entries 300", shell.program, app)
       assert.same({
         0,
         ("check: %s, 0 findings; 300 entries applied alike by three machines\n"):format(files),
-      }, { shell.run("'%s' check %s --entries 300", shell.program, app) })
+      }, { code, shell.without_access(text) })
     end
   end)
 
@@ -569,7 +606,7 @@ return fsm]]
       check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10")
     )
     assert.matches(
-      '^{"entries":10,"files":1,'
+      '^{"access":%b{},"entries":10,"files":1,'
         .. '"findings":%[{"file":"fsm.lua","line":1,"rule":"order","text":"only',
       text
     )
@@ -580,10 +617,11 @@ return fsm]]
         check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10")
       )
     )
-    assert.same(
-      { 0, '{"entries":0,"files":1,"findings":[]}\n' },
-      { shell.run("'%s' check examples/counter.lua --json --entries 0", shell.program) }
-    )
+    assert.same({
+      0,
+      '{"access":{"commands":{"add":"write"},"queries":{"get":"read"},"routes":{}},'
+        .. '"entries":0,"files":1,"findings":[]}\n',
+    }, { shell.run("'%s' check examples/counter.lua --json --entries 0", shell.program) })
   end)
 
   it("reports a missing app or an invalid flag in one line", function()

@@ -166,6 +166,27 @@ describe("moonclave deploy", function()
     assert.matches("^keys that will expire: 1 now, 0 after migrate", found.report.warnings[1])
   end)
 
+  it("shows the access rules, and what more callers may call than before", function()
+    local function printed(rules, ...)
+      local next_version = app(
+        1,
+        "function fsm.commands.fresh() end",
+        { ["api.lua"] = API:format("api.access = " .. rules) }
+      )
+      return (select(2, deploy(next_version, ...)))
+    end
+    for _, flag in ipairs { "--dry-run", "--no-dry-run" } do -- Without --yes, nothing is sent.
+      local text = printed('{ put = "public" }', flag)
+      assert.matches("\naccess    public    put\n", text)
+      assert.matches("\nopens     write %-> public: put\n +nobody %-> write: fresh\n%S", text)
+      assert.matches("\nwarning   anybody may call `put` with any arguments", text)
+    end
+    assert.matches(
+      '"opens":%[%]',
+      printed('{ put = "admin", fresh = "internal" }', "--dry-run", "--json")
+    )
+  end)
+
   it("shows what would change with --dry-run, and sends nothing", function()
     local before = hash()
     local next_version = app(2, MIGRATE, {

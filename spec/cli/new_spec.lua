@@ -126,7 +126,7 @@ describe("moonclave new", function()
     local code, text = in_shop "moonclave check . --entries 500"
     assert.same(
       { 0, "check: 2 files, 0 findings; 500 entries applied alike by three machines\n" },
-      { code, text }
+      { code, shell.without_access(text) }
     )
   end)
 

@@ -32,7 +32,9 @@ local function check(files)
   local folder <close> = shell.folder()
   write_files(folder.path .. "/app", files)
   return shell.lines(
-    select(2, shell.run("cd '%s' && '%s' check app --entries 20", folder.path, shell.program))
+    shell.without_access(
+      select(2, shell.run("cd '%s' && '%s' check app --entries 20", folder.path, shell.program))
+    )
   )
 end
 

@@ -97,4 +97,7 @@ M.build = os.getenv "MOONCLAVE_BUILD" or "build"
 if not M.build:match "^/" then M.build = M.here .. "/" .. M.build end
 M.program = M.build .. "/moonclave"
 
+-- Returns the output of `moonclave check` without the access rules at its beginning.
+function M.without_access(text) return (text:gsub("^access .-\n(%S)", "%1")) end
+
 return M

@@ -1,13 +1,14 @@
 /*
  * moonclave.scripts: loads api.lua and policy.lua as a node does, for `moonclave check` and
- * `deploy`. Both functions return true; or nil, the error's code and its text.
+ * `deploy`. On failure, both functions return nil, the error's code and its text.
  *
- *   check_policy(bundle)
+ *   check_policy(bundle)                     Returns true.
  *   check_api(bundle, config, names, node)   Also calls start(config) and stop(). `config` and
  *                                            `names` are msgpack bytes, as for api_load. node(what)
  *                                            returns the bytes of "status", "members" or "config",
  *                                            or nil; node("log", text) gets a line of the log. If
- *                                            `node` raises an error, check_api raises it.
+ *                                            `node` raises an error, check_api raises it. Returns
+ *                                            the bytes of api_outline, or "" without an API.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -51,9 +52,14 @@ static int check_api(lua_State *L)
     lua_settop(L, NODE);
     struct api *api = api_new(&ports);
     enum error_code code = api_load(api, bundle, config, names, &error);
+    struct buffer outline = {0};
+    if (code == ERROR_OK && api_is_needed(bundle, names)) api_outline(api, &outline);
     api_free(api);
-    if (lua_gettop(L) == FAILURE) return lua_error(L);
-    return code == ERROR_OK ? push_boolean(L, true) : push_failure(L, &error);
+    if (lua_gettop(L) == FAILURE) {
+        buffer_deinit(&outline);
+        return lua_error(L);
+    }
+    return code == ERROR_OK ? push_buffer(L, &outline) : push_failure(L, &error);
 }
 
 static int check_policy(lua_State *L)

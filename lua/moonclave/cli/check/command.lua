@@ -1,5 +1,6 @@
 -- `moonclave check`: finds what is wrong with an app before it runs in a cluster. command/check.lua
 -- reads the flags and calls main.
+local access = require "moonclave.cli.check.access"
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
@@ -91,7 +92,8 @@ local function forbidden(text, findings)
   return true
 end
 
--- Loads each file in the VM that runs it on a node.
+-- Loads each file in the VM that runs it on a node. Returns whether fsm.lua loads, and the access
+-- rules if api.lua loads too.
 local function check_loading(bundle, files, findings)
   local machine = fsm.new()
   local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
@@ -108,14 +110,18 @@ local function check_loading(bundle, files, findings)
       findings[#findings + 1] = finding_of("api.lua", "unread", line)
     end
   end
-  source.load_scripts(
+  local _, rules = source.load_scripts(
     bundle,
     EMPTY_MAP,
     code == "ok" and machine:names() or nil,
     { log = log },
     function(file, why) findings[#findings + 1] = finding_of(file, "loading", why) end
   )
-  return code == "ok"
+  for _, warning in ipairs(rules and access.undeclared(rules, machine:types()) or {}) do
+    findings[#findings + 1] =
+      { file = "fsm.lua", line = 0, rule = "undeclared", note = true, text = warning }
+  end
+  return code == "ok", rules
 end
 
 -- Reports commands and queries that never succeeded: they were not really checked.
@@ -217,7 +223,7 @@ local function position(path, one)
   return one.line > 0 and ("%s:%d"):format(file, one.line) or file
 end
 
-local function report(path, options, findings, files, entries)
+local function report(path, options, findings, files, entries, rules)
   local count, found = #names.of(source.own_files(files)), 0
   for _, one in ipairs(findings) do
     found = found + (one.note and 0 or 1)
@@ -233,8 +239,15 @@ local function report(path, options, findings, files, entries)
         note = one.note or nil,
       }
     end
-    print(json.encode(core.object { files = count, entries = entries, findings = list }))
+    print(
+      json.encode(
+        core.object { files = count, entries = entries, findings = list, access = rules }
+      )
+    )
   else
+    for _, line in ipairs(rules and access.lines(rules) or {}) do
+      print(line)
+    end
     for _, one in ipairs(findings) do
       print(
         ("%s: %s%s [%s]"):format(
@@ -264,21 +277,22 @@ local function report(path, options, findings, files, entries)
   return found == 0 and DONE or FOUND
 end
 
--- Returns the findings, the app's files, and how many entries were replayed.
+-- Returns the findings, the app's files, how many entries were replayed, and the access rules if
+-- the app loads.
 function M.find(bundle, options)
   local files = fsm.files(bundle)
   local findings, entries = {}, 0
-  if
-    source.check(files, findings)
-    and check_loading(bundle, files, findings)
-    and options.entries > 0
-  then
+  local loads, rules
+  if source.check(files, findings) then
+    loads, rules = check_loading(bundle, files, findings)
+  end
+  if loads and options.entries > 0 then
     entries = check_replay(options.app, options, findings)
   end
   local left_out = source.left_out(options.app)
   findings[#findings + 1] = left_out
     and { file = "", line = 0, rule = "left out", text = left_out, note = true }
-  return findings, files, entries
+  return findings, files, entries, rules
 end
 
 ---@param options table  the flags

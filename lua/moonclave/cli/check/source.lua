@@ -1,5 +1,6 @@
 -- Checks an app's source: compiles each file and applies the rules; and loads api.lua and
 -- policy.lua. For `moonclave check` and `moonclave deploy`.
+local access = require "moonclave.api.access"
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.sim.names"
@@ -280,18 +281,25 @@ end
 ---  msgpack
 ---@param problem fun(file: string, why: string)  called for a file that does not load
 ---@return string[] secrets  the names of the secrets that api.lua needs; it received placeholders
+---@return table? rules  the effective access rules; nil without `served`, or if api.lua fails
 function M.load_scripts(bundle, config, served, ports, problem)
   local secrets = {}
   local function node(what, text)
     secrets[#secrets + 1] = what:match "^secret/(.*)"
     return ports[what] and ports[what](text)
   end
-  local fine, _, why =
+  local outline, _, why =
     scripts.check_api(bundle, config, served and channel.pack(served) or "", node)
-  if not fine then problem("api.lua", why) end
-  fine, _, why = scripts.check_policy(bundle)
-  if not fine then problem("policy.lua", why) end
-  return secrets
+  if not outline then problem("api.lua", why) end
+  local fine, _, reason = scripts.check_policy(bundle)
+  if not fine then problem("policy.lua", reason) end
+  if not outline or not served then return secrets end
+  local effective = outline == "" and access.resolve({}, served)
+    or channel.unpack(outline)[1].rules
+  for kind, by_name in pairs(effective) do
+    effective[kind] = channel.object(by_name) -- a JSON object even if it is empty
+  end
+  return secrets, effective
 end
 
 return M

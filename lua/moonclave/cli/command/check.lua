@@ -2,8 +2,8 @@ return {
   summary = "find mistakes in an app",
   usage = "APP [flags]",
   help = [[
-Reads the app's files, loads them as a node does, and replays commands. Prints each finding with its file and line, and
-what to do about it:
+Reads the app's files, loads them as a node does, and replays commands. Prints who may call each command, query and
+route. Then prints each finding with its file and line, and what to do about it:
 
   not there     a global that state machines do not have: os, io, print ...
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
@@ -15,6 +15,7 @@ what to do about it:
   action        a workflow's call whose name differs slightly from one in api.actions
   json type     a result that is a JSON array in one call and an object in another
   unread        a field of fsm.lua or api.lua that nodes do not use
+  undeclared    a command that is open to the public or to users, and has no entry in fsm.arguments
   diverges      machines that disagree
 
 The replay draws commands as `moonclave sim` does (from APP/sim.lua, or with made-up arguments) and applies them to
@@ -43,7 +44,7 @@ bundled library. Exits with 1 if there are findings. A note is not a finding: th
       max = math.maxinteger,
       default = 1,
     },
-    { "json", "one JSON object: {files, entries, findings}" },
+    { "json", "one JSON object: {files, entries, findings, access}" },
   },
   run = function(options)
     options.app = options[1]

@@ -95,7 +95,7 @@ local function dry_run(options, cluster, found)
   if not found.trial.refused then
     check_selects(found, found.trial.machine)
     check_space(options, cluster, found, found.trial.machine)
-    scripts.check(found, cluster, found.app.config, found.trial.after, found.report.problems)
+    scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)
     workflows.check_actions(found.trial.machine, running, found.contents, found.report.warnings)
   end
@@ -110,7 +110,7 @@ local function check_without_state(options, cluster, found)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
   check_selects(found, machine)
   check_space(options, cluster, found, machine)
-  scripts.check(found, cluster, {}, machine:names(), found.report.warnings)
+  scripts.check(found, cluster, {}, machine, found.report.warnings)
   check_source(found)
 end
 
@@ -253,7 +253,8 @@ Commands and queries wait meanwhile; none is lost. The command ends when every n
 A dry run comes first. It fetches the state and tries the new version on it in this process, with the cluster's own
 budgets. It shows what would change: versions, files, commands and queries, items of the state, and how long the switch
 takes. If the cluster would refuse the app, nothing is sent: exit code 1, with the reason. Findings of `moonclave check`
-are shown as warnings. Then it asks.
+are shown as warnings. `access` lists who may call what in the new version, and `opens` lists each command, query and
+route that more callers may call than before. Then it asks.
 
 The dry run also repeats the last commands of the log, with the new version and with the running one. If a command
 worked before and now always fails, nothing is sent unless you give --force. The same holds for a pending timer that

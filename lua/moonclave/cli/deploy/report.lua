@@ -3,6 +3,7 @@
 -- `found` holds the results of the deploy's checks: `report` (the table), `bundle`, and `contents`
 -- (its files). After a trial it also has `app` (reader:system() of the backup), `about` (the
 -- description of the backup) and `trial` (the result of trial.lua).
+local access = require "moonclave.cli.check.access"
 local backups = require "moonclave.cli.backups"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
@@ -275,6 +276,13 @@ local function add_suspended(lines, unfit)
   if unfit.count > #unfit.first then add(lines, "            ... and more") end
 end
 
+local function add_access(lines, report)
+  local all, opened =
+    access.lines(report.access), access.opened_lines(report.opens, report.access)
+  table.move(all, 1, #all, #lines + 1, lines)
+  table.move(opened, 1, #opened, #lines + 1, lines)
+end
+
 function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
@@ -304,6 +312,7 @@ function M.text(found)
     add(lines, "tzdata    %s -> %s", report.tzdata.from, report.tzdata.to)
   end
   if report.left_out then add(lines, "left out  %s", report.left_out) end
+  if report.access then add_access(lines, report) end
   if report.state then
     add_names(lines, "commands", report.commands)
     add_names(lines, "queries", report.queries)

@@ -1,5 +1,6 @@
 -- Loads api.lua and policy.lua in this process, and asks the nodes for the secrets that api.lua
 -- needs.
+local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
 local source = require "moonclave.cli.check.source"
 
@@ -42,10 +43,18 @@ function M.check_secrets(report, cluster, secrets)
   end
 end
 
+-- Returns the rules that the cluster enforces. If the node cannot tell, for example because its app
+-- does not load, nothing counts as open, so that the report shows too much rather than too little.
+local function running_rules(cluster)
+  local app = cluster.client:call("app", nil, { again = true })
+  return app and not app.roles_unknown and app.access
+    or { commands = {}, queries = {}, routes = {} }
+end
+
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
--- Adds missing secrets to found.report.problems, and warnings to found.report.warnings. `names`
--- lists the app's commands and queries.
-function M.check(found, cluster, config, names, list)
+-- Adds missing secrets to found.report.problems, and warnings to found.report.warnings. Sets the
+-- report's `access` and `opens`. `machine` has loaded the new version.
+function M.check(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:call(method)) end
   end
@@ -59,8 +68,14 @@ function M.check(found, cluster, config, names, list)
     log = log,
   }
   local function problem(_, why) list[#list + 1] = why end
-  local secrets = source.load_scripts(found.bundle, channel.pack(config), names, ports, problem)
+  local secrets, rules =
+    source.load_scripts(found.bundle, channel.pack(config), machine:names(), ports, problem)
   M.check_secrets(found.report, cluster, secrets)
+  if not rules then return end
+  found.report.access, found.report.opens = rules, access.opened(running_rules(cluster), rules)
+  for _, warning in ipairs(access.undeclared(rules, machine:types())) do
+    table.insert(found.report.warnings, warning)
+  end
 end
 
 return M

@@ -1,0 +1,103 @@
+-- Shows who may call what, for `moonclave check` and `deploy`. `rules` are an app's effective
+-- access rules, from ../../api/access.lua: { commands, queries, routes }, each a rule by name.
+local LEVELS = require "moonclave.api.access".LEVELS
+local names = require "moonclave.sim.names"
+
+local M = {}
+
+local KINDS = { "commands", "queries", "routes" }
+local WIDTH = 100
+local SHOWN_MAX = 30 -- names of one rule that needs a token
+
+local function needs_token(rule) return LEVELS[rule] > LEVELS.user end
+
+-- Returns a list of { kind, name, rule }, in the order of kinds and names.
+local function entries_of(rules)
+  local entries = {}
+  for _, kind in ipairs(KINDS) do
+    for _, name in ipairs(names.of(rules[kind])) do
+      entries[#entries + 1] = { kind = kind, name = name, rule = rules[kind][name] }
+    end
+  end
+  return entries
+end
+
+-- Returns lists of the names that have the same `rule` and `was`, the most open first.
+local function groups_of(entries, rules)
+  local groups, sorted = {}, {}
+  for _, entry in ipairs(entries) do
+    local key = LEVELS[entry.rule] .. " " .. LEVELS[entry.was or "internal"]
+    local is_ambiguous = entry.kind == "queries" and rules.commands[entry.name]
+    groups[key] = groups[key] or { rule = entry.rule, was = entry.was }
+    table.insert(groups[key], entry.name .. (is_ambiguous and " (the query)" or ""))
+  end
+  for i, key in ipairs(names.of(groups)) do
+    sorted[i] = groups[key]
+  end
+  return sorted
+end
+
+-- Adds the words to `lines`, after a heading. Only the first of all lines has the label.
+local function add_wrapped(lines, label, heading, words)
+  local line = ("%-9s %s"):format(lines[1] and "" or label, heading)
+  local indent = (" "):rep(#line)
+  for i, word in ipairs(words) do
+    if i > 1 and #line + #word + 2 > WIDTH then
+      lines[#lines + 1], line = line, indent
+    end
+    line = line .. " " .. word .. (i < #words and "," or "")
+  end
+  lines[#lines + 1] = line
+end
+
+---Returns lines that list the names by their rule. A long list is shortened, unless its names can
+---be called without a token.
+function M.lines(rules)
+  local lines = {}
+  for _, group in ipairs(groups_of(entries_of(rules), rules)) do
+    local words = group
+    if #group > SHOWN_MAX and needs_token(group.rule) then
+      words = table.move(group, 1, SHOWN_MAX, 1, {})
+      table.insert(words, ("and %d more (--json lists all)"):format(#group - SHOWN_MAX))
+    end
+    add_wrapped(lines, "access", ("%-9s"):format(group.rule), words)
+  end
+  return lines
+end
+
+---Returns what more callers may call under the rules `after` than under `before`, as a list of
+---{ kind, name, rule, was }. `was` is nil for a name that `before` lacks, which nobody could call.
+function M.opened(before, after)
+  local opened = {}
+  for _, entry in ipairs(entries_of(after)) do
+    entry.was = before[entry.kind][entry.name]
+    if LEVELS[entry.rule] < LEVELS[entry.was or "internal"] then table.insert(opened, entry) end
+  end
+  return opened
+end
+
+---Returns lines that list the whole result of M.opened. `rules` are the new rules.
+function M.opened_lines(opened, rules)
+  local lines = {}
+  for _, group in ipairs(groups_of(opened, rules)) do
+    add_wrapped(lines, "opens", ("%s -> %s:"):format(group.was or "nobody", group.rule), group)
+  end
+  return lines
+end
+
+---Returns a warning for each command that accepts any arguments from clients without a token.
+---`types` are the declared arguments, from machine:types().
+function M.undeclared(rules, types)
+  local text = "%s may call `%s` with any arguments, and they are written to the log: "
+    .. "declare them in fsm.arguments, as {} if there are none"
+  local warnings = {}
+  for _, name in ipairs(names.of(rules.commands)) do
+    local rule = rules.commands[name]
+    if not needs_token(rule) and not types[name] then
+      table.insert(warnings, text:format(rule == "user" and "every user" or "anybody", name))
+    end
+  end
+  return warnings
+end
+
+return M
