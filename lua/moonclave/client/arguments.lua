@@ -17,6 +17,12 @@ local KEY = {
   function(value) return type(value) == "string" and #value >= 1 and #value <= 255 end,
   "a string of 1 to 255 bytes",
 }
+local USER = {
+  function(value)
+    return type(value) == "table" and type(value.id) == "string" and pcall(channel.pack, value)
+  end,
+  'plain data with a string id, as in { id = "ann" }',
+}
 local LEVELS = { linearizable = true, lease = true, stale = true }
 local CONSISTENCY =
   { function(value) return LEVELS[value] end, '"linearizable", "lease" or "stale"' }
@@ -59,14 +65,17 @@ M.CONNECT = {
 ---  ends within 150 s
 ---@field session? boolean false: use no session, and retry the command only if it was certainly not
 ---  applied
-M.PROPOSE = { timeout = SECONDS, key = KEY, session = FLAG }
+---@field user? table call as this user of the app, such as { id = "ann" }; needs the role admin
+M.PROPOSE = { timeout = SECONDS, key = KEY, session = FLAG, user = USER }
 
 ---@class moonclave.client.query_options
 ---@field timeout? number
 ---@field consistency? "linearizable"|"lease"|"stale"  default "linearizable"
 ---@field node? string         the id of the only node to ask
 ---@field address? string
-M.QUERY = { timeout = SECONDS, consistency = CONSISTENCY, node = TEXT, address = TEXT }
+---@field user? table call as this user of the app, such as { id = "ann" }; needs the role admin
+M.QUERY =
+  { timeout = SECONDS, consistency = CONSISTENCY, node = TEXT, address = TEXT, user = USER }
 
 ---@class moonclave.client.call_options
 ---@field timeout? number

@@ -170,11 +170,12 @@ end
 -- would apply the command again. By default the cluster keeps a key at least twice this long.
 local KEYED_S = 150
 
-local function send_command(self, name, arguments, deadline, once)
+local function send_command(self, name, arguments, user, deadline, once)
   return retry.ask(self, {
     name = name,
     method = "command/" .. name,
     arguments = arguments,
+    user = user,
     options = once or {},
     safe = once ~= nil,
   }, deadline)
@@ -182,12 +183,12 @@ end
 
 -- Sends a command in the session, with the same sequence number in all attempts. If the session has
 -- expired, a new session is opened only if no earlier attempt can have been applied.
-local function in_session(self, name, arguments, deadline)
+local function in_session(self, name, arguments, user, deadline)
   for round = 1, 2 do
     local entry, err = self.session:enter(deadline)
     if not entry then return nil, err end
     local _ <close> = entry -- frees the sequence number, also when the caller's coroutine is closed
-    local result, problem = send_command(self, name, arguments, deadline, entry)
+    local result, problem = send_command(self, name, arguments, user, deadline, entry)
     if not problem or problem.code ~= "session_expired" or problem.rejected ~= nil then
       return result, problem
     end
@@ -214,14 +215,15 @@ function client:propose(name, arguments, options)
       self,
       name,
       packed,
+      options.user,
       math.min(deadline, channel.clock() + KEYED_S),
       { key = options.key }
     )
   end
   local use = options.session
   if use == nil then use = self.use_session end
-  if use then return in_session(self, name, packed, deadline) end
-  return send_command(self, name, packed, deadline)
+  if use then return in_session(self, name, packed, options.user, deadline) end
+  return send_command(self, name, packed, options.user, deadline)
 end
 
 ---Runs a query of the app and returns its result.
@@ -242,6 +244,7 @@ function client:query(name, arguments, options)
     method = "query/" .. name,
     arguments = packed,
     options = { consistency = options.consistency },
+    user = options.user,
     safe = true,
     effect = false,
     target = target,
@@ -276,6 +279,7 @@ function client:live(name, arguments, options)
       safe = true,
       effect = false,
       options = { consistency = options.consistency, after = tag, wait = wait },
+      user = options.user,
       target = target,
       wait = wait,
     }, channel.clock() + self.timeout)

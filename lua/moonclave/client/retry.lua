@@ -28,7 +28,7 @@ end
 
 local function params_of(call, seconds)
   if not call.options then return call.params end
-  local options = { timeout = node_timeout(seconds) }
+  local options = { timeout = node_timeout(seconds), user = call.user }
   for name, value in pairs(call.options) do
     options[name] = value
   end
@@ -181,6 +181,7 @@ end
 --   params               the packed params
 --   arguments, options   instead of `params`: the packed arguments, and a table of options to which
 --                        each attempt adds its timeout
+--   user                 with `options`: the user of the app as whom to call, or nil
 --   safe                 true if executing the call twice is harmless
 --   effect               false if the call changes nothing
 --   target               the address of the only node to ask, or nil

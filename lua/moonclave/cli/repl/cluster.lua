@@ -286,7 +286,8 @@ function M.install(session, env)
     if type(name) ~= "string" then
       fail("usage", "live takes a query, as in live top{ n = 10 }")
     end
-    local next_result = session.client:live(name, arguments, { node = session.target })
+    local next_result =
+      session.client:live(name, arguments, { node = session.target, user = session.user })
     for _ = 1, count or math.maxinteger do
       local result, err = next_result()
       session:print(session:render(err and { error = err } or result))
@@ -360,6 +361,8 @@ function M.install(session, env)
     check_id("on", id)
     return session:on(id, what)
   end
+
+  function env.as(user, what) return session:as(user, what) end
 
   function env.all(what)
     local results = {}

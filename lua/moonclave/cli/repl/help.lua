@@ -219,6 +219,15 @@ M.functions = {
     { 'on("n2", status)', 'on("n3", \'get({ key = "a" }, { consistency = "stale" })\')' },
   },
   {
+    "as",
+    'as("ann", "rooms{}")',
+    "call commands and queries as a user of the app",
+    "Runs a function or an expression. The user is an id, or the table that becomes ctx.user. "
+      .. "This needs the role admin, and is audited. Only what api.access opens to users or "
+      .. "to the public can be called.",
+    { 'as({ id = "ann", team = "red" }, "live rooms{}")' },
+  },
+  {
     "all",
     "all(status)",
     "run a function or an expression on every member; results by id",

@@ -199,7 +199,7 @@ end
 -- Sends a command with a new idempotency key, so that it is applied once even if it is retried.
 function session:command(name, arguments, options)
   self.commands_sent = self.commands_sent + 1
-  local given = { key = self.tag .. self.commands_sent }
+  local given = { key = self.tag .. self.commands_sent, user = self.user }
   for key, value in pairs(options or {}) do
     given[key] = value
   end
@@ -219,7 +219,7 @@ function session:command(name, arguments, options)
 end
 
 function session:query(name, arguments, options)
-  local given = { node = self.target }
+  local given = { node = self.target, user = self.user }
   for key, value in pairs(options or {}) do
     given[key] = value
   end
@@ -251,22 +251,41 @@ function session:ask_app(options)
   return self.app_known
 end
 
--- Runs `what`, a function or an expression as text, with all calls going to this node.
-function session:on(id, what)
+-- Runs `what`, a function or an expression as text, while a field of the session has this value.
+local function run_with(self, field, value, what, usage)
   local f = what
   if type(what) == "string" then
     local problem
     f, problem = reader.compile(hints.meant(self, what), self.environment)
     if not f then raise { code = "usage", message = problem } end
   elseif type(what) ~= "function" then
-    raise { code = "usage", message = 'on takes a function or a text, as in on("n2", status)' }
+    raise { code = "usage", message = usage }
   end
-  local before = self.target
-  self.target = id
+  local before = self[field]
+  self[field] = value
   local results = table.pack(pcall(f))
-  self.target = before
+  self[field] = before
   if not results[1] then error(results[2], 0) end
   return table.unpack(results, 2, results.n)
+end
+
+-- Runs `what` with all calls going to this node.
+function session:on(id, what)
+  return run_with(
+    self,
+    "target",
+    id,
+    what,
+    'on takes a function or a text, as in on("n2", status)'
+  )
+end
+
+-- Runs `what` with the app's commands and queries called as this user, which is a table or an id.
+function session:as(user, what)
+  local usage = 'as takes a user, and a function or a text, as in as("ann", "rooms{}")'
+  if type(user) == "string" then user = { id = user } end
+  if type(user) ~= "table" then raise { code = "usage", message = usage } end
+  return run_with(self, "user", state.plain(user), what, usage)
 end
 
 -- Calls `f` as pcall does, but lets Ctrl-C pass.

@@ -50,8 +50,19 @@ function field(name, { type, text, required, one_of, default: initial } = {}) {
   return { name, input, read, label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
 }
 
+// The header that makes a call as a user. `text` is an id, a JSON object or empty. A header can only hold ASCII.
+function userHeader(text) {
+  const json = text.trimStart().startsWith("{") ? text : JSON.stringify({ id: text });
+  const escaped = unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return text ? { "Moonclave-User": json.replace(/[\x7f-\uffff]/g, escaped) } : {};
+}
+
 function form(app, kind, name, signal) {
-  const path = `/v1/${kind}/${encodeURIComponent(name)}`, refusal = kind === "command" && lacks("write");
+  const path = `/v1/${kind}/${encodeURIComponent(name)}`;
+  const rule = app.access[kind === "query" ? "queries" : "commands"][name];
+  const refusal = lacks(rule === "user" && kind === "command" ? "write" : rule);
+  const user = field("Call as user", { type: "string", text: "id, or a JSON object with an id" });
+  const offersUser = (rule === "user" || rule === "public") && !lacks("admin");
   const fields = app.arguments[kind][name].map(argument => field(argument, app.types[name]?.[argument]));
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
   const run = h("button.primary", { disabled: !!refusal }, "Run"), watch = h("button", {}, "Watch");
@@ -69,6 +80,7 @@ function form(app, kind, name, signal) {
     show(watch, "Stop");
     report("Connecting…");
     follow(`${path}?live`, body, stream.signal, {
+      headers: userHeader(user.read()),
       heard: (type, value) => report([`${clock(Date.now())} `,
         type === "failed" ? badge("bad", "Live: error") : badge("good", "Live")], value),
       broken(error, final) {
@@ -82,7 +94,8 @@ function form(app, kind, name, signal) {
 
   // With a key, a command is done once even if the leader changes meanwhile.
   async function once(body) {
-    const headers = kind === "command" && { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+    const headers = userHeader(user.read());
+    if (kind === "command") headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
     const began = performance.now();
     report("Running…");
     const result = await ask(path, body, { headers }).catch(error => {
@@ -109,16 +122,20 @@ function form(app, kind, name, signal) {
     const filled = fields.filter(one => one.input.value !== "").map(one => [one.name, one.read()]);
     const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
     for (const one of fields) typed.set(`${path} ${one.name}`, one.input.value);
-    if (event?.target !== raw) raw.value = JSON.stringify(Object.fromEntries(filled));
+    if (offersUser) typed.set("user", user.read());
+    if (![raw, user.input].includes(event?.target)) raw.value = JSON.stringify(Object.fromEntries(filled));
     show(curl, `curl -d ${quoted(raw.value)} \\\n`, token && '  -H "Authorization: Bearer $TOKEN" \\\n',
+      Object.entries(userHeader(user.read())).map(header => `  -H ${quoted(header.join(": "))} \\\n`),
       `  ${quoted(location.origin + path)}`);
   };
   signal.onabort = stop;
   for (const one of fields) one.input.value = typed.get(`${path} ${one.name}`) ?? "";
+  if (offersUser) user.input.value = typed.get("user") ?? "";
   $("call").oninput();
-  show($("call"), h("div.row", {}, h("h2", {}, name), badge(kind === "query" ? "accent" : "warn", kind)),
+  show($("call"), h("div.row", {}, h("h2", {}, name), badge(kind === "query" ? "accent" : "warn", kind),
+    rule && h("small", {}, `access: ${rule}`)),
     h("p.soft", {}, app.about[kind][name].split("`").map((part, i) => i % 2 ? h("code", {}, part) : part || null)),
-    fields.map(one => one.label),
+    fields.map(one => one.label), offersUser && user.label,
     h("div.row", {}, run, kind === "query" && watch, h("small", {}, refusal)),
     h("details", {}, h("summary.soft", {}, "Arguments as JSON"), raw), curl);
 }

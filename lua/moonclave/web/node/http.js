@@ -29,11 +29,12 @@ export async function ask(path, body, { headers, ms = 60000 } = {}) {
 }
 
 // Server-sent events, since EventSource cannot send a token. Connects again until `signal` ends it or the node refuses.
-// `listener` has heard(type, data), and may have broken(error, final). Its `id` says where to go on.
+// `listener` has heard(type, data), and may have broken(error, final) and `headers`. Its `id` says where to go on.
 export async function follow(path, body, signal, listener) {
   for (; !signal.aborted; await sleep(1000)) {
     try {
-      const answer = await send(path, body, { signal, headers: listener.id && { "last-event-id": listener.id } });
+      const headers = { ...listener.headers, ...listener.id && { "last-event-id": listener.id } };
+      const answer = await send(path, body, { signal, headers });
       const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
       for (let rest = "", piece; !(piece = await reader.read()).done && !signal.aborted;) {
         const blocks = (rest + piece.value).split("\n\n");
