@@ -3,6 +3,9 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { counters = {} } end
 
+local NAME = { type = "string", max = 200 }
+fsm.arguments = { add = { name = NAME, by = "integer" }, get = { name = NAME } }
+
 function fsm.commands.add(state, command)
   local name = command.name or "default"
   state.counters[name] = (state.counters[name] or 0) + (command.by or 1)

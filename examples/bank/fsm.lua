@@ -30,7 +30,7 @@ fsm.sql = {
   },
 }
 
-local ACCOUNT = { type = "string", required = true }
+local ACCOUNT = { type = "string", required = true, max = 200 }
 fsm.arguments = {
   open = { account = ACCOUNT, amount = { type = "integer", default = 0, min = 0 } },
   transfer = {

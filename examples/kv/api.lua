@@ -3,7 +3,7 @@
 local cluster = require "moonclave.cluster"
 local page = require "page"
 
-local api = { routes = {} }
+local api = { routes = {}, access = { ["POST /config"] = "operate" } }
 local routes = api.routes
 
 -- Makes the HTTP response for what query and admin return. After status 503 the request was

@@ -15,6 +15,8 @@ local PAGE = [[
 ]]
 
 return {
+  -- Anybody may watch. Changing a score needs a token.
+  access = { ["GET /"] = "public", top = "public" },
   routes = {
     ["GET /"] = function() return 200, PAGE, { ["content-type"] = "text/html; charset=utf-8" } end,
   },

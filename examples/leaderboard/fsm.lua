@@ -4,7 +4,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { scores = {}, order = {} } end
 
-local PLAYER = { type = "string", required = true }
+local PLAYER = { type = "string", required = true, max = 64 }
 fsm.arguments = {
   score = {
     player = PLAYER,

@@ -13,8 +13,13 @@ function fsm.on_deploy()
   assert(scheduler.set { name = "daily", cron = "0 6 * * *", command = "report" })
 end
 
-local TEXT = { type = "string", required = true }
-fsm.arguments.send = { from = TEXT, to = TEXT, text = TEXT, delay_ms = "integer" }
+local ADDRESS = { type = "string", required = true, max = 254 }
+fsm.arguments.send = {
+  from = ADDRESS,
+  to = ADDRESS,
+  text = { type = "string", required = true, max = 10000 },
+  delay_ms = "integer",
+}
 
 -- Queues a mail, and returns the id of its job. If the queue refuses it, the sender's quota is not
 -- touched.

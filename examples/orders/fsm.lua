@@ -4,7 +4,7 @@ local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
 local TEXT, COUNT =
-  { type = "string", required = true },
+  { type = "string", required = true, max = 128 },
   { type = "integer", required = true, min = 1, max = 1 << 32 }
 fsm.arguments =
   { stock = { item = TEXT, count = COUNT }, order = { id = TEXT, item = TEXT, cents = COUNT } }

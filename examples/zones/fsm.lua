@@ -4,8 +4,10 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { settings = {} } end
 
+local NAME = { type = "string", required = true, max = 200 }
+fsm.arguments = { set = { name = NAME, value = "any" }, get = { name = NAME } }
+
 function fsm.commands.set(state, command, ctx)
-  if type(command.name) ~= "string" then return nil, "bad_request" end
   state.settings[command.name] = { value = command.value, index = ctx.index }
   return { index = ctx.index }
 end

@@ -28,7 +28,7 @@ describe("the counter example", function()
     assert.equal(3, get "apples")
     assert.equal(0, get())
     assert.equal(
-      "command_failed",
+      "bad_request",
       (machine:apply({ index = 3, term = 1 }, "add", { by = "many" }))
     )
     assert.equal(0, get())

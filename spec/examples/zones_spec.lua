@@ -115,6 +115,9 @@ describe("the zones example", function()
       { value = "red", index = 2 },
       select(2, machine:query("get", { name = "color" }))
     )
-    assert.equal("rejected", (machine:apply({ index = 3, term = 1 }, "set", { value = "red" })))
+    assert.equal(
+      "bad_request",
+      (machine:apply({ index = 3, term = 1 }, "set", { value = "red" }))
+    )
   end)
 end)

@@ -10,10 +10,17 @@ local routes = {}
 ---@type moonclave.api
 local api = { routes = routes, tasks = {} }
 
--- The HTTP response for what propose and query return. Status 503: certainly not done; 504: may or
--- may not be done.
+-- Who may call what, once the cluster has a secret. By default, queries and GET routes need a token
+-- with the role read, and the rest needs write. `["GET /items"] = "public"` would open that route
+-- to everybody. `moonclave check .` prints all rules.
+api.access = {
+  summary = "internal", -- only for the task below: the webhook's URL may contain a secret
+}
+
+-- The HTTP response for what propose and query return. A raised error is sent with its status (503:
+-- certainly not done; 504: may or may not be done), but only operators see the text of a Lua error.
 local function answer(result, err)
-  if err then return cluster.http_status(err), { error = err } end
+  if err then error(err) end
   return 200, result
 end
 
