@@ -39,7 +39,14 @@ local MISTAKES = {
     "",
     "indexed",
   },
-  { "queue", "leaves a revived job dead", "    state.dead[id] = nil\n", "", "accounted" },
+  {
+    "queue",
+    "leaves a revived job dead",
+    "    state.dead[id] = nil\n",
+    "",
+    "accounted",
+    first = 2, -- In seed 1, one_place catches the mistake first.
+  },
   {
     "queue",
     "forgets a dead letter",
@@ -113,8 +120,12 @@ describe("under the simulator's faults", function()
       shell.write(path, text)
       -- The chat's mistakes need no fault, and its model takes seconds to rule out all orders of
       -- unknown outcomes.
-      local options =
-        { seeds = 100, shrink_seconds = 0, faults = app == "chat" and "none" or nil }
+      local options = {
+        first = row.first,
+        seeds = 100,
+        shrink_seconds = 0,
+        faults = app == "chat" and "none" or nil,
+      }
       assert.error_matches(
         function() sim.check(folder, options) end,
         expected .. " does not hold"

@@ -104,7 +104,7 @@ static int machine_load(lua_State *L)
                       &error);
 }
 
-/* machine:apply(entry, name, arguments, user): code, reply, the reply's bytes */
+/* machine:apply(entry, name, arguments, user, caller): code, reply, the reply's bytes */
 static int machine_apply(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -149,7 +149,7 @@ static int machine_try_timer(lua_State *L)
     return reply.size > 0 ? push_reply(L, code, &reply) : 0;
 }
 
-/* machine:query(name, arguments, user): code, reply, the reply's bytes */
+/* machine:query(name, arguments, user, caller): code, reply, the reply's bytes */
 static int machine_query(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);

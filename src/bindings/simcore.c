@@ -185,8 +185,8 @@ static int simulation_violated(lua_State *L)
     return push_boolean(L, !sim_so_far(check_simulation(L)->sim)->ok);
 }
 
-/* ask(node, kind, name, arguments, consistency, timeout_ms, user) -> number, or nil if the node is
- * down */
+/* ask(node, kind, name, arguments, consistency, timeout_ms, user, caller) -> number, or nil if the
+ * node is down */
 static int simulation_ask(lua_State *L)
 {
     struct simulation *self = enter(L);
@@ -198,7 +198,7 @@ static int simulation_ask(lua_State *L)
     return number == 0 ? 0 : push_u64(L, number);
 }
 
-/* live(node, packed [name, arguments, user], tag, wait_ms) -> whether the node took it */
+/* live(node, packed [name, arguments, user?, caller?], tag, wait_ms) -> whether the node took it */
 static int simulation_live(lua_State *L)
 {
     struct simulation *self = check_simulation(L);

@@ -237,12 +237,31 @@ local function any_node(self)
   end
 end
 
+local ROLES =
+  { anonymous = true, read = true, write = true, operate = true, admin = true, internal = true }
+
+-- Returns the caller of a call as the log has it, "ROLE.NAME", or nil for a user's own call.
+local function caller_of(options)
+  local caller = options.caller
+  if caller == nil then return not options.user and "write.test" or nil end
+  if
+    type(caller) ~= "table"
+    or not ROLES[caller.role]
+    or type(caller.name or "") ~= "string"
+  then
+    local text = 'a caller is like { role = "write", name = "billing" }, with one of the roles %s; '
+      .. "for a user, give the option `user`"
+    error(text:format(table.concat(names.of(ROLES), ", ")), 0)
+  end
+  return caller.role .. "." .. (caller.name or "")
+end
+
 local function start(self, kind, name, arguments, options)
   open_box(self)
   names.check(
     "a " .. kind,
     options,
-    { "client", "node", "timeout", "user", kind == "query" and "consistency" or nil },
+    { "client", "node", "timeout", "user", "caller", kind == "query" and "consistency" or nil },
     3
   )
   options = options or {}
@@ -261,7 +280,16 @@ local function start(self, kind, name, arguments, options)
     user = options.user and core.unpack(core.pack(options.user)),
   }
   local number = node
-    and self.box:ask(node, kind, name, arguments, options.consistency, timeout_ms, options.user)
+    and self.box:ask(
+      node,
+      kind,
+      name,
+      arguments,
+      options.consistency,
+      timeout_ms,
+      options.user,
+      caller_of(options)
+    )
   if number then
     op.number = number
     self.operations[number] = op
@@ -276,7 +304,7 @@ end
 ---Sends a command without waiting. Pass the returned operation to `wait`.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
 ---@return moonclave.sim.operation
 function cluster:start_propose(name, arguments, options)
   return start(self, "command", name, arguments, options)
@@ -284,7 +312,7 @@ end
 
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, consistency?: string }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table, consistency?: string }
 ---@return moonclave.sim.operation
 function cluster:start_query(name, arguments, options)
   return start(self, "query", name, arguments, options)
@@ -316,9 +344,10 @@ end
 
 ---Sends a command and waits for its result. Without options.node the leader is asked, or any
 ---running node. options.user becomes ctx.user, as if api.authenticate had returned it.
+---options.caller becomes ctx.caller; without either, that is { role = "write", name = "test" }.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
 ---@return any result
 ---@return moonclave.error? err
 function cluster:propose(name, arguments, options)
@@ -327,7 +356,7 @@ end
 
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, consistency?: string }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table, consistency?: string }
 ---@return any result
 ---@return moonclave.error? err
 function cluster:query(name, arguments, options)
@@ -351,11 +380,13 @@ end
 ---5) without a change.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, user?: table }
+---@param options? { node?: string, timeout?: number, user?: table, caller?: table }
 ---@return fun(): any, moonclave.error?
 function cluster:live(name, arguments, options)
   options = options or {}
-  local query = core.pack { name, arguments == nil and {} or arguments, options.user }
+  local call = { name, arguments == nil and {} or arguments, options.user }
+  call[options.user and 4 or 3] = caller_of(options)
+  local query = core.pack(call)
   return live(function(tag, seconds)
     local box = open_box(self)
     local node = options.node and node_number(self, options.node) or any_node(self)

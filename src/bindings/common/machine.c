@@ -69,13 +69,14 @@ bool check_user(lua_State *L, int at)
 
 struct slice check_body(lua_State *L, int at)
 {
-    lua_settop(L, at + 2);
-    if (check_user(L, at + 2) && lua_isnil(L, at + 1)) {
+    lua_settop(L, at + 3);
+    if (!check_user(L, at + 2)) lua_rotate(L, at + 2, 1); /* The caller takes the user's place. */
+    if (!lua_isnil(L, at + 2) && lua_isnil(L, at + 1)) {
         lua_newtable(L);
         lua_replace(L, at + 1);
     }
-    lua_createtable(L, 3, 0);
-    for (int i = 0; i < 3; i++) {
+    lua_createtable(L, 4, 0);
+    for (int i = 0; i < 4; i++) {
         lua_pushvalue(L, at + i);
         lua_rawseti(L, -2, i + 1);
     }

@@ -30,8 +30,8 @@ void read_settings(lua_State *L, int at, struct settings *settings);
 /* Returns whether the argument is a user, and false for nil. Raises an error for anything but nil
  * or a table with an id. */
 bool check_user(lua_State *L, int at);
-/* Pushes and returns the body of a request. Its name is at `at`. Its arguments and its user, if
- * any, come next. */
+/* Pushes and returns the body of a request. Its name is at `at`. Its arguments, its user and its
+ * caller as "ROLE.NAME" come next, and each may be nil. */
 struct slice check_body(lua_State *L, int at);
 
 /* Pushes the name of the code, and the error's text or nil. */

@@ -37,7 +37,7 @@ static bool end_call(struct simulation *self, int arguments, int results)
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
 {
     static const char *const kinds[] = {"command", "query", NULL};
-    lua_settop(L, at + 5);
+    lua_settop(L, at + 6);
     ask->kind = (enum request_kind)luaL_checkoption(L, at, NULL, kinds);
     ask->consistency = (enum consistency)luaL_checkoption(L, at + 3, "linearizable", consistencies);
     lua_Integer timeout = luaL_optinteger(L, at + 4, 0);
@@ -45,13 +45,15 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     ask->timeout_ms = (uint32_t)timeout;
     buffer_clear(body);
     bool has_user = check_user(L, at + 5);
-    mp_write_array(body, 2 + has_user);
+    const char *caller = luaL_optstring(L, at + 6, has_user ? NULL : "write.test");
+    mp_write_array(body, 2u + has_user + (caller != NULL));
     mp_write_string(body, check_slice(L, at + 1));
     if (lua_isnil(L, at + 2))
         mp_write_map(body, 0);
     else
         value_encode(L, at + 2, body);
     if (has_user) value_encode(L, at + 5, body);
+    if (caller != NULL) mp_write_string(body, slice_text(caller));
     ask->body = buffer_slice(body);
 }
 
@@ -100,7 +102,7 @@ static void on_ended(void *context, const struct sim_operation *operation)
         mp_skip(&reader, &arguments)) {
         set_slice(L, "name", name);
         set_data(L, "arguments", arguments);
-        if (mp_skip(&reader, &user)) set_data(L, "user", user);
+        if (mp_skip(&reader, &user) && caller_user(user).size > 0) set_data(L, "user", user);
     }
     set_text(L, "outcome", outcomes[operation->outcome]);
     if (operation->reply.size > 0)

@@ -40,8 +40,8 @@ struct simulation {
 /* Reads the options at stack index 2 into the simulation at index 1, and installs the callbacks.
  * Leaves values on the stack. */
 void simulation_read_options(lua_State *L, struct simulation *self);
-/* Reads kind, name, arguments [, consistency [, timeout_ms]] from index `at` on. The request's body
- * is in `body`. */
+/* Reads kind, name, arguments and the optional consistency, timeout_ms, user and caller from index
+ * `at` on. Without a user, the default caller is a write token. The request's body is in `body`. */
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);
 
 /* Calls the option `front` (lua/moonclave/sim/front.lua). Appends its first result to `out`, and

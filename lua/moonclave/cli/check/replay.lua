@@ -8,6 +8,10 @@ local values = require "moonclave.linearizable.values"
 
 local M = {}
 
+-- Returns the user and the caller of a call. As in the simulator, a call without a user comes from
+-- a write token.
+local function sender(user) return user, not user and "write.test" or nil end
+
 -- The number of entries between two restores is random within this range.
 local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
 -- The clock occasionally advances by a day, so that distant timers also run.
@@ -43,7 +47,8 @@ end
 
 local function apply(machine, entry, command)
   local timers = machine:advance(entry)
-  local code, reply, bytes = machine:apply(entry, command.name, command.arguments, command.user)
+  local code, reply, bytes =
+    machine:apply(entry, command.name, command.arguments, sender(command.user))
   return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers }
 end
 
@@ -158,7 +163,13 @@ function M.run(app, entries, seed, results)
       local query = random:weighted(list.query)
       local arguments = query.draw(random)
       local user = scenario.user and scenario.user(random)
-      answered("query", query.name, arguments, user, asked:query(query.name, arguments, user))
+      answered(
+        "query",
+        query.name,
+        arguments,
+        user,
+        asked:query(query.name, arguments, sender(user))
+      )
     end
     if index >= restore_at then
       moved = restored(app, moved, entry)

@@ -73,8 +73,8 @@ end
 -- true. Each call in a batch of the Redis port counts as a command.
 local function apply_each(machine, log, last, note)
   local count = 0
-  local function apply(entry, name, arguments, call, user)
-    local code, reply, bytes = machine:apply(entry, name, arguments, user)
+  local function apply(entry, name, arguments, call, user, caller)
+    local code, reply, bytes = machine:apply(entry, name, arguments, user, caller)
     if code == "internal" then check("", code) end
     local inner = call and code == "ok" and fsm.batch_replies(bytes)[1]
     if inner then
@@ -93,14 +93,17 @@ local function apply_each(machine, log, last, note)
       seed = integer(seed),
       session = integer(session),
     }
-    local name, arguments = command[1], command[2]
+    local name, arguments, user, caller = table.unpack(command, 1, 4)
+    if type(user) == "string" then
+      user, caller = nil, user
+    end
     if name == fsm.BATCH and type(arguments) == "table" then
       for at = 2, #arguments do
         local call = arguments[at]
         local has_name = type(call) == "table" and call[1] and call[1] ~= channel.null
         if has_name and apply(entry, name, { arguments[1], call }, call) then return end
       end
-    elseif not command["$import"] and apply(entry, name, arguments, nil, command[3]) then
+    elseif not command["$import"] and apply(entry, name, arguments, nil, user, caller) then
       return
     end
   end

@@ -74,6 +74,13 @@ local function text_of_servers(entry)
   return table.concat(texts, ", ") .. also
 end
 
+-- `caller` is "ROLE.NAME". An admin without a name is not shown, because on a cluster without a
+-- secret that is every client.
+local function text_of_caller(caller)
+  if not caller or caller == "admin." then return "" end
+  return " by " .. printer.quote((caller:gsub("^(%a+)%.$", "%1")))
+end
+
 local function text_of_payload(entry, all)
   open_import(entry)
   local payload = entry.payload
@@ -85,6 +92,7 @@ local function text_of_payload(entry, all)
       .. " "
       .. printer.line(payload.arguments, all)
       .. (payload.user and " as " .. printer.line(payload.user, all) or "")
+      .. text_of_caller(payload.caller)
   end
   if type(payload) ~= "table" or #payload > 0 then return printer.line(payload, all) end
   local app, parts = open_app(payload), printer.sorted_keys(payload)
@@ -156,6 +164,9 @@ Prints one line for each log entry of a stopped node: index, term, the leader's 
 content. DATA is the node's data folder; nothing in it is changed. Entries that a snapshot covers may be
 gone. The folder of one node does not tell whether its newest entries are committed. DATA may also be
 an archive of `moonclave backup --follow`, which has only committed entries.
+
+A command is followed by its user, after `as`, and by the role and name of its token, after `by`.
+An admin without a name, such as any client of a cluster without a secret, is shown only by --json.
 
   moonclave inspect log data/n1 --last 20
   moonclave inspect log data/n1 --type command --grep '"greeting"' --json

@@ -392,6 +392,7 @@ function Run:print(entry, outcome, changes, other)
         timers = outcome.timers[1] and outcome.timers,
         logged = outcome.logged[1] and outcome.logged,
         user = payload.user,
+        caller = payload.caller,
         rows = rows[1] and rows,
         next = other and {
           code = other.code,
