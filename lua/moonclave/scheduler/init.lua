@@ -299,8 +299,11 @@ return function(name, options)
     options = { "commands", "timezones", "webhooks" },
     sim = "moonclave.scheduler.sim",
     api = options.webhooks and "moonclave.scheduler.api" or nil,
-    access = options.webhooks and { run = "internal", wake = "internal", work = "internal" }
-      or nil,
+    access = {
+      run = "internal",
+      wake = "internal",
+      work = options.webhooks and "internal" or nil,
+    },
   }
   webhooks.mount(module, name, options, on_webhook_end)
   return module
