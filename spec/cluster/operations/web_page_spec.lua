@@ -24,18 +24,21 @@ end
 function fsm.queries.get(state, query) return state.items[query.key] end
 return fsm
 ]]
+local OPEN_FLOWS = 'return { access = { ["flows.*"] = "read" } }'
 local EVIL = "<img src=//evil.test/data>"
 
-local function with_cluster(nodes, body, app)
+local function with_cluster(nodes, body, app, api)
   cluster.in_folder(function(folder)
     local file = folder .. "/secret"
-    cluster.write_file(folder .. "/app.lua", app or APP)
+    shell.must("mkdir '%s/app'", folder)
+    cluster.write_file(folder .. "/app/fsm.lua", app or APP)
+    if api then cluster.write_file(folder .. "/app/api.lua", api) end
     cluster.write_file(file, secret.make() .. "\n")
     shell.must("chmod 600 '%s'", file)
     local function token(role) return assert(secret.token(file, role, role, 4102444800)) end
     local c <close> = cluster.new {
       nodes = nodes,
-      app = folder .. "/app.lua",
+      app = folder .. "/app",
       flags = { "--secret-file=" .. file },
     }
     c.headers = { authorization = "Bearer " .. token "admin" }
@@ -337,7 +340,7 @@ describe("the dashboard #extra", function()
         for _, url in ipairs(page.requests) do
           assert.not_matches("evil", url:match "^[^#]*")
         end
-      end, require "support.flows_app")
+      end, require "support.flows_app", OPEN_FLOWS)
     end
   )
 
@@ -360,7 +363,7 @@ describe("the dashboard #extra", function()
       page:choose "Workflows"
       page:sees("#statuses", "^all 59 ")
       assert.same({}, page.errors)
-    end, require "support.flows_app")
+    end, require "support.flows_app", OPEN_FLOWS)
   end)
 
   cluster.it("adds, demotes and promotes a node", function()
