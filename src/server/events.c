@@ -7,10 +7,10 @@
 
 /* The most DENIED events per second, so that rejections cannot push all other events out of the
  * ring. */
-#define FAILURES_BURST 100   /* log lines */
-#define FAILURE_MS     10000 /* the burst regains one line in this time */
 #define DENIED_MAX     10
-#define ASKED_MAX      256 /* bytes of a request's name in an event */
+#define ASKED_MAX      256   /* bytes of a request's name in an event */
+#define FAILURES_BURST 100   /* log lines that clients without a token may cause at once */
+#define FAILURE_MS     10000 /* the burst regains one line in this time */
 
 void events_note(struct server *server, enum event_type type, struct slice data)
 {
