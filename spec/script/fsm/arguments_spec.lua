@@ -41,6 +41,20 @@ describe("declared arguments", function()
     )
   end)
 
+  it("of the type number are finite, also in lists and tables", function()
+    local nested = support.machine [[return { commands = {}, queries = { q = function() end },
+      arguments = { q = { list = { type = "list", items = "number" },
+        record = { type = "table", fields = { n = { type = "number", min = 0 } } } } } }]]
+    for _, n in ipairs { 0 / 0, math.huge, -math.huge } do
+      assert.equal(
+        "bad_request: add: the argument 'by' must be a number, not infinite or NaN",
+        apply("add", { by = n })
+      )
+      assert.equal("bad_request", (nested:query("q", { list = { 1, n } })))
+      assert.equal("bad_request", (nested:query("q", { record = { n = n } })))
+    end
+  end)
+
   it("may be omitted, and null counts as omitted unless the type is any", function()
     assert.same({}, ask "range")
     assert.same({ to = 1 }, ask("range", { from = fsm.null, to = 1 }))

@@ -242,7 +242,7 @@ static lua_Integer length_of(lua_State *L)
     return (lua_Integer)length;
 }
 
-/* Lua compares integers with floats exactly. NaN is outside every range. */
+/* Lua compares integers with floats exactly. */
 static const char *check_range(lua_State *L, const struct fsm_rule *rule, const struct place *place)
 {
     const int value = lua_gettop(L), measure = value + 1;
@@ -279,7 +279,8 @@ static const char *check(lua_State *L, const struct fsm_rule *rule, const struct
             return explain(L, rule, place, push_shown(L));
         lua_replace(L, -2);
     }
-    if (rule->one_of.size > 0 && !is_choice(L, rule->one_of))
+    if ((type->accepted == LUA_TNUMBER && !isfinite(lua_tonumber(L, -1))) ||
+        (rule->one_of.size > 0 && !is_choice(L, rule->one_of)))
         return explain(L, rule, place, push_shown(L));
     const char *wrong = rule->min.size + rule->max.size > 0 ? check_range(L, rule, place) : NULL;
     if (wrong || (type != list && rule->takes.size == 0)) return wrong;
