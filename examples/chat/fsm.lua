@@ -66,7 +66,7 @@ local function remove_member(state, room, name, ctx)
   state.people[name].rooms[room.id], room.members[name] = nil, nil
   ctx.sql.delete("members", { room = room.id, name = name })
   if count(room.members) > 0 then return end
-  ctx.sql.delete("messages", { room = room.id }, {})
+  ctx.sql.delete("messages", { room = room.id }, { number = "all" })
   state.rooms[room.id] = nil
 end
 

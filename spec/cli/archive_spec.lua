@@ -20,7 +20,7 @@ function fsm.commands.wipe(state, _, ctx)
   local count = state.count
   for n = 1, count do state[n] = nil end
   state.count = nil
-  --ctx.sql.delete("items", {}, { from = 0 })
+  --ctx.sql.delete("items", {}, { n = "all" })
   return { count = count, index = ctx.index, time = ctx.time }
 end
 function fsm.commands.spin(_, _, ctx)

@@ -181,11 +181,12 @@ ctx.sql = {}
 function ctx.sql.put(table, row) end
 
 ---Deletes the row that has this key, if there is one and the command commits. With `range`, `key`
----has only the first columns of the key, and all rows that begin so are deleted. `from` and `to`
----are then the lowest and the highest value of the next column, and `{}` stands for all values.
+---has only the first columns of the key, and `range` names the next column and the values to
+---delete: `{ n = "all" }`, or `{ n = { from = 1, to = 9 } }`, inclusive. `from = -math.huge` and
+---`to = math.huge` leave an end open. Raises an error if a column or an end is missing.
 ---@param table string
 ---@param key table<string, string|integer>
----@param range? { from: string|integer?, to: string|integer? }
+---@param range? table<string, "all"|{ from: string|number, to: string|number }>
 function ctx.sql.delete(table, key, range) end
 
 ---Returns an id that is higher than all earlier ones of this cluster, also within one entry and

@@ -310,9 +310,9 @@ end)
 describe("ctx.sql.delete", function()
   for arguments, change in pairs {
     ["{ account = 'a', n = 1.0 }"] = { DELETE, "entries", null, null, "a", 1 },
-    ["{ account = 'a' }, {}"] = { DELETE, "entries", null, null, "a" },
-    ["{ account = 'a' }, { from = 2, to = 9 }"] = { DELETE, "entries", 2, 9, "a" },
-    ["{}, { to = 'm' }"] = { DELETE, "entries", null, "m" },
+    ["{ account = 'a' }, { n = 'all' }"] = { DELETE, "entries", null, null, "a" },
+    ["{ account = 'a' }, { n = { from = 2, to = 9 } }"] = { DELETE, "entries", 2, 9, "a" },
+    ["{}, { account = { from = -math.huge, to = 'm' } }"] = { DELETE, "entries", null, "m" },
   } do
     it(
       "accepts " .. arguments,
@@ -323,14 +323,20 @@ describe("ctx.sql.delete", function()
   for arguments, message in pairs {
     ["{ account = 'a' }"] = "entries.n is missing: give the whole key, "
       .. "or its first columns and a range",
-    ["{}, {}"] = "entries.account is missing",
+    ["{}, {}"] = "entries.account needs a value",
+    ["{ account = nil }, { n = 'all' }"] = "entries.account needs a value",
+    ["{ account = 'a' }, { n = nil }"] = "entries.n needs a value",
+    ["{ account = 'a' }, { n = {} }"] = "both `from` and `to`",
+    ["{ account = 'a' }, { n = { from = 1, to = nil } }"] = "both `from` and `to`",
+    ["{ account = 'a' }, { n = { from = nil, to = 1 } }"] = "both `from` and `to`",
+    ["{ account = 'a' }, { n = { from = math.huge, to = 1 } }"] = "must be an integer",
     ["{ n = 1 }, { to = 'z' }"] = "entries.account is missing",
     ["{ account = 'a', memo = 'x' }, {}"] = "entries.n is missing",
     ["{ account = 'a', n = 1, memo = 'x' }"] = "rows are deleted by key",
     ["{ account = 'a', n = 1 }, {}"] = "a whole key is one row",
     ["{ account = 'a', n = { to = 5 } }"] = "entries.n must be an integer, but it is a table",
-    ["{ account = 'a' }, { to = 'x' }"] = "entries.n must be an integer, but it is a string",
-    ["{ account = 'a' }, { limit = 1 }"] = "a range has only `from` and `to`",
+    ["{ account = 'a' }, { n = { from = 1, to = 'x' } }"] = "an integer, but it is a string",
+    ["{ account = 'a' }, { limit = 1 }"] = "a range under its name",
   } do
     it("rejects " .. arguments, function()
       local changes, _, reply =

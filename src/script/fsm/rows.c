@@ -482,24 +482,38 @@ int rows_add(lua_State *L)
     return write_row(L, ROWS_ADD);
 }
 
-/* Reads the argument 3 into bounds[0] and bounds[1]. */
-static void read_range(lua_State *L, struct mp_reader *reader, struct mp_item bounds[2])
+/* Reads one end of a range. The infinity `open` means no limit, and becomes nil. */
+static bool read_bound(struct mp_reader *reader, const char *name, double open,
+                       struct mp_item *bound)
 {
-    for (uint32_t left = open_fields(L, 3, reader); left > 0; left--) {
-        struct mp_item value;
-        struct slice name = read_field(L, 3, reader, &value);
-        bool is_upper = slice_equal(name, slice_text("to"));
-        luaL_argcheck(L, is_upper || slice_equal(name, slice_text("from")), 3,
-                      "a range has only `from` and `to`");
-        bounds[is_upper] = value;
-    }
+    struct slice key;
+    if (!mp_read_string(reader, &key) || !slice_equal(key, slice_text(name)) ||
+        !mp_read(reader, bound) || bound->type == MP_NIL)
+        return false;
+    if (bound->type == MP_FLOAT && bound->number == open) bound->type = MP_NIL;
+    return true;
 }
 
-/* Returns how many columns of the primary key have a value. A value that is nil by mistake must not
- * delete more rows than intended. So a partial key needs a range, and an empty key needs a range
- * with a bound. */
+/* Reads the argument 3, which is { column = "all" } or { column = { from =, to = } }. A value that
+ * is nil by mistake must not delete more rows than intended. So both ends are required, and the
+ * range names its column, which reveals a missing column of the key. */
+static bool read_range(lua_State *L, struct mp_reader *reader, struct slice column,
+                       struct mp_item bounds[2])
+{
+    struct slice name;
+    struct mp_item range;
+    if (open_fields(L, 3, reader) != 1 || !mp_read_string(reader, &name) ||
+        !slice_equal(name, column) || !mp_read(reader, &range))
+        return false;
+    if (range.type == MP_STRING) return slice_equal(range.string, slice_text("all"));
+    return range.type == MP_MAP && range.count == 2 &&
+           read_bound(reader, "from", -HUGE_VAL, &bounds[0]) &&
+           read_bound(reader, "to", HUGE_VAL, &bounds[1]);
+}
+
+/* Returns how many columns of the primary key have a value. A partial key needs a range. */
 static uint32_t check_key(lua_State *L, const struct table *table, const struct mp_item *values,
-                          bool has_range, bool has_bound)
+                          bool has_range)
 {
     const char *name = lua_tostring(L, 1);
     uint32_t count = 0, given = 0;
@@ -511,7 +525,7 @@ static uint32_t check_key(lua_State *L, const struct table *table, const struct 
         if (given > count)
             luaL_error(L, "%s: rows are deleted by key: leave out the other columns", name);
         if (has_range) luaL_error(L, "%s: a whole key is one row: leave out the range", name);
-    } else if (!has_range || given > count || (count == 0 && !has_bound)) {
+    } else if (!has_range || given > count) {
         luaL_error(
             L, "%s.%s is missing: give the whole key, or its first columns and a range of the next",
             name, value_push_text(L, table->columns[table->key[count]].name));
@@ -530,13 +544,16 @@ int rows_delete(lua_State *L)
     if (has_range) encode_argument(L, 3);
     struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->scratch));
     read_columns(L, table, &reader, values);
-    if (has_range) read_range(L, &reader, bounds);
-    uint32_t count = check_key(L, table, values, has_range,
-                               bounds[0].type != MP_NIL || bounds[1].type != MP_NIL);
+    uint32_t count = check_key(L, table, values, has_range);
+    const struct column *next = &table->columns[table->key[has_range ? count : 0]];
+    if (has_range && !read_range(L, &reader, next->name, bounds))
+        luaL_error(L,
+                   "%s.%s needs a value in the key, or a range under its name: \"all\", or both "
+                   "`from` and `to`",
+                   lua_tostring(L, 1), value_push_text(L, next->name));
 
     const size_t start = next_offset(fsm);
     mp_write_string(begin_change(fsm, fsm->entry.index, ROWS_DELETE, 3 + count), table->name);
-    const struct column *next = &table->columns[table->key[has_range ? count : 0]];
     for (int i = 0; i < 2; i++)
         write_value(L, start, next, bounds[i], true);
     for (uint32_t i = 0; i < count; i++)

@@ -168,13 +168,8 @@ local function check_rows(self)
 end
 
 local function empty_sql_table(self, name)
-  local declared = self.sql_tables[name]
-  for _, column in ipairs(declared.columns) do
-    if column.name == declared.key[1] then
-      local lowest = column.type == "integer" and math.mininteger or ""
-      write(self, self.number, channel.pack { range = { from = lowest }, table = name }, 1)
-    end
-  end
+  local range = { [self.sql_tables[name].key[1]] = "all" }
+  write(self, self.number, channel.pack { range = range, table = name }, 1)
 end
 
 local function add_sql_line(self, line, writes)
