@@ -58,6 +58,7 @@ struct rpc_client {
     uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
     bool has_evaluated;    /* the client has called console/eval */
     bool paused;           /* the client is not read for now */
+    bool failed;           /* its input is discarded, and it is closed after its last answer */
 };
 
 /* ---- answers ---- */
@@ -98,7 +99,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
             rpc_write_error(out, (uint32_t)id, reply->body);
         }
     }
-    if (client->paused || client->base.ended) connection_wake(client);
+    if (client->paused || client->failed || client->base.ended) connection_wake(client);
 }
 
 static void send_error(struct rpc_client *client, uint64_t id, enum error_code code,
@@ -396,17 +397,18 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
 
 /* ---- input ---- */
 
-/* The message is incomplete and will not be read, but its id has arrived: the client is told why
- * the connection ends. */
-static void answer_incomplete(struct rpc_client *client, enum error_code code, const char *why)
+/* Answers the unacceptable message at the start of the input, if its id has arrived. Returns false
+ * if it is neither a request with an id nor a notification. */
+static bool reject_message(struct rpc_client *client, enum error_code code, const char *why)
 {
     struct mp_reader reader = mp_reader_of(net_stream_input(client->base.stream));
     uint32_t count;
     uint64_t type, id;
-    if (mp_read_array(&reader, &count) && mp_read_u64(&reader, &type) && type == RPC_REQUEST &&
-        mp_read_u64(&reader, &id) && id <= UINT32_MAX)
-        send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : code,
-                   why);
+    if (!mp_read_array(&reader, &count) || !mp_read_u64(&reader, &type)) return false;
+    if (type != RPC_REQUEST || !mp_read_u64(&reader, &id) || id > UINT32_MAX)
+        return type == RPC_NOTIFICATION;
+    send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : code, why);
+    return true;
 }
 
 /* The next answer, or the stream's `drained` event, resumes a client that must pause. */
@@ -443,7 +445,7 @@ static void pump(void *context)
     struct server *server = connection->server;
     struct rpc_message message;
     struct error error;
-    while (!(client->paused = must_pause(connection))) {
+    while (!client->failed && !(client->paused = must_pause(connection))) {
         size_t size;
         bool anonymous = connection_is_anonymous(connection);
         struct mp_limits limits =
@@ -458,13 +460,13 @@ static void pump(void *context)
         if (code == ERROR_OK && size == 0)
             code = client_memory_check_request(connection, input.size, &error);
         if (code != ERROR_OK) {
+            client->failed = !reject_message(client, code, error.text) || size == 0;
             if (net_may_log(server->net, &server->bad_client, NULL))
-                log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s",
+                log_write(LOG_LEVEL_WARN, "rpc", "%s a client, %s: %s",
+                          client->failed ? "closed" : "rejected a call of",
                           net_stream_name(connection->stream), error.text);
-            if (code == ERROR_TOO_LARGE || code == ERROR_OVERLOADED)
-                answer_incomplete(client, code, error.text);
-            connection_finish(connection);
-            return;
+            net_stream_consume(connection->stream, size);
+            continue;
         }
         if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
@@ -472,11 +474,13 @@ static void pump(void *context)
             send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
     }
+    if (client->failed)
+        net_stream_consume(connection->stream, net_stream_input(connection->stream).size);
     net_stream_await_input(connection->stream,
                            !client->paused && net_stream_input(connection->stream).size > 0);
     if (client->paused)
         net_stream_pause(connection->stream);
-    else if (connection->ended && !waits_for_answers(client))
+    else if ((connection->ended || client->failed) && !waits_for_answers(client))
         connection_finish(connection);
     else
         net_stream_resume(connection->stream);

@@ -112,7 +112,7 @@ describe("the msgpack-RPC parser", function()
     { "a method that is a number", pack { 0, 1, 5, {} }, "neither" },
     { "params that are a map", pack { 0, 1, "m", { a = 1 } }, "neither" },
     { "params that are nil", pack { 2, "m", base.null }, "neither" },
-    { "an ext", "\x94\x00\x01\xa1m\xd4\x00\x00", "no value begins with 0xd4" },
+    { "an ext", "\x94\x00\x01\xa1m\xd4\x00\x00", "extension types" },
     { "0xc1", "\x94\x00\x01\xc1", "no value begins with 0xc1" },
   }
   for _, row in ipairs(strangers) do

@@ -102,6 +102,9 @@ struct mp_scan {
 };
 enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits,
                         size_t *size, struct error *error);
+/* Like mp_scan, but only finds the end of a value, which may have extension types and any depth.
+ * Returns false if the value is malformed or has more than `bytes_max` bytes. */
+bool mp_measure(struct mp_scan *scan, struct slice bytes, size_t bytes_max, size_t *size);
 
 void mp_write_nil(struct buffer *out);
 void mp_write_boolean(struct buffer *out, bool value);

@@ -1,7 +1,7 @@
 /*
  * Reading msgpack: a cursor over borrowed bytes. Nothing here allocates, recurses, or trusts a
- * length before checking that the bytes are there. Only head_at knows the format's first bytes; all
- * other functions use it.
+ * length before checking that the bytes are there. Only head_at and any_head_at know the first
+ * bytes; all other functions use it.
  */
 #include "base/msgpack/mp.h"
 
@@ -368,8 +368,11 @@ enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct m
             available ? head_at(bytes.data + scan->offset, available, &head) : HEAD_SHORT;
         if (state == HEAD_SHORT) return ERROR_OK;
         if (state == HEAD_BAD) {
-            return error_set(error, ERROR_BAD_REQUEST,
-                             "msgpack: no value begins with 0x%02x (at byte %zu)",
+            return error_set(error, ERROR_BAD_REQUEST, "msgpack: %s 0x%02x (at byte %zu)",
+                             bytes.data[scan->offset] == 0xc1
+                                 ? "no value begins with"
+                                 : "extension types, such as a date or `undefined`, are not "
+                                   "supported: send a number, a string or nil instead of",
                              bytes.data[scan->offset], scan->offset);
         }
         enum error_code code = check_head(scan, &head, limits, error);
@@ -379,4 +382,37 @@ enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct m
     } while (scan->depth > 0);
     *size = scan->offset;
     return ERROR_OK;
+}
+
+/* Like head_at, but reads an extension type as a string, which includes the byte for its type. */
+static enum head_state any_head_at(const uint8_t *at, size_t available, struct head *head)
+{
+    enum head_state state = head_at(at, available, head);
+    if (state != HEAD_BAD || at[0] == 0xc1) return state;
+    bool fixed = at[0] >= 0xd4;
+    head->item.type = MP_STRING;
+    head->size = fixed ? 1 : 1 + (1u << (at[0] - 0xc7));
+    if (available < head->size) return HEAD_SHORT;
+    for (size_t i = 1; i < head->size; i++)
+        head->string_size = head->string_size << 8 | at[i];
+    head->string_size += fixed ? 1 + (1u << (at[0] - 0xd4)) : 1;
+    return HEAD_WHOLE;
+}
+
+/* scan->elements counts the values that are still missing. */
+bool mp_measure(struct mp_scan *scan, struct slice bytes, size_t bytes_max, size_t *size)
+{
+    if (scan->offset == 0) scan->elements = 1;
+    while (scan->elements > 0 && scan->offset < bytes.size) {
+        struct head head = {0};
+        enum head_state state =
+            any_head_at(bytes.data + scan->offset, bytes.size - scan->offset, &head);
+        if (state == HEAD_BAD) return false;
+        if (state == HEAD_SHORT) break;
+        scan->offset += head.size + head.string_size;
+        scan->elements += values_within(&head.item) - 1;
+    }
+    if (scan->offset + scan->elements > bytes_max) return false;
+    *size = scan->elements == 0 && scan->offset <= bytes.size ? scan->offset : 0;
+    return true;
 }

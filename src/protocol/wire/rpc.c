@@ -58,13 +58,19 @@ enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
     if (bytes.data[0] != 0x93 && bytes.data[0] != 0x94)
         return error_set(error, ERROR_BAD_REQUEST,
                          "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);
-    enum error_code code = mp_scan(&parser->scan, bytes, limits, size, error);
-    if (code == ERROR_OK && *size == 0) return ERROR_OK;
+    if (!parser->rejects && mp_scan(&parser->scan, bytes, limits, size, NULL) != ERROR_OK)
+        *parser = (struct rpc_parser){.rejects = true};
+    if (parser->rejects) {
+        if (mp_measure(&parser->scan, bytes, limits->bytes, size) && *size == 0) return ERROR_OK;
+        *parser = (struct rpc_parser){0};
+        /* The scan is repeated for its error. */
+        enum error_code code = mp_scan(&(struct mp_scan){0}, bytes, limits, &(size_t){0}, error);
+        if (code) return code;
+    }
+    if (*size == 0) return ERROR_OK;
     if (parser->scan.offset > 0) parser->scan = (struct mp_scan){0};
-    if (code) return code;
     struct mp_reader reader = mp_reader_of(slice_of(bytes.data, *size));
     if (!read_message(&reader, message)) {
-        *size = 0;
         return error_set(error, ERROR_BAD_REQUEST,
                          "rpc: neither [0, msgid, method, params] nor [1, msgid, error, result] "
                          "nor [2, method, params]");

@@ -32,6 +32,7 @@ struct rpc_message {
  * Initialize it with zeros. */
 struct rpc_parser {
     struct mp_scan scan;
+    bool rejects; /* the message is unacceptable, and `scan` only looks for its end */
 };
 
 /* Returns the limits for untrusted messages of at most `bytes_max` bytes. */
@@ -39,8 +40,9 @@ struct mp_limits rpc_limits(size_t bytes_max);
 
 /* Reads the message at the start of `bytes`, which must be all unconsumed bytes of the stream. On
  * OK, *size is the number of bytes to consume, or 0 if more bytes are needed. Fails with
- * BAD_REQUEST if the bytes are not msgpack-RPC, and with TOO_LARGE if they exceed the limits. The
- * caller must then log the text and close the connection. */
+ * BAD_REQUEST if the bytes are not msgpack-RPC, and with TOO_LARGE if they exceed the limits. If
+ * *size is then not 0, the message is well-formed msgpack, and the stream continues after it.
+ * Otherwise the caller must log the text and close the connection. */
 enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
                          const struct mp_limits *limits, struct rpc_message *message, size_t *size,
                          struct error *error);
