@@ -117,6 +117,11 @@ struct machine {
     enum error_code (*apply)(void *context, const struct machine_entry *entry, struct slice body,
                              struct buffer *reply);
 
+    /* Returns true, and appends the error body, if apply would reject this command with BAD_REQUEST
+     * because of its declared arguments. It runs no script and reads no state, and may be called
+     * while a call of a loaded app runs in the background. May be null. */
+    bool (*rejects)(void *context, struct slice body, struct buffer *reply);
+
     /* Upgrades the loaded app: loads `bundle` without running its init, and lets its migrate
      * function convert the state. On OK, the new code and state are in effect and `versions` is
      * set. Returns SCRIPT with the reason if the code does not load, cannot follow the current

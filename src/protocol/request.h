@@ -41,7 +41,7 @@ struct request {
     /* a fence: only this node may execute the request, and only if this is its host_fence_term; 0:
      * any leader may */
     uint64_t term;
-    struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
+    struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
     bool prompt;                  /* LIVE: its minimum interval applies only after a slow run */
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
      * or if its state has diverged or is disputed. */

@@ -81,6 +81,5 @@ uint64_t access_owner(const struct access *access)
         slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && is_reserved;
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
-    /* Bit 63 is set, so that the result is never a reserved owner. */
-    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63;
+    return hash_bytes(name.data, name.size) | ACCESS_TOKEN_OWNER;
 }

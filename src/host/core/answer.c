@@ -85,6 +85,8 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
 {
     assert(!host->stepping); /* effects must use answer_later */
     struct reply reply = {code, body};
+    if (code != ERROR_BAD_REQUEST)
+        limit_peak_add(&host->monitor.request_bytes, waiter->size, host->now_us);
     if (waiter->uncertain && is_refusal(&reply)) {
         char text[128];
         snprintf(text, sizeof text,

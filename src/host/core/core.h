@@ -53,6 +53,7 @@ struct monitor {
     bool ready;             /* as last reported in an event */
     struct commit_sample samples[COMMIT_SAMPLES]; /* a ring */
     size_t sample_first, sample_count;
+    struct limit_peak request_bytes; /* of answered requests, except invalid ones */
     struct host_timings timings;
     struct histogram_recent commits; /* timings.commit of the last seconds */
 };

@@ -99,6 +99,7 @@ struct batch {
     raft_term term;
     uint64_t time_ms;
     uint64_t proposed_us; /* when the core accepted that entry */
+    raft_index app_index; /* of the last DEPLOY or RESTORE that this node has proposed */
     bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
 };
 

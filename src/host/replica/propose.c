@@ -9,7 +9,7 @@
 
 #include <assert.h>
 
-#define SMALL_COMMAND_BYTES 1024 /* larger commands are rejected while disk space is low */
+#define SMALL_COMMAND_BYTES 1024 /* see checks_early and refuse_for_space */
 
 static struct raft_entry *batch_entry(struct host *host, size_t i)
 {
@@ -25,10 +25,36 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     entry->flags = waiter->kind == REQUEST_KEYED ? RAFT_ENTRY_KEYED : 0;
     entry->session = waiter->session;
     entry->sequence = waiter->sequence;
-    entry->provenance = waiter->provenance;
+    if (waiter_is_deduplicated(waiter)) entry->provenance = waiter->provenance;
     if (entry->provenance.owner != 0 || entry->provenance.inputs_hash != 0)
         entry->flags |= RAFT_ENTRY_PROVENANCE;
     entry->payload = waiter->body;
+}
+
+/* Returns true if a command's arguments are checked before it is proposed, as well as when it is
+ * applied. Small calls of tokens are spared that cost. The check needs the app that will apply the
+ * command, so no entry that could replace the app may be waiting. */
+static bool checks_early(const struct host *host, const struct waiter *waiter)
+{
+    uint64_t owner = waiter->provenance.owner;
+    bool of_token =
+        (owner <= OWNER_NODE || owner & ACCESS_TOKEN_OWNER) && waiter->provenance.inputs_hash == 0;
+    return (!of_token || waiter->size > SMALL_COMMAND_BYTES) && waiter->kind != REQUEST_SESSION &&
+           host->machine.rejects != NULL && !host->restoring && host->applied_term == host->term &&
+           host->applied >= host->batch->app_index;
+}
+
+void propose_add(struct host *host, struct waiter *waiter)
+{
+    waiter_move(&host->waiters, waiter, WAITER_COMMAND);
+    if (!checks_early(host, waiter) ||
+        !host->machine.rejects(host->machine.context, waiter->body.bytes, scratch_clear(host)))
+        return;
+    /* An earlier version of the app may have accepted the command. */
+    struct raft_entry entry = {0};
+    describe(&entry, waiter);
+    if (!sessions_is_retry(&host->system->sessions, &entry))
+        answer(host, waiter, ERROR_BAD_REQUEST, buffer_slice(&host->scratch));
 }
 
 /* Creates entries for the first waiting commands, as many as fit into uncommitted_bytes_max, and
@@ -246,6 +272,7 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
     enum error_code code = propose_one(host, type, payload);
     if (host->dead) return;
     if (code == ERROR_OK) {
+        if (type == RAFT_DEPLOY || type == RAFT_RESTORE) host->batch->app_index = host->batch->last;
         waiter_drop_body(waiter);
         await_entry(host, waiter, host->batch->entries[0].index, host->batch->entries[0].term);
     } else if (code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE) {

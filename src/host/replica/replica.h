@@ -37,6 +37,8 @@ enum error_code apply_unknown(struct host *host, const struct raft_entry *entry)
 
 /* ---- propose.c ---- */
 void propose_poll(struct host *host);
+/* Adds a request to the leader's next proposal, or answers it if its arguments are wrong. */
+void propose_add(struct host *host, struct waiter *waiter);
 /* Returns true if the waiting commands do not yet fit into uncommitted_bytes_max. */
 bool propose_awaits_commits(const struct host *host);
 /* Proposes one entry with a copy of `payload`. Returns the Raft core's code, or UNAVAILABLE while

@@ -17,7 +17,7 @@ struct reads {
 
 /* The highest recent use of each limit by a single request. */
 struct peaks {
-    struct limit_peak request, result, memory; /* bytes */
+    struct limit_peak result, memory; /* bytes */
     struct limit_peak steps, query_steps;
 };
 

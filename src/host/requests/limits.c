@@ -22,8 +22,8 @@ void host_limits(const struct host *host, struct limits *limits)
     uint64_t now_us = host->ports.now_us(host->ports.context);
     uint64_t uncommitted = host->raft != NULL ? raft_uncommitted_bytes(host->raft) : 0;
     struct limit_use *of = limits->of;
-    of[LIMIT_COMMAND_SIZE] =
-        (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
+    of[LIMIT_COMMAND_SIZE] = (struct limit_use){limit_peak_get(host->monitor.request_bytes, now_us),
+                                                settings->entry_bytes_max};
     of[LIMIT_COMMAND_STEPS] =
         (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
     of[LIMIT_DISK] = space_limit(host);

@@ -101,7 +101,6 @@ static void accept_request(struct host *host, struct waiter *waiter, const struc
     waiter->body = payload_copy(request->body);
     waiter->size = request->body.size;
     host->waiters.bytes += waiter->size;
-    limit_peak_add(&host->requests->peaks.request, waiter->size, waiter->arrived_us);
     if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
 }
 
@@ -123,7 +122,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->sequence = request->sequence;
     waiter->prompt = request->prompt;
     waiter->inspects = request->inspects;
-    if (waiter_is_deduplicated(waiter)) waiter->provenance = request->provenance;
+    waiter->provenance = request->provenance;
     waiter->again_until_us = ask_again_until(host, waiter);
     if (from != NULL) {
         waiter->remote = true;
@@ -188,7 +187,7 @@ static void route_leading(struct host *host, struct waiter *waiter)
     } else if (waiter->kind == REQUEST_QUERY) {
         reads_add(host, waiter);
     } else {
-        waiter_move(&host->waiters, waiter, WAITER_COMMAND);
+        propose_add(host, waiter);
     }
 }
 

@@ -452,6 +452,21 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
     return admit_in_session(sessions, settings, entry, code, reply);
 }
 
+bool sessions_is_retry(struct sessions *sessions, const struct raft_entry *entry)
+{
+    uint8_t name[KEY_NAME_SIZE];
+    struct kept kept;
+    name_of(entry, name);
+    if (entry->flags & RAFT_ENTRY_KEYED)
+        return idempotency_find(&sessions->keys, name, &kept) && is_retry(entry, &kept);
+    const struct session *session = find_own(sessions, entry);
+    if (session == NULL) return false;
+    struct state_value value =
+        state_get(session->replies, state_key_integer((int64_t)entry->sequence));
+    if (value.type != STATE_STRING) return entry->sequence <= session->floor;
+    return kept_read(value.string, &kept) && is_retry(entry, &kept);
+}
+
 static void keep_in_session(struct sessions *sessions, const struct settings *settings,
                             const struct raft_entry *entry, struct slice bytes)
 {
@@ -473,6 +488,8 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
     bool keyed = entry->flags & RAFT_ENTRY_KEYED;
     if (!keyed && entry->session == 0) return;
     if (!reply_is_final(&(struct reply){code, reply})) return;
+    /* The handler uses this key for its next command (script/api/retries.c). */
+    if (code == ERROR_BAD_REQUEST && entry->provenance.inputs_hash != 0) return;
     struct kept kept = {
         .command_hash = command_hash(entry),
         .inputs_hash = entry->provenance.inputs_hash,

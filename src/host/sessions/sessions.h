@@ -95,6 +95,9 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
                     const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
                    const struct raft_entry *entry, enum error_code code, struct slice reply);
+/* Returns true if the COMMAND repeats one that was applied, or if its sequence is too old to tell.
+ * Changes no replicated data. */
+bool sessions_is_retry(struct sessions *sessions, const struct raft_entry *entry);
 
 /* Applies a SESSION entry, which opens, renews or closes a session (protocol/request.h), and
  * appends the answer. Returns VERSION, and changes nothing, for an action that only a newer program

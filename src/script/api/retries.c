@@ -105,6 +105,8 @@ void retries_reply(struct retries *retries, const struct reply *reply)
         retries->inputs_hash = mix(retries->inputs_hash, reply->body);
         return;
     }
+    /* Wrong arguments are usually rejected before the log, so this reply is never kept. */
+    if (reply->code == ERROR_BAD_REQUEST) return;
     retries->number++;
     retries->abandoned = 0;
     retries->unsettled_hash = 0;

@@ -179,6 +179,7 @@ void fsm_free(struct fsm *fsm)
 {
     if (!fsm) return;
     fsm_free(fsm->successor);
+    fsm_free(fsm->checker);
     state_restore_free(fsm->stage);
     state_free(fsm->replaced);
     close_fsm(fsm);
@@ -287,7 +288,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     buffer_clear(&fsm->traceback);
     budget_begin(&fsm->budget);
     fsm->mode = mode;
-    if (fsm_observer) fsm_observe_begin(fsm, call);
+    if (fsm_observer && mode != FSM_IDLE) fsm_observe_begin(fsm, call);
     lua_pushcfunction(L, fsm_trace);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, call);
@@ -552,6 +553,30 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
     return fsm_apply(fsm, entry, body, state_bytes(fsm->state), reply);
 }
 
+static int check_arguments(lua_State *L)
+{
+    struct fsm_call *call = lua_touserdata(L, 1);
+    const char *objection = fsm_push_declared_arguments(L, call->function, call->arguments);
+    return objection ? reject(call, ERROR_BAD_REQUEST, objection) : 0;
+}
+
+/* The app's VM may be busy on another thread, so the check has its own, which borrows the rules. */
+static bool machine_rejects(void *context, struct slice body, struct buffer *reply)
+{
+    struct fsm *fsm = context;
+    struct fsm_call call = {.reply = reply};
+    if (fsm_read_body(body, &call)) call.function = fsm_find(&fsm->commands, call.name);
+    if (!call.function || !call.function->rule) return false;
+    if (!fsm->checker) fsm->checker = fsm_new(&fsm->settings, NULL, NULL);
+    fsm_set_limits(fsm->checker, &fsm->settings);
+    fsm->checker->arguments = fsm->arguments;
+    bool rejects = fsm_run(fsm->checker, check_arguments, &call, FSM_IDLE) == ERROR_BAD_REQUEST;
+    fsm->checker->arguments = (struct buffer){0};
+    fsm_collect(fsm->checker);
+    if (rejects) stats_count(&call.function->stats, 0, false, true);
+    return rejects;
+}
+
 /* Random numbers in a query have the seed of the last applied entry: the same query gives the same
  * answer.
  *
@@ -619,6 +644,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .configure = machine_configure,
         .set_run_limits = fsm_set_run_limits,
         .apply = machine_apply,
+        .rejects = machine_rejects,
         .query = machine_query,
         .hash = machine_hash,
         .encode = machine_encode,

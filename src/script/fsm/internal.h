@@ -135,6 +135,8 @@ struct fsm {
     int64_t version;     /* The app's version, or 0. */
     void (*log)(void *context, const char *text);
     void *log_context;
+    /* a VM without an app, in which the event loop checks arguments; null: not needed yet */
+    struct fsm *checker;
 };
 
 static inline struct fsm *fsm_of(lua_State *L)

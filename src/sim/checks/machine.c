@@ -177,6 +177,14 @@ static bool checked_find_select(void *context, struct slice body, struct select_
     return true;
 }
 
+/* The checks compare the reply to a call in an envelope with its entry, so it must have one. */
+static bool checked_rejects(void *context, struct slice body, struct buffer *reply)
+{
+    struct sim_machine *machine = context;
+    return machine->fsm && take_envelope(machine->node->sim, &body) == 0 &&
+           machine->inner.rejects(machine->fsm, body, reply);
+}
+
 static bool checked_saw(void *context, enum machine_seen field)
 {
     struct sim_machine *machine = context;
@@ -275,6 +283,7 @@ const struct machine machine_checker = {
     .configure = checked_configure,
     .load = checked_load,
     .apply = checked_apply,
+    .rejects = checked_rejects,
     .upgrade = checked_upgrade,
     .query = checked_query,
     .hash = checked_hash,
