@@ -42,7 +42,9 @@ struct request {
      * any leader may */
     uint64_t term;
     struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
-    bool prompt;                  /* LIVE: its minimum interval applies only after a slow run */
+    uint64_t
+        client;  /* LIVE: the user or address whose share of memory it uses; 0: no share applies */
+    bool prompt; /* LIVE: its minimum interval applies only after a slow run */
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
      * or if its state has diverged or is disputed. */
     bool inspects;

@@ -22,6 +22,7 @@ struct job {
     uint64_t exchange;  /* its request id */
     uint64_t number;    /* among the jobs of its worker, from 1 */
     uint64_t owner;     /* of its client's sessions and idempotency keys */
+    uint64_t client;    /* http_request.client */
     uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its answer is not a stream */
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
     unsigned ticks;     /* since it began to authenticate */
@@ -204,6 +205,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
     struct job *job = memory_alloc(sizeof *job + head->size + http->body.size);
     *job =
         (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
+    job->client = http->client;
     job->owner = access_owner(http->access);
     job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
@@ -321,6 +323,7 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
             web_relay(job_end(job), &request);
         return true;
     }
+    if (job != NULL) request.client = job->client;
     const struct pending pending = {answered, worker, .id = head->number};
     if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
         const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);

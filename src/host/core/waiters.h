@@ -83,6 +83,7 @@ struct waiter {
     bool client_left;  /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;      /* a deploy that has passed ports.check_selects */
     bool transferring; /* a transfer of leadership that has begun */
+    uint64_t client;   /* request.client */
     uint64_t live_hash, live_until_us;
     /* the replicated time that a live or long query needs, if the time matters */
     uint64_t live_min_ms;

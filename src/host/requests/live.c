@@ -22,6 +22,8 @@
  * is applied. If that happens while the SELECT runs, its value is recent enough only for the
  * requests that came before the SELECT began.
  *
+ * The memory of a live result is charged to one of its clients. A user or an anonymous address may
+ * grow only to a fraction of the memory that is still free, so greedy clients always leave some.
  *
  * The replicated time moves only with entries. While a live result depends on it, this node asks
  * the leader for clock entries.
@@ -44,8 +46,10 @@
 #define TICK_US     80000 /* how long the replicated time may stand still after an interval */
 /* A live result outlives its last request by this time, because the next request usually
  * follows. */
-#define UNUSED_US 1000000
-#define SLOTS     16384
+#define UNUSED_US       1000000
+#define SLOTS           16384
+#define SHARE_DIVISOR   16 /* a client's share is the free memory divided by this */
+#define SPLIT_READS_MAX 64 /* see drop_value */
 
 enum live_stage {
     STAGE_DUE_FIRST,     /* dirty, and runs next, because a request waits for its first result */
@@ -70,6 +74,13 @@ struct live_select {
     struct select_outcome outcome; /* its body is kept only in STAGE_SELECTED */
 };
 
+/* The memory that is charged to one client. */
+struct live_share {
+    struct live_share *beside; /* the next in its hash slot */
+    uint64_t client;
+    size_t bytes;
+};
+
 struct live_result {
     struct state_reader reader; /* first, so that `touched` finds the live result */
     struct waiter_list waiters;
@@ -92,6 +103,7 @@ struct live_result {
     uint64_t hash;      /* of code and value; 0: none */
     uint64_t index;     /* the shown_index at which it ran */
     size_t bytes;       /* its part of live->bytes */
+    uint64_t client;    /* to whom `bytes` are charged */
     struct slice query; /* the body of its first request, stored after this struct */
     struct slice key;   /* the part of `query` that its requests have in common */
 };
@@ -116,7 +128,65 @@ struct live {
     /* the live results have no requests, and are freed when the machine is no longer busy */
     bool closing;
     struct live_result *slots[SLOTS];
+    struct live_share *shares[SLOTS];
 };
+
+/* ---- memory ---- */
+
+/* Adds to a client's bytes, and returns the sum. */
+static size_t add_bytes(struct live *live, uint64_t client, ptrdiff_t bytes)
+{
+    struct live_share **at = &live->shares[client % SLOTS];
+    while (*at != NULL && (*at)->client != client)
+        at = &(*at)->beside;
+    if (*at == NULL) *at = memory_zero(1, sizeof **at);
+    struct live_share *share = *at;
+    share->client = client;
+    share->bytes += (size_t)bytes;
+    live->bytes += (size_t)bytes;
+    if (share->bytes > 0) return share->bytes;
+    *at = share->beside;
+    memory_free(share);
+    return 0;
+}
+
+/* Sets the size of a live result and the client that pays for it. Returns that client's total. */
+static size_t charge(struct live *live, struct live_result *result, uint64_t client, size_t bytes)
+{
+    add_bytes(live, result->client, -(ptrdiff_t)result->bytes);
+    result->client = client;
+    result->bytes = bytes;
+    return add_bytes(live, client, (ptrdiff_t)bytes);
+}
+
+/* Charges a live result of this size to the client of a request. If it does not fit, rejects the
+ * request instead and returns false. */
+static bool charge_request(struct host *host, struct live_result *result, struct waiter *waiter,
+                           size_t bytes)
+{
+    struct live *live = host->requests->live;
+    const uint64_t payer = result->client;
+    const size_t before = result->bytes, max = live_bytes_max(host);
+    if (waiter->client == payer && bytes == before) return true;
+    size_t total = charge(live, result, waiter->client, bytes);
+    if (waiter->client == payer && bytes < before) return true;
+    if (waiter->client != 0 && live->bytes + total * SHARE_DIVISOR > max)
+        answer_later(host, waiter, ERROR_OVERLOADED,
+                     "this client's live queries fill its share of client_memory_max: follow fewer "
+                     "or smaller queries");
+    else if (live->bytes > max)
+        answer_at_limit(host, waiter, LIMIT_LIVE_RESULTS);
+    else
+        return true;
+    charge(live, result, payer, before);
+    return false;
+}
+
+/* Returns the size of a live result without a value. */
+static size_t empty_bytes(const struct live_result *result)
+{
+    return sizeof *result + result->query.size;
+}
 
 /* ---- live results ---- */
 
@@ -266,7 +336,7 @@ static void result_free(struct host *host, struct live_result *result)
     *find(host, result->query, result->personal) = result->beside;
     dequeue(live, result);
     live->count--;
-    live->bytes -= result->bytes;
+    charge(live, result, 0, 0);
     state_reader_forget(&result->reader);
     blob_unref(result->value);
     if (result->select != NULL) {
@@ -517,6 +587,14 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     live_catch_up(host);
     if (host->requests->live == NULL) live_open(host);
     struct live_result *result = choose_result(host, waiter->body.bytes);
+    /* The newest request pays, so that nobody can keep a result at the cost of a client that left.
+     */
+    if (!charge_request(host, result, waiter,
+                        result->bytes > 0 ? result->bytes : empty_bytes(result))) {
+        if (result->stage == STAGE_DUE_FIRST && result->waiters.count == 0)
+            result_free(host, result);
+        return;
+    }
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter->in_select = false;
     result->prompt |= waiter->prompt;
@@ -553,14 +631,12 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
 
 /* ---- running live results ---- */
 
-/* Rejects the requests, because the value does not fit into memory. The live result stays without
- * a value, so that its minimum interval also applies to the next request. */
-static void reject_requests(struct host *host, struct live_result *result)
+/* The live result stays without a value, so that its minimum interval also applies to the next
+ * request. */
+static void make_empty(struct host *host, struct live_result *result)
 {
-    for (struct waiter *waiter; (waiter = result->waiters.first) != NULL;)
-        answer_at_limit(host, waiter, LIMIT_LIVE_RESULTS);
-    host->requests->live->bytes -= result->bytes - (sizeof *result + result->query.size);
-    result->bytes = sizeof *result + result->query.size;
+    if (result->bytes > 0)
+        charge(host->requests->live, result, result->client, empty_bytes(result));
     result->hash = 0;
     state_reader_forget(&result->reader);
     blob_unref(result->value);
@@ -589,19 +665,18 @@ static void split(struct host *host, struct live_result *shared)
     }
 }
 
-/* Stores the reply as the new value. Returns false, and rejects the requests, if live results would
- * exceed their memory limit. */
+/* Stores the reply as the new value. Requests are rejected until one is found whose client
+ * can pay for it. Returns false if there is none. */
 static bool keep(struct host *host, struct live_result *result, enum error_code code,
                  const struct buffer *reply, bool reads_user)
 {
-    struct live *live = host->requests->live;
+    size_t bytes = empty_bytes(result) + reply->size + result->reader.count * STATE_READ_BYTES;
     result->code = code;
-    live->bytes -= result->bytes;
-    result->bytes =
-        sizeof *result + result->query.size + reply->size + result->reader.count * STATE_READ_BYTES;
-    live->bytes += result->bytes;
-    if (live->bytes > live_bytes_max(host)) {
-        reject_requests(host, result);
+    while (result->waiters.last != NULL &&
+           !charge_request(host, result, result->waiters.last, bytes))
+        continue;
+    if (result->waiters.count == 0) {
+        make_empty(host, result);
         return false;
     }
     blob_unref(result->value);
@@ -660,6 +735,18 @@ static void end_select(struct host *host, struct live_result *result)
     begin_interval(host, result, host->now_us - outcome->took_us);
 }
 
+/* Drops the reply and any large read set of a shared live result that will be split. They belong
+ * to one user, and must not be charged to another. */
+static void drop_value(struct host *host, struct live_result *shared)
+{
+    buffer_clear(&host->reply);
+    if (shared->reader.count <= SPLIT_READS_MAX) return;
+    state_reader_forget(&shared->reader);
+    state_reading = &shared->reader;
+    state_read_anything();
+    state_reading = NULL;
+}
+
 /* Takes the result of a run. A shared live result does not run a SELECT that has a user, because it
  * is split anyway. */
 static void ran(struct host *host, struct live_result *result, enum error_code code)
@@ -676,6 +763,7 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
         begin_select(host, result, &select);
         return;
     }
+    if (reads_user && !result->personal) drop_value(host, result);
     if (!keep(host, result, code, &host->reply, reads_user)) return;
     result->timed = !selects && machine_saw(host, MACHINE_TIME);
     host_now(host);

@@ -120,6 +120,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->consistency = request->consistency;
     waiter->session = request->session;
     waiter->sequence = request->sequence;
+    waiter->client = request->client;
     waiter->prompt = request->prompt;
     waiter->inspects = request->inspects;
     waiter->provenance = request->provenance;
