@@ -106,14 +106,14 @@ func (c *Client) attempt(url, key string, body []byte, result any) (retry bool, 
 	switch response.StatusCode {
 	case 200:
 		return false, json.Unmarshal(text, &result)
-	case 429, 502, 503, 504:
+	case 502, 503, 504:
 		return true, errors.New(response.Status)
 	}
 	var answer struct{ Error Failure }
 	if json.Unmarshal(text, &answer) != nil {
 		return false, errors.New(response.Status)
 	}
-	return false, &answer.Error
+	return answer.Error.Code == "overloaded", &answer.Error
 }
 
 func check(err error) {

@@ -40,7 +40,8 @@ class Client {
       try {
         response = await fetch(`${this.nodes[node]}/v1/${path}`, { ...request, signal: AbortSignal.timeout(12_000) });
         answer = await response.json();
-        if ([429, 502, 503, 504].includes(response.status)) throw failure(answer.error);
+        const overloaded = response.status === 429 && answer.error.code === "overloaded";
+        if (overloaded || [502, 503, 504].includes(response.status)) throw failure(answer.error);
       } catch (error) {
         cause = error;
         this.current = (node + 1) % this.nodes.length;

@@ -52,8 +52,10 @@ class Client:
                 with self.opener.open(request, timeout=12) as response:
                     return json.load(response)
             except urllib.error.HTTPError as error:
-                if error.code not in (429, 502, 503, 504):
-                    raise Failure(json.load(error)["error"]) from None
+                if error.code not in (502, 503, 504):
+                    failure = Failure(json.load(error)["error"])
+                    if failure.code != "overloaded":
+                        raise failure from None
                 problem = error
             except (OSError, http.client.HTTPException) as error:
                 problem = error

@@ -61,10 +61,11 @@ return function(cors)
     end
     origins[origin] = true
   end
+  local exposed = header_names(cors, "expose")
   return {
     origins = origins,
     credentials = cors.credentials,
     headers = header_names(cors, "headers"),
-    expose = header_names(cors, "expose"),
+    expose = exposed and exposed .. ", retry-after",
   }
 end

@@ -246,7 +246,7 @@ describe("a web app", function()
     for _, line in ipairs { "GET /cookies", "GET /app.js", "GET /missing" } do
       local headers = ask(c, line, { origin = APP }).headers
       assert.same(
-        { APP, "x-total" },
+        { APP, "x-total, retry-after" },
         { headers["access-control-allow-origin"], headers["access-control-expose-headers"] }
       )
     end

@@ -86,10 +86,22 @@ static bool is_framing_header(struct slice name)
            slice_is_word(name, "connection");
 }
 
+/* Writes the `retry_after_ms` of {"error": ...} in seconds (RFC 9110, section 10.2.3). */
+static void write_retry_after(struct buffer *out, struct slice body)
+{
+    struct slice error;
+    uint64_t ms;
+    if (!mp_map_get(body, "error", &error) || !mp_get_u64(error, "retry_after_ms", &ms)) return;
+    buffer_append_text(out, "retry-after: ");
+    buffer_append_integer(out, (int64_t)(ms / 1000 + (ms % 1000 > 0)));
+    buffer_append_text(out, "\r\n");
+}
+
 static void write_headers(struct buffer *out, const struct http_response *response)
 {
     bool has_type = response->kind == HTTP_BODY_NONE, adds_cors = response->cors != NULL;
     bool is_private = response->is_private;
+    bool adds_retry = response->status >= 400 && response->kind == HTTP_BODY_VALUE;
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
         if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
@@ -97,11 +109,13 @@ static void write_headers(struct buffer *out, const struct http_response *respon
         /* A second access-control-allow-origin header would make the response invalid. */
         adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin");
         is_private = is_private && !slice_is_word(header->name, "cache-control");
+        adds_retry = adds_retry && !slice_is_word(header->name, "retry-after");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
         buffer_append_slice(out, header->value);
         buffer_append_text(out, "\r\n");
     }
+    if (adds_retry) write_retry_after(out, response->body);
     if (adds_cors) buffer_append_text(out, response->cors);
     if (is_private) buffer_append_text(out, "cache-control: private, no-cache\r\n");
     if (has_type) return;

@@ -17,7 +17,7 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
     const struct server *server = connection->base.server;
     const struct web_page page = http != NULL ? auth_page(server, http) : (struct web_page){0};
     struct buffer lines = {0};
-    struct slice names;
+    struct slice names = slice_text("retry-after"); /* The list of api.cors includes it. */
     memory_free(connection->cors);
     connection->cors = NULL;
     if (!page.by_node && !page.by_app) return;
@@ -25,8 +25,8 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
     add_header(&lines, "vary", slice_text("origin"));
     if (page.with_cookies)
         add_header(&lines, "access-control-allow-credentials", slice_text("true"));
-    if (mp_get_string(outline_cors(server->app.outline), "expose", &names))
-        add_header(&lines, "access-control-expose-headers", names);
+    (void)mp_get_string(outline_cors(server->app.outline), "expose", &names);
+    add_header(&lines, "access-control-expose-headers", names);
     buffer_append_byte(&lines, 0);
     connection->cors = (char *)lines.data;
 }
