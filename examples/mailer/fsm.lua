@@ -2,7 +2,8 @@
 -- goes out each day.
 local fsm = require "moonclave.app" { version = 1 }
 
-local quota = fsm.use("quota", require "moonclave.limiter", { limit = 3, window_ms = 60000 })
+local quota =
+  fsm.use("quota", require "moonclave.limiter", { limit = 3, window_ms = 60000, refund = true })
 local outbox = fsm.use("outbox", require "moonclave.queue")
 local scheduler =
   fsm.use("scheduler", require "moonclave.scheduler", { commands = { "report" } })

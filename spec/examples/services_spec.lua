@@ -2,6 +2,7 @@
 -- clusters with virtual time.
 local machines = require "script.fsm.support"
 local read_file = require "support.cluster".read_file
+local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local function refusal(_, err) return err and err.code end
@@ -249,4 +250,60 @@ describe("the mailer example", function()
       assert.equal("3 sent, 0 undeliverable", c:propose("outbox.take", {}).body.text)
     end
   )
+end)
+
+describe("the rate limiter", function()
+  local FSM = [[
+    local fsm = require "moonclave.app" { version = 1 }
+    local tries = fsm.use("tries", require "moonclave.limiter", { limit = 3, window_ms = 60000 })
+    fsm.sql = { tables = { rows = { columns = { id = "integer" }, key = { "id" } } } }
+    function fsm.commands.guess(state, a, ctx)
+      state.changed = true
+      ctx.sql.put("rows", { id = 1 })
+      assert(tries.take { name = "ann" })
+      error(a.fails and "wrong" or { code = "wrong_code" })
+    end
+    function fsm.commands.many(_, a)
+      local codes = {}
+      for i = 1, 4 do codes[i] = select(2, fsm.call("guess", {})).code end
+      error { code = table.concat(codes, " ") }
+    end
+    function fsm.commands.later(_, _, ctx) ctx.after(1, "guess", {}) end
+    return fsm]]
+  local API = [[
+    local cluster = require "moonclave.cluster"
+    return { routes = {
+      ["POST /relay"] = function() return cluster.relay("guess", {}) end,
+      ["POST /raise"] = function() assert(cluster.propose("guess", {})) end,
+    } }]]
+
+  it("counts the attempts of rejected commands, and answers 429 with Retry-After", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", FSM)
+    shell.write(folder.path .. "/api.lua", API)
+    local c <close> = sim.cluster { app = folder.path }
+    local used = c:live("tries.used", { name = "ann" })
+    assert.equal(0, (used()))
+    for _ = 1, 2 do
+      local headers = { ["idempotency-key"] = "0123456789abcdef" }
+      assert.equal(409, c:request { path = "/relay", json = {}, headers = headers }.status)
+    end
+    assert.equal(1, (used()))
+    assert.equal("command_failed", refusal(c:propose("guess", { fails = true })))
+    c:propose("later", {})
+    c:run(1)
+    for _, path in ipairs { "/v1/command/guess", "/relay", "/raise" } do
+      local response = c:request { path = path, json = {} }
+      assert.equal(429, response.status)
+      assert.equal(
+        math.ceil(response:json().error.retry_after_ms / 1000),
+        tonumber(response.headers["retry-after"])
+      )
+    end
+    c:run(61)
+    assert.equal("wrong_code wrong_code wrong_code exhausted", refusal(c:propose("many", {})))
+    assert.equal(3, c:query("tries.used", { name = "ann" }))
+    assert.is_nil(c:state("n1").changed)
+    assert.same({}, c:sql "SELECT id FROM rows")
+  end)
 end)

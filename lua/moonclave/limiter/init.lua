@@ -8,20 +8,32 @@ local commands, queries = {}, {}
 
 local function init() return { windows = {} } end
 
--- Counts one request, or refuses it if the name has reached the limit. A window begins with its
--- first request.
+local function store(state, name, used, ends)
+  state.windows[name] = { used = used, ends = ends }
+  expire(state.windows, name, ends)
+end
+
+-- Counts one request, or rejects it if the name has reached the limit. A window begins with its
+-- first request. Without the option `refund`, it counts even if the calling command is rejected.
 function commands.take(state, command, ctx)
   local limit, window_ms =
     ctx.options.limit or command.limit, ctx.options.window_ms or command.window_ms
   local window = state.windows[command.name] or { used = 0, ends = ctx.time + window_ms }
   if window.used >= limit then
     return nil,
-      { code = "exhausted", message = "the quota is used up", wait_ms = window.ends - ctx.time }
+      {
+        code = "exhausted",
+        status = 429,
+        message = "the quota is used up",
+        retry_after_ms = window.ends - ctx.time,
+      }
   end
-  window.used = window.used + 1
-  state.windows[command.name] = window
-  expire(state.windows, command.name, window.ends)
-  return { left = limit - window.used, ends = window.ends }
+  local name, used, ends = command.name, window.used + 1, window.ends
+  store(state, name, used, ends)
+  if not ctx.options.refund then
+    moonclave.on_rollback(function(root) store(root[ctx.name], name, used, ends) end)
+  end
+  return { left = limit - used, ends = ends }
 end
 
 -- The number of requests in the name's current window.
@@ -51,7 +63,7 @@ return function(name, options)
     init = init,
     commands = commands,
     queries = queries,
-    options = { "limit", "window_ms" },
+    options = { "limit", "window_ms", "refund" },
     arguments = { take = take, used = { name = NAME } },
     sim = "moonclave.limiter.sim",
   }

@@ -247,6 +247,14 @@ function moonclave.array(table) end
 ---@return any ...  the results of f, or of the handler
 function moonclave.savepoint(f, handler, ...) end
 
+---Lets a change outlast a rollback, such as the count of wrong guesses. `f` is called with the
+---app's whole state after each rollback of a savepoint, nested call or command that is running now,
+---and makes the change again. Several functions run in the order of their registration. They must
+---not use tables of the state that were read earlier. If `f` fails, the caller gets that error.
+---`f` is not called for a command that exceeds a limit, such as its steps or the state's size.
+---@param f fun(state: table)
+function moonclave.on_rollback(f) end
+
 ---A savepoint with a limit of its own. If `f` takes more steps or overflows the stack, it is
 ---undone, and the results are false and a message, without the handler. The steps count for the
 ---command, whose own limits are never caught.

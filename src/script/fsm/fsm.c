@@ -483,11 +483,10 @@ static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
     return code;
 }
 
-enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
+static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
 {
     struct fsm *fsm = call->fsm;
     size_t reply_start = call->reply->size;
-    const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     state_begin(fsm->state);
     enum error_code code = run_call(call, FSM_COMMAND);
     const uint64_t steps = fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
@@ -503,6 +502,40 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
     fsm_end_transaction(fsm, code == ERROR_OK);
     fsm->overdraft_percent = 0;
     if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
+    return code;
+}
+
+static int run_rollback_hooks(lua_State *L)
+{
+    fsm_call_rollback_hooks(L, 0);
+    fsm_resolve_links(L);
+    return 0;
+}
+
+/* The functions of moonclave.on_rollback run in a second transaction. If that does not commit, its
+ * error replaces the command's, so that a client learns nothing from an uncounted attempt. */
+enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
+{
+    struct fsm *fsm = call->fsm;
+    const size_t reply_start = call->reply->size;
+    const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
+    fsm->rollback_hooks = 0;
+    enum error_code code = run_transaction(call, before);
+    if (fsm->rollback_hooks > 0 && fsm->budget.stop == BUDGET_RUNS &&
+        (code == ERROR_REJECTED || code == ERROR_COMMAND_FAILED)) {
+        const int64_t steps_left = fsm->budget.steps_left;
+        struct buffer error = {0};
+        struct fsm_call hooks = {fsm, call->name, .run = run_rollback_hooks, .caller = call->caller,
+                                 .reply = &error};
+        const enum error_code failure = run_transaction(&hooks, before);
+        fsm->budget.steps_left = steps_left; /* Timers and batches are charged for the command. */
+        if (failure != ERROR_OK) {
+            code = failure;
+            call->reply->size = reply_start;
+            buffer_append_slice(call->reply, buffer_slice(&error));
+        }
+        buffer_deinit(&error);
+    }
     count_call(call, began_ns, code);
     state_pack(fsm->state, RECORDS_UNPACKED);
     return code;

@@ -122,6 +122,7 @@ struct fsm {
     uint64_t reads;      /* The number of values read from the state since the last batch began. */
     /* The percentage that the running command has passed to ctx.overdraw, or 0. */
     uint64_t overdraft_percent;
+    int rollback_hooks; /* How often the running command has called moonclave.on_rollback. */
     unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
     struct buffer path, carried;  /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
@@ -285,7 +286,9 @@ void fsm_observe_end(struct fsm *fsm);
 void fsm_note_places(lua_State *L, int wrapped);
 
 /* ---- modules.c ---- */
-/* savepoint, limited, stoppable, stop and pure of `moonclave` */
+/* Calls the functions that moonclave.on_rollback has registered, except the first `skipped`. */
+void fsm_call_rollback_hooks(lua_State *L, int skipped);
+/* savepoint, limited, on_rollback, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
 /* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, also adds
  * the modules to the app, and fills the new table with init(config, ctx, state), migrate,

@@ -6,6 +6,33 @@
 #include "script/fsm/internal.h"
 
 #define SAVEPOINT_STEPS 20
+#define ROLLBACK_HOOKS  "moonclave.on_rollback" /* the registry's list of these functions */
+
+/* ---- changes that outlast a rollback ---- */
+
+static int on_rollback(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    luaL_checktype(L, 1, LUA_TFUNCTION);
+    if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query has no rollback: use a command");
+    luaL_getsubtable(L, LUA_REGISTRYINDEX, ROLLBACK_HOOKS);
+    lua_pushvalue(L, 1);
+    lua_rawseti(L, -2, ++fsm->rollback_hooks);
+    return 0;
+}
+
+void fsm_call_rollback_hooks(lua_State *L, int skipped)
+{
+    struct fsm *fsm = fsm_of(L);
+    for (int i = skipped + 1, last = fsm->rollback_hooks; i <= last; i++) {
+        budget_charge(L, SAVEPOINT_STEPS);
+        lua_getfield(L, LUA_REGISTRYINDEX, ROLLBACK_HOOKS);
+        lua_rawgeti(L, -1, i);
+        fsm_push_table(fsm, state_root(fsm->state));
+        lua_call(L, 1, 0);
+        lua_pop(L, 1);
+    }
+}
 
 /* ---- savepoints ---- */
 
@@ -51,11 +78,15 @@ static int run_savepoint(lua_State *L, int64_t steps)
                              state_weight(fsm->detached) / BYTES_PER_STEP);
     const struct budget_share share = budget_begin_share(&fsm->budget, steps);
     const bool may_write = fsm->mode != FSM_QUERY;
+    const int hooks = fsm->rollback_hooks;
     uint64_t written = 0;
     const int status = may_write ? run_with_rollback(fsm, &written) : sandbox_xpcall_run(L);
     budget_end_share(&fsm->budget, share);
     const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
-    if (may_write && status != LUA_OK && goes_on) fsm_charge_written(L, written);
+    if (may_write && status != LUA_OK && goes_on) {
+        fsm_charge_written(L, written);
+        fsm_call_rollback_hooks(L, hooks);
+    }
     return sandbox_xpcall_results(L, status);
 }
 
@@ -112,9 +143,13 @@ static int pure(lua_State *L)
     return 1;
 }
 
-const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint}, {"limited", limited},
-                                          {"stoppable", stoppable}, {"stop", stop},
-                                          {"pure", pure},           {NULL, NULL}};
+const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
+                                          {"limited", limited},
+                                          {"stoppable", stoppable},
+                                          {"stop", stop},
+                                          {"pure", pure},
+                                          {"on_rollback", on_rollback},
+                                          {NULL, NULL}};
 
 /* ---- for lua/moonclave/app.lua ---- */
 
