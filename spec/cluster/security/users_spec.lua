@@ -497,11 +497,11 @@ describe("an app with users", function()
     function()
       must(admin, "PATCH", "/v1/config", '{"user_stream_ms":100}')
       local lasting = "lee." .. in_ms(600000)
-      local kept <close> = open(lasting, "/events?name=lasts")
       local service <close> = open(admin, "/v1/query/me?live")
       local all = {
         open("lee", "/v1/query/me?live"),
         open("lee", "/events?name=lee"),
+        open(lasting, "/events?name=lasts"),
         open(lasting, "/live/me"),
         open(lasting, "/v1/live", '[{"query":"me"}]'),
       }
@@ -515,7 +515,7 @@ describe("an app with users", function()
         must("lee", "GET", "/v1/query/me?wait=10m&after=" .. tag)
       )
       must(admin, "PATCH", "/v1/config", '{"user_stream_ms":60000}')
-      assert.not_matches("<end>", kept.text .. service.text)
+      assert.not_matches("<end>", service.text)
     end
   )
 

@@ -73,16 +73,14 @@ static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
 }
 
 /* api.authenticate and handlers decide only once about a stream. So the stream ends after a deploy,
- * and one without a token also after user_stream_ms. A handler's own events may not be resumable,
- * so they last until the user's `expires`. */
+ * and one without a token also after user_stream_ms. */
 static bool must_ask_again(const struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
-    const struct access *access = &connection->base.principal.access;
     bool is_limited = connection->base.principal.streams != NULL;
     if (!connection->endless || (!is_limited && connection->stats == NULL)) return false;
     if (connection->stats_outline != server->app.outlines) return true;
-    return is_limited && (connection->source.gone != NULL || access->user_until_ms == 0) &&
+    return is_limited &&
            net_now_us() - connection->began_us > server->settings->user_stream_ms * 1000;
 }
 
