@@ -530,3 +530,56 @@ describe("workers", function()
     assert.matches("roles that it requires are not known", add(c, "a").body)
   end)
 end)
+
+describe("a handler that has sent a command", function()
+  local LATER =
+    'cluster.propose("add", { key = "bill" }) return cluster.relay("add", { key = "bill" })'
+
+  -- Sends the handler's code, and resets the connection when its first command has been applied.
+  local function abandon(c, code)
+    local socket = uv.new_tcp()
+    socket:connect(
+      "127.0.0.1",
+      c.nodes.n1.http_port,
+      function()
+        socket:write(
+          "POST /run HTTP/1.1\r\nhost: localhost\r\nidempotency-key: 0123456789abcdef\r\n"
+            .. ("content-length: %d\r\n\r\n%s"):format(#code, code)
+        )
+      end
+    )
+    await_text(c, "/v1/query/get?key=waiting", "^1$")
+    socket:close_reset()
+    pid(c)
+  end
+
+  cluster.it("runs to its end after its client has left, also across a deploy", function()
+    local c <close> = node():start()
+    abandon(c, "gate() " .. LATER)
+    deploy(c, "-- another version")
+    add(c, "open")
+    await_text(c, "/v1/query/get?key=bill", "^2$")
+    await_text(c, "/v1/status", '"requests":0,"serving"')
+  end)
+
+  cluster.it("finishes before its node stops", function()
+    local c <close> = node():start()
+    abandon(c, "gate() " .. LATER)
+    cluster.all {
+      function() c:stop "n1" end,
+      function()
+        await_log(c, "told to stop")
+        assert.equal(503, run(c, "return 200").status)
+        add(c, "open")
+      end,
+    }
+    assert.equal("2", get(c:start(), "/v1/query/get?key=bill"))
+  end)
+
+  cluster.it("is dropped if it returns a stream to a client that has left", function()
+    local c <close> = node():start()
+    abandon(c, "gate() return 200, function() sleep(1000000) end")
+    add(c, "open")
+    await_text(c, "/v1/status", '"requests":0,"serving"')
+  end)
+end)

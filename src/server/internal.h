@@ -98,6 +98,7 @@ struct server {
         size_t count, capacity;
         LIST_HEAD(, pending_slot) free;
     } pending;
+    struct pending_list orphans; /* the requests of pending_keep whose clients have left */
     struct {
         LIST_HEAD(, connection) all; /* newest first; metrics.clients counts them */
         size_t files_max;            /* how many of them the limit of open files allows */

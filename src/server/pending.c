@@ -13,6 +13,7 @@ struct pending_slot {
     LIST_ENTRY(pending_slot) link; /* in that list, or among the free slots */
     uint64_t request_id;           /* the upper half is odd, so the id is never 0 */
     uint64_t asked;                /* see pending_delegate; 0: none */
+    bool kept;                     /* see pending_keep */
 };
 
 static void add_slot(struct server *server)
@@ -62,6 +63,11 @@ void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked
     if (slot->list->ended) host_client_ended(server->host, asked);
 }
 
+void pending_keep(struct server *server, uint64_t request_id)
+{
+    server->pending.slots[(uint32_t)request_id]->kept = true;
+}
+
 const struct pending *pending_find(const struct server *server, uint64_t request_id)
 {
     if ((uint32_t)request_id >= server->pending.count) return NULL;
@@ -92,8 +98,18 @@ void pending_reply(struct server *server, uint64_t request_id, const struct repl
 void pending_cancel_all(struct server *server, struct pending_list *list)
 {
     while (!LIST_EMPTY(&list->slots)) {
-        uint64_t request_id = LIST_FIRST(&list->slots)->request_id;
-        host_client_ended(server->host, LIST_FIRST(&list->slots)->asked);
+        struct pending_slot *slot = LIST_FIRST(&list->slots);
+        if (slot->kept && list != &server->orphans) {
+            LIST_REMOVE(slot, link);
+            list->count--;
+            slot->list = &server->orphans;
+            LIST_INSERT_HEAD(&slot->list->slots, slot, link);
+            slot->list->count++;
+            slot->pending.cancel(slot->pending.owner);
+            continue;
+        }
+        uint64_t request_id = slot->request_id;
+        host_client_ended(server->host, slot->asked);
         const struct pending pending = pending_remove(server, request_id);
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);

@@ -39,6 +39,9 @@ uint64_t pending_submit(struct server *server, struct pending_list *list, struct
  * `request_id`. If the client of the waiting request stops sending or disconnects, the host is told
  * so for `asked`. */
 void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked);
+/* Lets a waiting request outlast its list. pending_cancel_all then calls its `cancel`, but the
+ * request keeps waiting under its id. Only server_close removes it, and calls `cancel` again. */
+void pending_keep(struct server *server, uint64_t request_id);
 /* Returns null if the request no longer waits. The pointer is valid until the next request is
  * added. */
 const struct pending *pending_find(const struct server *server, uint64_t request_id);

@@ -87,6 +87,7 @@ void server_close(struct server *server)
     server->stopping = true;
     for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;)
         at->type->close(at);
+    pending_cancel_all(server, &server->orphans);
     if (server->extension != NULL) server->extension->close(server->extension);
     server->extension = NULL;
     client_memory_close(server);

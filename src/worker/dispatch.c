@@ -4,28 +4,35 @@
  * The node keeps each request for a handler (a job) until it is answered. A worker counts the jobs
  * that it begins on the shared page. When the worker retires or dies, the node closes that count:
  * later jobs go to another worker, and earlier ones never do. So no handler runs twice.
+ *
+ * A handler is cancelled when its client leaves, unless it has sent a command. Its job then goes on
+ * without a connection, so that no client can stop a handler between two commands.
  */
 #include "worker/internal.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "script/api/api.h"
 #include "server/http/exchange.h"
 
 #define REPLACED   "the stream's worker is being replaced: connect again"
 #define UNFINISHED "the handler did not finish, but commands that it has sent may have been done: "
+/* A handler may outlast its client by this many times api_stall_ms. */
+#define ORPHAN_STALLS 60
 
 struct job {
     TAILQ_ENTRY(job) link;
     struct jobs *list;
     struct workers *pool;
-    struct web_connection *connection;
-    uint64_t exchange;  /* its request id */
-    uint64_t number;    /* among the jobs of its worker, from 1 */
-    uint64_t owner;     /* of its client's sessions and idempotency keys */
-    uint64_t client;    /* http_request.client */
+    struct web_connection *connection; /* null: the client has left */
+    uint64_t exchange;                 /* its request id */
+    uint64_t number;                   /* among the jobs of its worker, from 1 */
+    uint64_t owner;                    /* of its client's sessions and idempotency keys */
+    uint64_t client;                   /* http_request.client */
     uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its answer is not a stream */
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
-    unsigned ticks;     /* since it began to authenticate */
+    bool must_finish;   /* its handler has sent a command, and has not returned a stream */
+    unsigned ticks;     /* since it began to authenticate, or since its client left */
     size_t size;
     uint8_t request[]; /* the body of its LINK_SERVE */
 };
@@ -45,6 +52,12 @@ static void job_unlist(struct job *job)
     job->list->count--;
 }
 
+static void job_set_must_finish(struct job *job, bool must_finish)
+{
+    job->pool->must_finish = job->pool->must_finish - job->must_finish + must_finish;
+    job->must_finish = must_finish;
+}
+
 /* Removes the job from the pool, but does not free it. */
 static void job_detach(struct job *job)
 {
@@ -52,6 +65,7 @@ static void job_detach(struct job *job)
     if (job->list->worker != NULL && job->list->worker->state == WORKER_RETIRED)
         net_defer(pool->net, &pool->maintain);
     job_unlist(job);
+    job_set_must_finish(job, false);
     pool->job_bytes -= job->size;
     pending_remove(pool->server, job->exchange);
 }
@@ -75,9 +89,19 @@ static struct web_connection *job_abort(struct job *job)
 }
 
 /* Called when the job's client has disconnected. */
-static void job_cancelled(void *job)
+static void job_cancelled(void *context)
 {
-    job_abort(job);
+    struct job *job = context;
+    if (job->must_finish && job->connection != NULL)
+        job->connection = NULL;
+    else
+        job_abort(job);
+}
+
+/* Like job_abort, but only if the client has left. Returns true if the job was freed. */
+static bool job_drop_orphan(struct job *job)
+{
+    return job->connection == NULL && job_abort(job) == NULL;
 }
 
 /* Frees the job, and rejects its request, which has had no effect. */
@@ -100,6 +124,10 @@ static struct job *job_of(const struct worker *worker, uint64_t exchange)
 
 static void job_fail(const struct worker *worker, struct job *job)
 {
+    if (job->connection == NULL) {
+        job_end(job);
+        return;
+    }
     if (job->authenticates) {
         job_refuse(job, ERROR_UNAVAILABLE,
                    "api.authenticate did not finish, because its worker has stalled or ended: see "
@@ -150,6 +178,12 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
                         NOTHING);
             job_refuse(job, ERROR_UNAVAILABLE,
                        "api.authenticate did not answer within api_stall_ms: try again");
+        } else if (job->connection == NULL && ++job->ticks > ORPHAN_STALLS * ticks_max) {
+            log_write(LOG_LEVEL_ERROR, "app",
+                      "a handler that has sent a command is cancelled, because its client left %d "
+                      "times api_stall_ms ago: use a workflow for long work",
+                      ORPHAN_STALLS);
+            job_abort(job);
         } else if (job->write_id != 0 && web_still_valid(job->connection, &error) != ERROR_OK) {
             web_fail(job_abort(job), error.code, error.text);
         }
@@ -192,6 +226,15 @@ void dispatch_serve(void *context, struct web_connection *connection,
     struct workers *pool = context;
     struct worker *worker = pool->app->api_loading ? NULL : least_busy(pool);
     struct buffer *head = &pool->scratch;
+    if (pool->draining && !isolated_any_held(pool)) { /* New handlers must not delay the stop. */
+        web_refuse(connection, http, ERROR_SHUTTING_DOWN, error_help(ERROR_SHUTTING_DOWN));
+        return;
+    }
+    if (pool->must_finish >= pool->settings->clients_max) {
+        web_refuse(connection, http, ERROR_OVERLOADED,
+                   "too many handlers are running (clients_max): try again");
+        return;
+    }
     if (pool->job_bytes > pool->settings->client_memory_max / 2 ||
         (worker != NULL && worker_is_full(worker))) {
         struct error error;
@@ -240,9 +283,10 @@ bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice bo
     struct link_response response;
     struct job *job = job_of(worker, exchange);
     if (!link_read_response(body, &response)) return false;
-    if (job != NULL && job->authenticates && response.http.status == 200)
+    if (job == NULL || job_drop_orphan(job)) return true;
+    if (job->authenticates && response.http.status == 200)
         job_hand_back(job, response.http.body);
-    else if (job != NULL)
+    else
         web_send_routed(job_end(job), &response.http);
     return true;
 }
@@ -264,9 +308,10 @@ bool dispatch_write(struct worker *worker, const struct link_head *head, struct 
 {
     struct job *job = job_of(worker, head->exchange);
     struct error error;
-    if (job == NULL) return true;
+    if (job == NULL || job_drop_orphan(job)) return true;
     if (job->authenticates || head->number == 0) return false;
     job->write_id = head->number;
+    job_set_must_finish(job, false);
     enum error_code code = web_write_events(job->connection, text, written, job, &error);
     if (code == ERROR_OK && worker->state != WORKER_SERVING)
         code = error_set(&error, ERROR_UNAVAILABLE, REPLACED);
@@ -293,7 +338,7 @@ static enum error_code check_request(const struct workers *pool, struct job *job
         return error_set(error, ERROR_FORBIDDEN,
                          "a client's key or session can be used only while it waits");
     if (request->kind != REQUEST_ADMIN) return ERROR_OK;
-    if (job == NULL)
+    if (job == NULL || job->connection == NULL)
         return error_set(error, ERROR_FORBIDDEN,
                          "cluster.admin needs the role of a waiting client");
     return web_may_administer(job->connection, name, error);
@@ -307,6 +352,8 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     struct slice name;
     struct error error;
     if (!link_read_submit(body, &request, &name)) return false;
+    /* The handler is about to be cancelled, so its first command must not be applied. */
+    if (job == NULL && api_is_request(head->exchange)) return true;
     if (job != NULL && request.provenance.owner != OWNER_APP &&
         request.provenance.owner != job->owner)
         return false;
@@ -314,12 +361,13 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         bool is_query = request.kind == REQUEST_QUERY;
         if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED && !is_query)
             return false;
-        if (job != NULL && (job->authenticates || job->write_id != 0)) return false;
-        if (job != NULL && pool->stopped)
+        if (job == NULL || job_drop_orphan(job)) return true;
+        if (job->authenticates || job->write_id != 0) return false;
+        if (pool->stopped)
             web_fail(job_end(job), ERROR_SHUTTING_DOWN, NULL);
-        else if (job != NULL && is_query)
+        else if (is_query)
             job_hand_back(job, request.body);
-        else if (job != NULL)
+        else
             web_relay(job_end(job), &request);
         return true;
     }
@@ -327,7 +375,12 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     const struct pending pending = {answered, worker, .id = head->number};
     if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
         const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);
-        if (job != NULL) pending_delegate(pool->server, job->exchange, asked);
+        if (job == NULL || job->must_finish) return true;
+        pending_delegate(pool->server, job->exchange, asked);
+        if (api_is_command(&request) && !job->authenticates && job->write_id == 0) {
+            job_set_must_finish(job, true);
+            pending_keep(pool->server, job->exchange);
+        }
     } else {
         answered(&pending, server_error(pool->server, error.code, error.text));
     }

@@ -64,7 +64,9 @@ struct workers {
      * be empty. */
     struct buffer newest, good;
     struct jobs waiting;
-    size_t job_bytes; /* of all jobs */
+    size_t job_bytes;   /* of all jobs */
+    size_t must_finish; /* the number of jobs whose handlers have sent a command */
+    bool draining;      /* the node is about to stop */
     struct {
         struct worker *worker; /* the worker that runs or is cancelling the tasks, or null */
         uint64_t term;         /* 0: the tasks are cancelled */
@@ -109,6 +111,8 @@ bool tasks_set_state(const struct worker *worker, struct slice state);
 
 /* ---- isolated.c ---- */
 
+/* Returns true if any worker may have attempts or their answers. */
+bool isolated_any_held(const struct workers *pool);
 /* Returns null if the parent has no such worker, or not any more. */
 struct worker *isolated_find(const struct worker *parent, uint64_t number);
 /* Sends the parent a report about its isolated worker. If the worker is blocked, recalls the
@@ -133,7 +137,8 @@ void dispatch_recall(struct worker *worker);
 void dispatch_fail(struct worker *worker, uint64_t exchange);
 void dispatch_fail_all(struct worker *worker); /* answers all jobs of the worker with its fault */
 /* Ends the worker's calls of api.authenticate that have lasted for `ticks_max` calls of this
- * function, and the streams whose clients' credentials are no longer valid. */
+ * function, the handlers whose clients have left long ago, and the streams whose clients'
+ * credentials are no longer valid. */
 void dispatch_tick(struct worker *worker, unsigned ticks_max);
 /* Handles a worker's LINK_WRITE. Returns false if the message is not valid. */
 bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice text);

@@ -56,3 +56,11 @@ void isolated_drain(struct worker *parent, uint64_t ms)
     worker_send(parent, (struct link_head){.type = LINK_POST}, buffer_slice(&value), NOTHING);
     buffer_deinit(&value);
 }
+
+bool isolated_any_held(const struct workers *pool)
+{
+    const struct worker *at = pool->all;
+    while (at != NULL && !at->holds)
+        at = at->next;
+    return at != NULL;
+}

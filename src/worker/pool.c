@@ -510,6 +510,7 @@ void workers_poll(struct workers *pool, uint64_t term)
 
 void workers_drain(struct workers *pool, uint64_t ms)
 {
+    pool->draining = true;
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
         if (at->holds) isolated_drain(at, ms);
     }
@@ -517,10 +518,7 @@ void workers_drain(struct workers *pool, uint64_t ms)
 
 bool workers_hold(const struct workers *pool)
 {
-    const struct worker *at = pool->all;
-    while (at != NULL && !at->holds)
-        at = at->next;
-    return at != NULL;
+    return pool->must_finish > 0 || isolated_any_held(pool);
 }
 
 void workers_stop(struct workers *pool)

@@ -30,7 +30,8 @@ void workers_poll(struct workers *pool, uint64_t term);
 /* Gives the running attempts `ms` to finish, after which the workers hand them back. The host must
  * go on answering while workers_hold returns true, and the tasks must not run again. */
 void workers_drain(struct workers *pool, uint64_t ms);
-/* Returns true if a worker may have attempts, or answers that it has not sent. */
+/* Returns true if a worker may have attempts, or answers that it has not sent, or if a
+ * handler that has sent a command is still running. */
 bool workers_hold(const struct workers *pool);
 /* Call it when the host has stopped answering requests. The workers get a second to finish their
  * handlers, and are then stopped. */

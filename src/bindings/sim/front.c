@@ -47,7 +47,7 @@ struct job {
     struct front *front;
     uint64_t exchange, write_id;
     bool authenticates;
-    struct web_connection *connection;
+    struct web_connection *connection; /* null: the client has left */
     struct link_request request;
     struct buffer bytes; /* The request borrows from these bytes. */
 };
@@ -88,22 +88,29 @@ static void resume(struct front *front, uint64_t number, const struct blob *repl
 
 /* ---- jobs ---- */
 
-/* Returns the job, which the caller answers and frees; or null if its client has left. */
-static struct job *job_take(const struct front *front, uint64_t exchange)
-{
-    return pending_remove(front->server, exchange).owner;
-}
-
 static void job_free(struct job *job)
 {
     if (job != NULL) buffer_deinit(&job->bytes);
     memory_free(job);
 }
 
-/* The handler may be running now, so it is cancelled later, by an event of the simulator. */
+/* Returns the job, which the caller answers and frees; or null if its client has left. */
+static struct job *job_take(const struct front *front, uint64_t exchange)
+{
+    struct job *job = pending_remove(front->server, exchange).owner;
+    if (job == NULL || job->connection != NULL) return job;
+    job_free(job);
+    return NULL;
+}
+
+/* A handler that has sent a command goes on until it returns. Any other may be running now, so it
+ * is cancelled later, by an event of the simulator. */
 static void job_cancelled(void *context)
 {
     struct job *job = context;
+    job->connection = NULL;
+    if (job->write_id == 0 && pending_find(job->front->server, job->exchange) != NULL) return;
+    pending_remove(job->front->server, job->exchange);
     world_push_to(job->front->node, 0, EVENT_FRONT, job->exchange);
     job_free(job);
 }
@@ -166,8 +173,10 @@ static void write_events(void *context, uint64_t request_id, struct slice text)
     if (pending == NULL) return;
     struct job *job = pending->owner;
     job->write_id = request_id;
-    if (web_write_events(job->connection, text, written, job, &error) == ERROR_OK) return;
-    web_fail(job_take(front, job->exchange)->connection, error.code, error.text);
+    if (job->connection != NULL) {
+        if (web_write_events(job->connection, text, written, job, &error) == ERROR_OK) return;
+        web_fail(job_take(front, job->exchange)->connection, error.code, error.text);
+    }
     job_cancelled(job);
 }
 
@@ -181,6 +190,11 @@ static void answered(const struct pending *pending, const struct reply *reply)
 static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     struct front *front = context;
+    if (api_is_request(front->running) && api_is_command(request)) {
+        if (pending_find(front->server, front->running) == NULL)
+            return; /* It is being cancelled. */
+        pending_keep(front->server, front->running);
+    }
     if (request->kind == REQUEST_ADMIN)
         tell(front, "admin", 0, request->body, NULL);
     else

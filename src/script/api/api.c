@@ -17,7 +17,7 @@
 /* A request id consists of the exchange's slot and a counter that never repeats, so a late reply
  * cannot resume another exchange. */
 #define SLOT_BITS 24
-/* Distinguishes the number of a spawned exchange from the numbers that the node assigns. */
+/* Distinguishes the number of a spawned exchange from the numbers of attempts. */
 #define SPAWNED (UINT64_C(1) << 62)
 
 /* ---- old versions of the app ---- */
@@ -99,7 +99,14 @@ uint64_t exchange_spawn(lua_State *L)
     exchange->client = api->client;
     exchange->request_id = ++api->waits << SLOT_BITS | exchange->slot;
     api->ports.sleep(api->ports.context, exchange->request_id, 0);
-    return exchange->id = SPAWNED | api->waits;
+    return exchange->id = SPAWNED | api->waits >> 32 << 33 | (uint32_t)api->waits;
+}
+
+/* The upper half of the node's ids is odd (server/pending.c). That of attempts and of spawned
+ * exchanges is even, and that of tasks has all bits set. */
+bool api_is_request(uint64_t id)
+{
+    return (id >> 32) % 2 == 1 && id >> 32 != UINT32_MAX;
 }
 
 /* ---- running a handler ---- */

@@ -111,6 +111,12 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
 bool api_runs_for_user(const struct api *api);
 /* Ends a handler without an answer, because its client has disconnected. */
 void api_cancel(struct api *api, uint64_t exchange);
+/* Returns true if the id is that of api_serve or api_authenticate, and not of a task or a spawned
+ * function. */
+bool api_is_request(uint64_t exchange);
+/* Returns true for the requests after which a handler runs to its end, even if its client leaves.
+ */
+bool api_is_command(const struct request *request);
 
 /* Cancels the running tasks. Unless `term` is 0, then starts api.tasks with that term as the fence
  * of their commands. Tasks are the exchanges with the highest numbers. Needs ports.sleep and

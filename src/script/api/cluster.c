@@ -136,6 +136,11 @@ static bool ends_handler(lua_State *L)
     return L == vm_of(L)->api->running->thread.L && !lua_getstack(L, 3, &frame);
 }
 
+bool api_is_command(const struct request *request)
+{
+    return request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED;
+}
+
 /* Passes the request to the host and yields. The values of the reply become the results of the
  * function. */
 static int submit(lua_State *L, struct request *request, const char *name, bool relays)
@@ -144,12 +149,14 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
     check_waiting(L, name);
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
     if (request->term == 0 && !reads) request->term = api->running->term;
-    if (relays && api->ports.relay != NULL && ends_handler(L)) {
+    /* The node may drop a relayed command when the client leaves. */
+    if (relays && !api->running->sent_command && api->ports.relay != NULL && ends_handler(L)) {
         api->running->relayed = true;
         api->ports.relay(api->ports.context, request);
         lua_pushinteger(L, 200);
         return 1;
     }
+    if (api_is_command(request)) api->running->sent_command = true;
     retries_await(&api->running->retries, request);
     api->ports.submit(api->ports.context, exchange_wait(api, relays), request);
     return vm_wait(L);
