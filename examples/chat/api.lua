@@ -4,7 +4,7 @@ local cluster, config = require "moonclave.cluster", require "config"
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 
 local api = { routes = {}, access = { ["*"] = "internal", ["GET /config"] = "public" } }
-for name in ("here create invite leave say rooms room messages"):gmatch "%S+" do
+for name in ("here create invite invitations join leave say rooms room messages"):gmatch "%S+" do
   api.access[name] = "user"
 end
 api.cors = { origins = config.origins }
@@ -38,9 +38,11 @@ end
 
 api.routes["POST /sign-in"] = function(request)
   local name, password = credentials(request)
-  local hash, err = cluster.propose("attempt", { name = name }, { key = false })
+  local attempt = { name = name, address = request.address }
+  local hash, err = cluster.propose("attempt", attempt, { key = false })
   if err then error(err) end
   if crypto.verify_password(password, hash) then
+    cluster.propose("signed_in", attempt, { key = false })
     return 200, { token = jwt.sign({ sub = name }, login) }
   end
   error { code = "unauthorized", message = "wrong name or password" }

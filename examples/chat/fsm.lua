@@ -2,7 +2,8 @@
 -- others.
 local fsm = { version = 1, commands = {}, queries = {}, sql = { tables = {}, queries = {} } }
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
-local ONLINE_MS, YEAR_MS = 90 * 1000, 365 * 86400 * 1000
+local INVITED_MAX = 200 -- the people whom one person may invite in a week
+local ONLINE_MS, WEEK_MS, YEAR_MS = 90 * 1000, 7 * 86400 * 1000, 365 * 86400 * 1000
 
 function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {} } end
 
@@ -21,11 +22,14 @@ local NAME, ROOM, BEFORE =
   text(255), { type = "integer", required = true }, { type = "integer", default = 1 << 53 }
 fsm.arguments = {
   sign_up = { name = NAME, hash = text(255) },
-  attempt = { name = NAME },
+  attempt = { name = NAME, address = NAME },
+  signed_in = { name = NAME, address = NAME },
   forget = { name = NAME },
   here = {},
   create = { title = text(60) },
   invite = { room = ROOM, name = NAME },
+  join = { from = NAME },
+  invitations = {},
   leave = { room = ROOM },
   rooms = {},
   say = { room = ROOM, text = text(1000) },
@@ -49,11 +53,16 @@ end
 
 local function add_person(state, name, hash, ctx)
   state.people[name] = { hash = hash, rooms = moonclave.object {}, seen = ctx.time }
+  state.people[name].invitations, state.people[name].invited = {}, {}
   ctx.after(YEAR_MS, "forget", { name = name })
 end
 
+local function find_person(state, name)
+  return state.people[name] or refuse(404, "no_person", "nobody is called " .. name)
+end
+
 local function add_member(state, room, name, ctx)
-  local person = state.people[name] or refuse(404, "no_person", "nobody is called " .. name)
+  local person = find_person(state, name)
   person.rooms[room.id], room.members[name] = room.title, true
   ctx.sql.put("members", { room = room.id, name = name })
   if count(person.rooms) > ROOMS_MAX then
@@ -75,16 +84,28 @@ function fsm.commands.sign_up(state, a, ctx)
   add_person(state, a.name, a.hash, ctx)
 end
 
--- Counts an attempt to sign in, and returns the hash of the password.
+local function count_attempt(state, counter, max, ctx)
+  local used = state.attempts[counter] or 0
+  if used == max then refuse(429, "attempts", "too many attempts: wait for a minute") end
+  local ends = used > 0 and expires(state.attempts, counter) or ctx.time + 60 * 1000
+  state.attempts[counter] = used + 1
+  expire(state.attempts, counter, ends)
+end
+
+-- Counts an attempt to sign in, and returns the hash of the password. Each address has its own
+-- count. All addresses but that of the person's last sign-in also share a larger one.
 function fsm.commands.attempt(state, a, ctx)
-  local name, person = a.name, state.people[a.name]
+  local person = state.people[a.name]
   if not person then return nil end
-  state.attempts[name], person.seen = (state.attempts[name] or 0) + 1, ctx.time
-  if state.attempts[name] > ATTEMPTS_MAX then
-    refuse(429, "attempts", "too many attempts: wait for a minute")
+  count_attempt(state, key(a.name, a.address), ATTEMPTS_MAX, ctx)
+  if a.address ~= person.address then
+    count_attempt(state, key(a.name), 10 * ATTEMPTS_MAX, ctx)
   end
-  expire(state.attempts, name, ctx.time + 60 * 1000)
   return person.hash
+end
+
+function fsm.commands.signed_in(state, a, ctx)
+  state.people[a.name].address, state.people[a.name].seen = a.address, ctx.time
 end
 
 -- A timer removes a person who has been away for a year.
@@ -114,9 +135,28 @@ function fsm.commands.create(state, a, ctx)
   return id
 end
 
+-- An invitation counts against its sender only, and replaces that sender's last one to the guest.
 function fsm.commands.invite(state, a, ctx)
-  add_member(state, my_room(state, a.room, ctx), a.name, ctx)
+  local room, guest = my_room(state, a.room, ctx), find_person(state, a.name)
+  local invited = state.people[me(ctx)].invited
+  invited[a.name], guest.invitations[me(ctx)] = true, { room = room.id, title = room.title }
+  if count(invited) > INVITED_MAX then
+    refuse(409, "full", "you have invited too many people")
+  end
+  expire(invited, a.name, ctx.time + WEEK_MS)
+  expire(guest.invitations, me(ctx), ctx.time + WEEK_MS)
 end
+
+-- Accepts the invitation of a person who is still in its room, and returns the room's id.
+function fsm.commands.join(state, a, ctx)
+  local invitations = find_person(state, me(ctx)).invitations
+  local room = invitations[a.from] and state.rooms[invitations[a.from].room]
+  if not (room and room.members[a.from]) then refuse(404, "no_room", "you are not invited") end
+  invitations[a.from] = nil
+  add_member(state, room, me(ctx), ctx)
+  return room.id
+end
+
 function fsm.commands.leave(state, a, ctx)
   remove_member(state, my_room(state, a.room, ctx), me(ctx), ctx)
 end
@@ -130,6 +170,10 @@ function fsm.commands.say(state, a, ctx)
     { room = room.id, number = room.said, author = me(ctx), text = a.text, time = ctx.time }
   )
   return room.said
+end
+
+function fsm.queries.invitations(state, _, ctx)
+  return (state.people[me(ctx)] or {}).invitations or moonclave.object {}
 end
 
 function fsm.queries.rooms(state, _, ctx)

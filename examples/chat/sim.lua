@@ -22,7 +22,23 @@ local function join(model, id, who)
 end
 
 function rules.here(model, caller) model[caller] = model[caller] or 0 end
-function rules.invite(model, _, arguments) return join(model, arguments.room, arguments.name) end
+
+-- key(SENDER, GUEST) has the room of an invitation.
+function rules.invite(model, caller, arguments)
+  if not model[arguments.name] then return nil, "no_person" end
+  model[key(caller, arguments.name)] = arguments.room
+end
+
+function rules.join(model, caller, arguments)
+  if not model[caller] then return nil, "no_person" end
+  local id = model[key(arguments.from, caller)]
+  if not (id and model[key(id, arguments.from)]) then return nil, "no_room" end
+  local _, refusal = join(model, id, caller)
+  if refusal then return nil, refusal end
+  model[key(arguments.from, caller)] = nil
+  return id
+end
+
 function rules.leave(model, caller, arguments)
   model[caller], model[key(arguments.room, caller)] = model[caller] - 1, nil
 end
@@ -67,12 +83,13 @@ return {
   commands = {
     here = nothing,
     create = function(random) return { title = random:key() } end,
+    join = function(random) return { from = name(random) } end,
     leave = room,
     invite = in_room("name", name),
     say = in_room("text", function(random) return tostring(random:unique()) end),
   },
-  queries = { rooms = nothing, room = room, messages = room },
-  weights = { say = 8, messages = 4, invite = 3, leave = 2 },
+  queries = { rooms = nothing, invitations = nothing, room = room, messages = room },
+  weights = { say = 8, messages = 4, invite = 3, join = 3, leave = 2 },
   answered = function(operation)
     if operation.name == "create" then rooms[#rooms + 1] = operation.result end
   end,

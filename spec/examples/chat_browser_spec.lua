@@ -137,7 +137,7 @@ local function open_room(host, title, guest, guest_name)
   host:sees("#members", "online")
   if not guest then return end
   enter(host, "Invite", guest_name)
-  guest:sees("#rooms", title)
+  guest:sees("#invitations", title)
   guest:choose(title)
   guest:sees("#members", "online.*online")
 end

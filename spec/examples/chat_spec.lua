@@ -26,11 +26,11 @@ end
 
 describe("the chat example", function()
   it(
-    "has at most 206 lines of Lua, as the formatter lays it out",
+    "has at most 246 lines of Lua, as the formatter lays it out",
     function()
       assert.is_true(
         tonumber((shell.must "cd examples/chat && cat fsm.lua api.lua config.lua | wc -l"))
-          <= 206
+          <= 246
       )
     end
   )
@@ -46,7 +46,7 @@ describe("the chat example", function()
     assert.equal(409, post("/sign-up", "ann", "another one").status)
     assert.equal(401, post("/sign-in", "ann", "another one").status)
     for _ = 2, 10 do
-      assert(c:propose("attempt", { name = "ann" }))
+      assert(c:propose("attempt", { name = "ann", address = "127.0.0.1" }))
     end
     assert.equal(429, post("/sign-in", "ann", "long enough").status)
     c:run(61)
@@ -56,7 +56,7 @@ describe("the chat example", function()
       c:request { path = "/v1/command/here", json = {}, token = token }:json()
     )
     assert.equal(401, c:request { path = "/v1/command/here", json = {} }.status)
-    for _, name in ipairs { "attempt", "sign_up", "forget" } do
+    for _, name in ipairs { "attempt", "signed_in", "sign_up", "forget" } do
       assert.equal(
         403,
         c:request { path = "/v1/command/" .. name, json = { name = "ann" }, token = token }.status
@@ -72,6 +72,7 @@ describe("the chat example", function()
       local room = ann("create", { title = "tea" })
       assert.equal("no_person", ann("invite", { room = room, name = "nobody" }))
       ann("invite", { room = room, name = "bob" })
+      bob("join", { from = "ann" })
       local follow = c:live("room", { room = room }, { user = { id = "bob" } })
       assert.same({ ann = true, bob = true }, follow().members)
       c:run(60)
@@ -83,6 +84,41 @@ describe("the chat example", function()
     end
   )
 
+  it("does not lock a person out because of the guesses of strangers", function()
+    local c <close> = new_cluster()
+    local form = { name = "ann", password = "long enough" }
+    local function guesses(address)
+      for passed = 0, 20 do
+        if not c:propose("attempt", { name = "ann", address = address }) then return passed end
+      end
+    end
+    c:request { path = "/sign-up", json = form }
+    assert.equal(10, guesses "192.0.2.0")
+    assert.equal(200, c:request { path = "/sign-in", json = form }.status)
+    for i = 1, 9 do
+      guesses("192.0.2." .. i)
+    end
+    assert.equal(0, guesses "192.0.2.10")
+    assert.equal(200, c:request { path = "/sign-in", json = form }.status)
+  end)
+
+  it("lets a person create and join rooms despite unwanted invitations", function()
+    local c <close> = new_cluster()
+    local ann, bob = person(c, "ann"), person(c, "bob")
+    for i = 1, 51 do
+      local stranger = person(c, "eve" .. i)
+      stranger("invite", { room = stranger("create", { title = "spam" }), name = "bob" })
+    end
+    assert.is_number(bob("create", { title = "mine" }))
+    local room = ann("create", { title = "tea" })
+    assert.equal("no_room", bob("join", { from = "ann" }))
+    ann("invite", { room = room, name = "bob" })
+    assert.equal(room, bob("join", { from = "ann" }))
+    c:clock_jump("n1", 8 * DAY_S)
+    c:run(120)
+    assert.same({}, c:query("invitations", {}, { user = { id = "bob" } }))
+  end)
+
   it("limits rooms and members, and returns messages in pages", function()
     local c <close> = new_cluster()
     local ann = person(c, "ann")
@@ -93,11 +129,9 @@ describe("the chat example", function()
     end
     assert.equal("full", ann("create", { title = "tea" }))
     for i = 2, 51 do
-      person(c, "guest" .. i)
-      assert.equal(
-        i == 51 and "full" or nil,
-        ann("invite", { room = room, name = "guest" .. i })
-      )
+      local guest = person(c, "guest" .. i)
+      ann("invite", { room = room, name = "guest" .. i })
+      assert.equal(i == 51 and "full" or room, guest("join", { from = "ann" }))
     end
     for _ = 1, 103 do
       ann("say", { room = room, text = "hello" })
@@ -120,6 +154,7 @@ describe("the chat example", function()
       assert.same({}, c:query("messages", { room = first }, { user = { id = "bob" } }))
       assert.same({}, c:query("messages", { room = first }))
       ann("invite", { room = first, name = "bob" })
+      bob("join", { from = "ann" })
       local messages = c:live("messages", { room = first }, { user = { id = "bob" } })
       assert.equal("in 1", messages()[1].text)
       bob("leave", { room = first })
@@ -146,6 +181,7 @@ describe("the chat example", function()
     end
     local room = ann("create", { title = "tea" })
     ann("invite", { room = room, name = "bob" })
+    bob("join", { from = "ann" })
     after(200)
     bob "here"
     assert.same({ bob = true }, after(200).rooms[room].members)

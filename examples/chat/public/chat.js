@@ -105,6 +105,12 @@ function showRooms(rooms) {
     element("button", { value: id, ariaCurrent: id == room, onclick: () => enter(Number(id)) }, title)))
 }
 
+function showInvitations(invitations) {
+  $("#invitations").replaceChildren(...Object.entries(invitations).map(([from, { title }]) =>
+    element("p", {}, `${from} invites you to `,
+      element("button", { onclick: () => send("join", { from }).then(enter, report) }, title))))
+}
+
 // Commands are sent one after another, so that messages keep their order.
 let queue = Promise.resolve()
 const send = (name, args) => queue = queue.catch(() => {}).then(() => app.command(name, args))
@@ -134,4 +140,5 @@ const here = () => app.command("here").then(resume, report)
 here()
 setInterval(here, 30_000)
 app.live("rooms", {}, showRooms, report)
+app.live("invitations", {}, showInvitations, report)
 $("main").hidden = $("#sign-out").hidden = false
