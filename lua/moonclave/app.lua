@@ -105,10 +105,20 @@ local function calls_of(host)
       or ("the %s `%s` has refused with `%s`"):format(kind, name, result.code)
     return nil, result
   end
+  local function hide_failure(name, ...)
+    local _, err, has_failed = ...
+    if has_failed and failures.are_hidden(host.ctx) then
+      log(("the command %s failed in fsm.try: %s"):format(name, err.message))
+      err.message, err.traceback = failures.HIDDEN, nil
+    end
+    return ...
+  end
   return {
     call = function(name, arguments) return raise_failure(attempt("command", name, arguments)) end,
     query = function(name, arguments) return raise_failure(attempt("query", name, arguments)) end,
-    try = function(name, arguments) return attempt("command", name, arguments) end,
+    try = function(name, arguments)
+      return hide_failure(name, attempt("command", name, arguments))
+    end,
     has = function(name)
       return host.bodies.command[name] and "command"
         or host.bodies.query[name] and "query"

@@ -21,4 +21,13 @@ function M.positions(traceback, is_own)
   return positions[1] and table.concat(positions, "\n")
 end
 
+---The text that replaces that of a failure if `are_hidden` is true.
+M.HIDDEN = "the app has failed: an operator can see why"
+
+---Returns true if the caller must not see the texts and tracebacks of errors in the app's Lua.
+function M.are_hidden(ctx)
+  local role = ctx.caller.role
+  return role == "user" or role == "anonymous"
+end
+
 return M

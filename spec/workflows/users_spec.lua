@@ -1,5 +1,6 @@
 -- If sim.lua has `http`, the simulator loads api.lua for its actions. That must also work if
 -- api.lua authenticates users.
+local json = require "moonclave.json"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -42,5 +43,49 @@ describe("an app with workflows and users", function()
       function() start_with 'require "moonclave.jwt".sign {}' end,
       "api.lua calls moonclave.jwt.sign, which the simulator lacks"
     )
+  end)
+end)
+
+describe("the text of a Lua error", function()
+  it("reaches operators, but not users, through workflows and fsm.try", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.app" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.bug() error "private" end
+      function flows.define.once(flow) return assert(flow:call("pay", {}, { attempts = 1 })) end
+      function flows.define.often(flow) return flow:call("pay", {}) end
+      function fsm.commands.bug() error "private" end
+      function fsm.commands.try() return { select(2, fsm.try "bug") } end
+      return fsm]]
+    )
+    shell.write(
+      folder.path .. "/api.lua",
+      'return { actions = { pay = function() error "private" end } }'
+    )
+    local c <close> = sim.cluster { app = folder.path, nodes = 1 }
+    for _, name in ipairs { "bug", "once", "often" } do
+      assert(c:propose("flows.start", { id = name, name = name }))
+    end
+    c:run(2)
+    local function check(call, name, arguments)
+      local function text(options)
+        local result, err = call(c, name, arguments, options)
+        return json.encode(result or err.workflow)
+      end
+      assert.matches("private", text())
+      local hidden = text { user = { id = "ann" } }
+      assert.is_nil(hidden:find "private" or hidden:find "traceback", hidden)
+    end
+    check(c.propose, "try", {})
+    check(c.propose, "flows.start", { id = "bug", name = "bug" })
+    check(c.propose, "flows.signal", { id = "bug", name = "go" })
+    check(c.query, "flows.result", { id = "once" })
+    check(c.query, "flows.list", {})
+    for _, id in ipairs { "bug", "once", "often" } do
+      check(c.query, "flows.get", { id = id })
+    end
   end)
 end)

@@ -28,7 +28,8 @@ function fsm.use(name, module, options) end
 function fsm.call(name, arguments) end
 
 ---Works like fsm.call, but a failure is returned too, as a command_failed. Its `traceback` has one
----"FILE:LINE" in each line.
+---"FILE:LINE" in each line. If the caller is a user or anonymous, the error has a fixed message
+---and no traceback, and its text goes to the log.
 ---@param name string
 ---@param arguments? any
 ---@return any result

@@ -47,7 +47,7 @@ function clients.start(world, command)
   if other then
     error {
       code = "already_started",
-      workflow = reply(other),
+      workflow = runs.for_caller(world.ctx, reply(other)),
       message = ("the workflow %s was started before (%s): follow it, or take another id"):format(
         id,
         other.status

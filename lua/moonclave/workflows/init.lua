@@ -109,25 +109,25 @@ return function(name, given)
 
   -- Starts the workflow `name` under an id of your choice, and runs it until it first waits.
   function module.commands.start(state, command, ctx)
-    return commands.clients.start(world(state, ctx), command)
+    return runs.for_caller(ctx, commands.clients.start(world(state, ctx), command))
   end
 
   -- Ends the workflow's `flow:wait` of that name, now or later. The wait returns `value`.
   function module.commands.signal(state, command, ctx)
-    return commands.clients.signal(world(state, ctx), command)
+    return runs.for_caller(ctx, commands.clients.signal(world(state, ctx), command))
   end
 
   -- Stops a workflow, and runs its undos. With `force`, it does not wait for calls that workers
   -- have begun.
   function module.commands.cancel(state, command, ctx)
-    return commands.clients.cancel(world(state, ctx), command)
+    return runs.for_caller(ctx, commands.clients.cancel(world(state, ctx), command))
   end
 
   -- Wakes a parked workflow, ends the pauses of its calls, or begins a failed or cancelled one
   -- again. `skip` leaves out an undo that fails. `accept` names the steps whose input may have
   -- changed. With a `name` in place of the `id`, wakes all parked workflows of that name.
   function module.commands.retry(state, command, ctx)
-    return commands.clients.retry(world(state, ctx), command)
+    return runs.for_caller(ctx, commands.clients.retry(world(state, ctx), command))
   end
 
   -- Deletes an ended workflow with its input, steps and result. Its id can then be used again.
@@ -136,16 +136,20 @@ return function(name, given)
   end
 
   -- Returns a workflow with its steps, what it waits for, and its result, error or traceback.
-  function module.queries.get(state, query, ctx) return queries.get(world(state, ctx), query) end
+  function module.queries.get(state, query, ctx)
+    return runs.for_caller(ctx, queries.get(world(state, ctx), query))
+  end
 
   -- Returns null until a workflow has ended, and then its status and its result or error.
   function module.queries.result(state, query, ctx)
-    return queries.result(world(state, ctx), query)
+    return runs.for_caller(ctx, queries.result(world(state, ctx), query))
   end
 
   -- Returns a page of workflows in the order of their ids, or of their age if it selects by
   -- name, age or failure. The answer's `after` leads to the next page.
-  function module.queries.list(state, query, ctx) return queries.list(world(state, ctx), query) end
+  function module.queries.list(state, query, ctx)
+    return runs.for_caller(ctx, queries.list(world(state, ctx), query))
+  end
 
   -- Counts the workflows of each status, those that are failing, and the open calls.
   function module.queries.counts(state, _, ctx) return queries.counts(world(state, ctx)) end

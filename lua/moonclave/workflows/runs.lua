@@ -273,6 +273,24 @@ function M.show_outcome(run)
   return shown
 end
 
+---Returns a reply, without the texts of failures if the caller must not see them. The caller is
+---read only if there is such a text, so that other live results are shared among clients.
+function M.for_caller(ctx, shown, ...)
+  if type(shown) ~= "table" then return shown, ... end
+  local err = type(shown.error) == "table" and shown.error.code == "call_failed" and shown.error
+  if (err or shown.problem or shown.failure) and failures.are_hidden(ctx) then
+    shown.problem = shown.problem and failures.HIDDEN
+    shown.failure, shown.traceback = shown.failure and failures.HIDDEN, nil
+    if err then err.message = failures.HIDDEN end
+  end
+  for _, field in ipairs { "workflows", "steps", "waits" } do
+    for _, part in ipairs(shown[field] or {}) do
+      M.for_caller(ctx, part)
+    end
+  end
+  return shown, ...
+end
+
 -- Clients follow the parent, so it points to the warning of a child for which it waits.
 local function warn_parent(state, run)
   local parent = children.is_awaited(state, run) and M.find(state, run.parent)
@@ -530,10 +548,10 @@ function M.wake_later(world, run)
 end
 
 ---Wakes a workflow within this command if possible. The wake-up is deferred if a step of any
----workflow is running, if the steps would see this command's user as their ctx.user, or if the
+---workflow is running, if the steps would run as this command's user or anonymous caller, or if the
 ---command has already replayed more than INLINE_BYTES.
 function M.wake(world, run)
-  if world.state.busy or world.ctx.user or world.replayed > INLINE_BYTES then
+  if world.state.busy or failures.are_hidden(world.ctx) or world.replayed > INLINE_BYTES then
     return M.wake_later(world, run)
   end
   return M.wake_now(world, run)
