@@ -2,6 +2,7 @@
 -- src/script/api/crypto.c.
 local native = ...
 local base64 = require "moonclave.base64"
+local fair_queue = require "moonclave.api.fair_queue"
 local sha256 = require "moonclave.sha256"
 local M = {}
 
@@ -52,7 +53,7 @@ end
 
 -- ---- passwords: a hash is a string in the PHC format, which has base64 without padding ----
 
-local enter = native.library "moonclave/api/fair_queue.lua"(native, RUNNING_MAX, PENDING_MAX)
+local enter = fair_queue(native, RUNNING_MAX, PENDING_MAX)
 
 -- Errors are raised, so that a caller cannot mistake them for a wrong password.
 local function scrypt(password, salt, log_n, r, p)
