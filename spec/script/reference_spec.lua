@@ -92,6 +92,8 @@ describe("the guide's reference", function()
       { arguments = words }
     )
     real["ctx.due"], real["ctx.timer"] = true, true -- nil unless a timer has called
+    -- The fields of ctx.caller are documented with its class.
+    real["ctx.caller"], real["ctx.caller.name"], real["ctx.caller.role"] = true, nil, nil
     real["ctx.user"] = true -- nil unless a user has called
     real["ctx.denied"] = true -- nil unless the Redis port has given names
     local written = documented("fsm", { ["moonclave.context"] = "ctx" })
