@@ -41,7 +41,7 @@ struct slice slice_split(struct slice *text, char separator)
     const uint8_t *found = memchr(text->data, separator, text->size);
     if (found != NULL) part.size = (size_t)(found - text->data);
     size_t taken = part.size + (found != NULL);
-    *text = slice_of(text->data + taken, text->size - taken);
+    *text = slice_from(*text, taken);
     return part;
 }
 

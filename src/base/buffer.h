@@ -34,6 +34,24 @@ static inline bool slice_equal(struct slice a, struct slice b)
 {
     return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
+/* Returns true if the bytes equal a C string. */
+static inline bool slice_is(struct slice bytes, const char *text)
+{
+    return slice_equal(bytes, slice_text(text));
+}
+/* Returns the bytes from `offset` on, which must not exceed the size. */
+static inline struct slice slice_from(struct slice bytes, size_t offset)
+{
+    return slice_of(bytes.data + offset, bytes.size - offset);
+}
+/* If *text begins with `prefix`, advances it past that and returns true. */
+static inline bool slice_take_prefix(struct slice *text, const char *prefix)
+{
+    size_t size = strlen(prefix);
+    if (text->size < size || memcmp(text->data, prefix, size) != 0) return false;
+    *text = slice_from(*text, size);
+    return true;
+}
 /* Returns true if `text` equals `word`, ignoring case. */
 static inline bool slice_is_word(struct slice text, const char *word)
 {
@@ -97,6 +115,11 @@ static inline struct slice buffer_slice(const struct buffer *buffer)
 {
     return slice_of(buffer->data, buffer->size);
 }
+/* Like buffer_slice, for the content from `offset` on. */
+static inline struct slice buffer_from(const struct buffer *buffer, size_t offset)
+{
+    return slice_from(buffer_slice(buffer), offset);
+}
 
 /* Immutable bytes shared by reference count. */
 struct blob {
@@ -110,6 +133,11 @@ struct blob *blob_new_empty(size_t size);             /* the caller fills it bef
 struct blob *blob_ref(struct blob *blob);             /* adds a reference; null is allowed */
 void blob_unref(struct blob *blob); /* drops a reference, frees at 0; null is allowed */
 size_t blob_count(void);            /* the number of live blobs, for leak checks */
+
+static inline struct slice blob_slice(const struct blob *blob)
+{
+    return slice_of(blob->data, blob->size);
+}
 
 /* Little-endian integers at unaligned addresses. Each is one load or store. */
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__

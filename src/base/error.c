@@ -102,7 +102,7 @@ bool error_from_number(unsigned number, enum error_code *code)
 bool error_from_name(const char *name, size_t size, enum error_code *code)
 {
     for (unsigned i = 0; i < ROW_COUNT; i++) {
-        if (rows[i].name && slice_equal(slice_of(name, size), slice_text(rows[i].name)))
+        if (rows[i].name && slice_is(slice_of(name, size), rows[i].name))
             return error_from_number(i, code);
     }
     return false;

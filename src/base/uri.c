@@ -44,7 +44,7 @@ static enum error_code decode_piece(struct slice text, struct buffer *decoded, s
 {
     size_t at = decoded->size;
     enum error_code code = uri_percent_decode(text, true, decoded);
-    *piece = slice_of(decoded->data + at, decoded->size - at);
+    *piece = buffer_from(decoded, at);
     return code;
 }
 

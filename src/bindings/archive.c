@@ -278,9 +278,7 @@ static int check_log(lua_State *L)
     lua_newtable(L);
     lua_newtable(L);
     for (; at < bytes.size; at += size, index++, chain = entry.chain, chained = true) {
-        if (raft_entry_decode(slice_of(bytes.data + at, bytes.size - at), &entry, &size, &error) !=
-            ERROR_OK)
-            break;
+        if (raft_entry_decode(slice_from(bytes, at), &entry, &size, &error) != ERROR_OK) break;
         foreign = entry.index != index + 1 || (chained && !raft_entry_follows(&entry, chain));
         if (foreign) break;
         if (entry.type != RAFT_SKIP && entry.type != RAFT_REWIND && entry.type != RAFT_RESTORE)

@@ -482,8 +482,7 @@ static int next_answer(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
     if (channel->input.size == channel->input_taken) return 0;
-    struct slice bytes = slice_of(channel->input.data + channel->input_taken,
-                                  channel->input.size - channel->input_taken);
+    struct slice bytes = buffer_from(&channel->input, channel->input_taken);
     struct mp_limits limits = rpc_limits(ANSWER_BYTES_MAX);
     struct rpc_message message;
     struct error error;

@@ -333,8 +333,7 @@ static int advance(lua_State *L)
     struct buffer rows = {0};
     struct raft_entry entry;
     bool stopped = false, restored = false;
-    for (size_t size; bytes.size > 0 && !restored;
-         bytes = slice_of(bytes.data + size, bytes.size - size)) {
+    for (size_t size; bytes.size > 0 && !restored; bytes = slice_from(bytes, size)) {
         if (raft_entry_decode(bytes, &entry, &size, &replica->error) != ERROR_OK) break;
         check_follows(host, &entry);
         stopped = entry.index > last || (entry.index > timed_after &&

@@ -18,7 +18,7 @@ bool event_types_of(struct slice list, uint64_t *types, struct slice *wrong)
     while (list.size > 0) {
         int type = 0;
         *wrong = slice_split(&list, ',');
-        while (type < EVENT_TYPES && !slice_equal(*wrong, slice_text(names[type])))
+        while (type < EVENT_TYPES && !slice_is(*wrong, names[type]))
             type++;
         if (type == EVENT_TYPES) return false;
         *types |= UINT64_C(1) << type;

@@ -250,7 +250,7 @@ static void received(void *context)
     ptrdiff_t size;
     do {
         struct load_answer answer;
-        struct slice rest = slice_of(bytes.data + taken, bytes.size - taken);
+        struct slice rest = slice_from(bytes, taken);
         size = load->options.protocol->scan(&connection->scan, rest, &answer);
         if (size < 0 || (size > 0 && !take_answer(connection, &answer,
                                                   slice_of(rest.data, (size_t)size), now_ns))) {

@@ -181,7 +181,7 @@ static void trim(const struct net_stream *stream, struct buffer *buffer)
 struct slice net_stream_input(const struct net_stream *stream)
 {
     if (stream->fresh.data != NULL || stream->rest.size == 0) return stream->fresh;
-    return slice_of(stream->rest.data + stream->rest_start, stream->rest.size - stream->rest_start);
+    return buffer_from(&stream->rest, stream->rest_start);
 }
 
 /* A client must not keep the memory of a large request by sending the first byte of another. */

@@ -59,7 +59,7 @@ uint64_t memory_limit_bytes(const char *root)
         struct slice names = slice_text(controllers + 1); /* such as "cpu,memory" */
         bool has_memory = version_2;
         while (names.size > 0)
-            has_memory |= slice_equal(slice_split(&names, ','), slice_text("memory"));
+            has_memory |= slice_is(slice_split(&names, ','), "memory");
         if (!has_memory) continue;
         snprintf(path, sizeof path, "%s/sys/fs/cgroup%s", root, version_2 ? "" : "/memory");
         uint64_t allowed =

@@ -32,7 +32,7 @@ struct slice call_split(struct slice body, struct slice *caller)
     *caller = (struct slice){0};
     if (body.size == 0 || body.data[0] < ARRAY_OF_TWO || body.data[0] > ARRAY_OF_TWO + 2)
         return body;
-    struct mp_reader reader = mp_reader_of(slice_of(body.data + 1, body.size - 1));
+    struct mp_reader reader = mp_reader_of(slice_from(body, 1));
     if (body.data[0] > ARRAY_OF_TWO && mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) {
         const struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
         struct mp_item first;
@@ -155,7 +155,7 @@ bool session_body_read(struct slice body, enum session_action *action, uint64_t 
     if (!mp_read_array(&reader, &count) || count == 0 || !mp_read_string(&reader, &name))
         return false;
     for (size_t i = 0; i < sizeof actions / sizeof *actions; i++) {
-        if (!slice_equal(name, slice_text(actions[i]))) continue;
+        if (!slice_is(name, actions[i])) continue;
         *action = (enum session_action)i;
         if (i != SESSION_RENEW) return count == 1 && mp_at_end(&reader);
         return count == 2 && mp_read_u64(&reader, acknowledged) && mp_at_end(&reader);
@@ -195,7 +195,7 @@ enum error_code http_single_header(const struct http_request *request, const cha
         *value = request->headers[i].value;
     }
     while (value->size > 0 && memchr(" \t", value->data[0], 2) != NULL)
-        *value = slice_of(value->data + 1, value->size - 1);
+        *value = slice_from(*value, 1);
     while (value->size > 0 && memchr(" \t", value->data[value->size - 1], 2) != NULL)
         value->size--;
     if (found && value->size == 0)

@@ -492,11 +492,6 @@ static enum error_code unknown_key(struct error *error, const char *where, struc
                      FORMAT_LEVEL);
 }
 
-static bool key_is(struct slice key, const char *name)
-{
-    return slice_equal(key, slice_text(name));
-}
-
 /* Returns a copy that the caller owns. Null: the value is not a string, or it contains a zero
  * byte. */
 static char *read_text(struct mp_reader *reader)
@@ -574,18 +569,18 @@ static enum error_code read_addresses(struct mp_reader *reader, struct raft_serv
 static enum error_code read_server_field(struct mp_reader *reader, struct slice key,
                                          struct raft_server *server, struct error *error)
 {
-    if (key_is(key, "id")) return read_id(reader, &server->id, error);
-    if (key_is(key, "addresses")) return read_addresses(reader, server, error);
-    if (key_is(key, "labels")) return read_labels(reader, server, error);
-    if (key_is(key, "incarnation"))
+    if (slice_is(key, "id")) return read_id(reader, &server->id, error);
+    if (slice_is(key, "addresses")) return read_addresses(reader, server, error);
+    if (slice_is(key, "labels")) return read_labels(reader, server, error);
+    if (slice_is(key, "incarnation"))
         return mp_read_u64(reader, &server->incarnation)
                    ? ERROR_OK
                    : malformed(error, "an incarnation is not a number");
-    if (key_is(key, "priority"))
+    if (slice_is(key, "priority"))
         return read_u32(reader, UINT32_MAX, &server->priority)
                    ? ERROR_OK
                    : malformed(error, "a priority is not a number");
-    if (key_is(key, "role")) {
+    if (slice_is(key, "role")) {
         uint32_t role;
         if (!read_u32(reader, UINT32_MAX, &role)) return malformed(error, "a role is not a number");
         if (role > RAFT_LEAVING) {
@@ -663,14 +658,14 @@ static enum error_code read_configuration(struct mp_reader *reader,
         struct slice key;
         enum error_code code = ERROR_OK;
         if (!mp_read_string(reader, &key)) return malformed(error, "a key is not a string");
-        if (key_is(key, "outgoing")) {
+        if (slice_is(key, "outgoing")) {
             code = read_outgoing(reader, configuration, error);
-        } else if (key_is(key, "previous")) {
+        } else if (slice_is(key, "previous")) {
             if (!mp_read_u64(reader, &configuration->previous))
                 code = malformed(error, "previous is not an index");
-        } else if (key_is(key, "servers")) {
+        } else if (slice_is(key, "servers")) {
             code = read_servers(reader, configuration, error);
-        } else if (key_is(key, "version")) {
+        } else if (slice_is(key, "version")) {
             if (!mp_skip(reader, NULL)) code = malformed(error, "it ends too early");
         } else {
             code = unknown_key(error, "", key);

@@ -37,8 +37,7 @@ static void take_provenance(struct raft_entry *entry)
     struct slice bytes = entry->payload.bytes;
     entry->provenance =
         (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16)};
-    entry->payload.bytes =
-        slice_of(bytes.data + RAFT_ENTRY_PROVENANCE_SIZE, bytes.size - RAFT_ENTRY_PROVENANCE_SIZE);
+    entry->payload.bytes = slice_from(bytes, RAFT_ENTRY_PROVENANCE_SIZE);
 }
 
 static uint64_t digest_of(const struct raft_entry *entry)

@@ -21,7 +21,7 @@ const char *role_name(enum role role)
 bool role_from_name(struct slice name, enum role *role)
 {
     for (*role = ROLE_READ; *role <= ROLE_ADMIN; ++*role) {
-        if (slice_equal(name, slice_text(names[*role]))) return true;
+        if (slice_is(name, names[*role])) return true;
     }
     return false;
 }
@@ -39,8 +39,7 @@ bool access_name_valid(struct slice name)
 bool access_parse(struct slice identity, struct access *access)
 {
     *access = (struct access){0};
-    if (slice_equal(identity, slice_text("node")) ||
-        slice_equal(identity, slice_text("operator"))) {
+    if (slice_is(identity, "node") || slice_is(identity, "operator")) {
         access->role = identity.size == 4 ? ROLE_NODE : ROLE_ADMIN;
         memcpy(access->name, identity.data, identity.size);
         return true;
@@ -77,8 +76,7 @@ uint64_t access_owner(const struct access *access)
     if (access->role == ROLE_USER) return access_user_owner(access->user);
     if (access->role <= ROLE_ANYBODY) return OWNER_ANONYMOUS;
     struct slice name = slice_text(access->name);
-    bool is_reserved =
-        slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));
+    bool is_reserved = slice_is(name, "operator") || slice_is(name, "node");
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && is_reserved;
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
     return hash_bytes(name.data, name.size) | ACCESS_TOKEN_OWNER;

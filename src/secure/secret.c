@@ -38,15 +38,6 @@ static bool read_hex(struct slice text, uint8_t *bytes, size_t size)
     return true;
 }
 
-/* If `text` begins with `prefix`, removes the prefix and returns true. */
-static bool skip_prefix(struct slice *text, const char *prefix)
-{
-    size_t size = strlen(prefix);
-    if (text->size < size || memcmp(text->data, prefix, size) != 0) return false;
-    *text = slice_of(text->data + size, text->size - size);
-    return true;
-}
-
 /* ---- keys ---- */
 
 /* Stops the program if OpenSSL fails, because an all-zero key would leave the cluster open. */
@@ -115,7 +106,7 @@ bool secrets_find_key(const struct secrets *secrets, struct slice name,
     for (size_t i = 0; i < secrets->count; i++) {
         derive_key(secrets->bytes[i], identity, credential);
         credential_key_name(credential, ours);
-        if (given.size == name.size || slice_equal(name, slice_text(ours))) return true;
+        if (given.size == name.size || slice_is(name, ours)) return true;
     }
     return false;
 }
@@ -133,7 +124,7 @@ bool token_read(struct slice text, struct credential *credential)
 {
     struct access access;
     size_t digits = 2 * SECRET_SIZE;
-    if (!skip_prefix(&text, token_prefix) || text.size <= digits + 1) return false;
+    if (!slice_take_prefix(&text, token_prefix) || text.size <= digits + 1) return false;
     size_t size = text.size - digits - 1;
     if (size > ACCESS_IDENTITY_MAX || text.data[size] != '.') return false;
     if (!access_parse(slice_of(text.data, size), &access)) return false;
@@ -169,7 +160,7 @@ static enum error_code read_lines(const char *path, struct slice text, struct se
                              "%s: more than %d secrets: remove those that no node uses any more",
                              path, SECRETS_MAX);
         }
-        if (!skip_prefix(&line, secret_prefix) ||
+        if (!slice_take_prefix(&line, secret_prefix) ||
             !read_hex(line, secrets->bytes[secrets->count], SECRET_SIZE)) {
             return error_set(error, ERROR_USAGE,
                              "%s: line %zu is not a secret: `moonclave secret` makes one", path,

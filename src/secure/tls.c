@@ -35,7 +35,7 @@ static int bio_read(BIO *bio, char *bytes, size_t capacity, size_t *size)
     *size = capacity < received->size ? capacity : received->size;
     if (*size == 0) return 0;
     memcpy(bytes, received->data, *size);
-    *received = slice_of(received->data + *size, received->size - *size);
+    *received = slice_from(*received, *size);
     return 1;
 }
 

@@ -337,8 +337,7 @@ static enum error_code check_page(const struct server *server, struct principal 
     bool is_open = !auth_required(server);
     bool has_cookie =
         http_single_header(http, "cookie", &cookie, NULL) != ERROR_OK || cookie.size > 0;
-    bool is_form =
-        outline_authenticates(server->app.outline) && slice_equal(http->method, slice_text("POST"));
+    bool is_form = outline_authenticates(server->app.outline) && slice_is(http->method, "POST");
     if (!is_open && !has_cookie && !is_form) return ERROR_OK;
     if (http_single_header(http, "host", &host, error) != ERROR_OK ||
         http_single_header(http, "origin", &origin, error) != ERROR_OK ||
@@ -348,8 +347,7 @@ static enum error_code check_page(const struct server *server, struct principal 
     if (is_open && host.size > 0 && !is_own_host(server, host_of(host)) &&
         !is_listed_host(server, host))
         return check_other_host(principal, http, host, error);
-    bool link =
-        slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
+    bool link = slice_is(mode, "navigate") && slice_is(http->method, "GET");
     /* A proxy may change the Host header, so the browser's own statement also counts. */
     bool own = is_own_origin(origin, host) || slice_is_word(site, "same-origin");
     if ((origin.size == 0 || own) && (link || !slice_is_listed(site, "cross-site, same-site")))
@@ -386,9 +384,9 @@ bool auth_may_be_user(const struct server *server, const struct http_request *ht
     if (!authenticates && server->caught_up && !app->api_loading && !app->api_failed) return false;
     for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
          at++) {
-        bool is_authorization = slice_equal(at->name, slice_text("authorization"));
+        bool is_authorization = slice_is(at->name, "authorization");
         if (is_authorization && is_ours(at->value)) return false;
-        has_credentials |= is_authorization || slice_equal(at->name, slice_text("cookie"));
+        has_credentials |= is_authorization || slice_is(at->name, "cookie");
     }
     return authenticates || has_credentials;
 }
@@ -396,7 +394,7 @@ bool auth_may_be_user(const struct server *server, const struct http_request *ht
 enum error_code auth_identify_user(const struct server *server, struct principal *principal,
                                    struct blob *user, struct error *error)
 {
-    struct access access = {.role = ROLE_USER, .user = slice_of(user->data, user->size)};
+    struct access access = {.role = ROLE_USER, .user = blob_slice(user)};
     (void)mp_get_u64(access.user, "expires", &access.user_until_ms);
     if (has_expired(server, &access)) return error_set(error, ERROR_UNAUTHORIZED, USER_EXPIRED);
     blob_unref(principal->user);

@@ -33,19 +33,16 @@ static bool read_option(struct mp_reader *reader, struct page *page)
     struct slice name;
     uint32_t depth;
     if (!mp_read_string(reader, &name)) return false;
-    if (slice_equal(name, slice_text("prefix"))) return mp_read_string(reader, &page->range.prefix);
-    if (slice_equal(name, slice_text("limit")))
+    if (slice_is(name, "prefix")) return mp_read_string(reader, &page->range.prefix);
+    if (slice_is(name, "limit"))
         return mp_read_u64(reader, &page->limit) && page->limit > 0 && page->limit <= LIMIT_MAX;
-    if (slice_equal(name, slice_text("whole"))) return mp_read_boolean(reader, &page->whole);
-    if (slice_equal(name, slice_text("reverse")))
-        return mp_read_boolean(reader, &page->range.reverse);
-    if (slice_equal(name, slice_text("from")))
+    if (slice_is(name, "whole")) return mp_read_boolean(reader, &page->whole);
+    if (slice_is(name, "reverse")) return mp_read_boolean(reader, &page->range.reverse);
+    if (slice_is(name, "from"))
         return page->range.from = &page->from, read_key(reader, &page->from);
-    if (slice_equal(name, slice_text("to")))
-        return page->range.to = &page->to, read_key(reader, &page->to);
-    if (slice_equal(name, slice_text("after")))
-        return page->has_after = read_key(reader, &page->after);
-    if (!slice_equal(name, slice_text("path")) || !mp_read_array(reader, &depth)) return false;
+    if (slice_is(name, "to")) return page->range.to = &page->to, read_key(reader, &page->to);
+    if (slice_is(name, "after")) return page->has_after = read_key(reader, &page->after);
+    if (!slice_is(name, "path") || !mp_read_array(reader, &depth)) return false;
     for (struct state_key key; depth > 0; depth--) {
         if (!read_key(reader, &key)) return false;
         if (page->table != NULL) page->table = state_get_table(page->table, key);

@@ -335,7 +335,7 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
     /* An ad hoc statement can read all rows, as a backup does. The request of the machine's
      * extension can call any name. */
-    if (slice_equal(name, slice_text(SELECT_NAME))) rule = ROLE_OPERATE;
+    if (slice_is(name, SELECT_NAME)) rule = ROLE_OPERATE;
     if (slice_equal(name, fsm_extension.request_name))
         rule = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
@@ -364,7 +364,7 @@ enum error_code connection_may_call(const struct connection *connection,
         return error->code;
     /* A deploy that this node has not applied yet may have added the name, with any rule. */
     if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
-        !slice_equal(name, slice_text(SELECT_NAME))) {
+        !slice_is(name, SELECT_NAME)) {
         name = utf8_for_message(name, NAME_MAX_BYTES);
         return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no %s '%.*s'",
                          is_query ? "query" : "command", (int)name.size, (const char *)name.data);

@@ -380,7 +380,7 @@ static bool hide_failure(const struct live_query *live, struct slice reply, stru
     struct slice failure, value;
     if (role >= (live->how.relayed ? ROLE_OPERATE : ROLE_READ) ||
         !mp_map_get(reply, "error", &failure) || !mp_get_string(failure, "code", &value) ||
-        !slice_equal(value, slice_text(error_name(ERROR_COMMAND_FAILED))))
+        !slice_is(value, error_name(ERROR_COMMAND_FAILED)))
         return false;
     struct mp_map map = mp_map_begin(out);
     mp_put_boolean(&map, "changed", true);

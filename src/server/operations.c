@@ -79,7 +79,7 @@ static bool matches(struct slice asked, const char *text, struct slice *rest)
     size_t size = strlen(text);
     if (asked.size < size || memcmp(asked.data, text, size) != 0) return false;
     if ((text[size - 1] == '/') != (asked.size > size)) return false;
-    *rest = slice_of(asked.data + size, asked.size - size);
+    *rest = slice_from(asked, size);
     return true;
 }
 

@@ -61,8 +61,8 @@ static enum error_code read_common(struct slice options, bool in_url, struct req
     if (mp_map_get(options, "consistency", &value) &&
         !slice_is_listed(name, "linearizable, lease, stale"))
         return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
-    if (slice_equal(name, slice_text("lease"))) request->consistency = CONSISTENCY_LEASE;
-    if (slice_equal(name, slice_text("stale"))) request->consistency = CONSISTENCY_STALE;
+    if (slice_is(name, "lease")) request->consistency = CONSISTENCY_LEASE;
+    if (slice_is(name, "stale")) request->consistency = CONSISTENCY_STALE;
     if (!mp_map_get(options, "timeout", &value)) return ERROR_OK;
     double seconds = number_of(value, in_url);
     if (!(seconds > 0 && seconds <= SECONDS_MAX))
@@ -160,7 +160,7 @@ static double duration_of(struct slice text) /* in seconds; negative: not a numb
     size_t size = text.size;
     while (size > 0 && text.data[size - 1] > '9')
         size--;
-    struct slice unit = slice_of(text.data + size, text.size - size);
+    struct slice unit = slice_from(text, size);
     if (unit.size == 0 || !slice_is_listed(unit, "ms, s, m")) return -1;
     return parse_number(slice_of(text.data, size)) * (unit.size == 2        ? 0.001
                                                       : unit.data[0] == 'm' ? 60
@@ -174,7 +174,7 @@ enum error_code options_take_live(const struct http_request *http, struct buffer
     enum error_code code = ERROR_OK;
     if (all.size == 0) return code;
     if (mp_get_string(all, "live", &value) && value.size == 0) {
-        live->streams = !slice_equal(http->method, slice_text("HEAD"));
+        live->streams = !slice_is(http->method, "HEAD");
         code = http_single_header(http, "last-event-id", &after, error);
         if (code == ERROR_OK) code = options_set_live(live, after, 0, error);
         remove_arguments(arguments, "live");

@@ -104,7 +104,7 @@ bool users_recall(struct server *server, struct principal *principal,
     const struct answer *answer = slot_of(server->users, hash);
     if (answer->hash != hash || answer->credentials == NULL ||
         answer->until_ms <= net_loop_ms(server->net) ||
-        !slice_equal(credentials, slice_of(answer->credentials->data, answer->credentials->size)))
+        !slice_equal(credentials, blob_slice(answer->credentials)))
         return false;
     return answer->user == NULL ||
            auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
@@ -133,9 +133,9 @@ static void remember(struct server *server, const struct http_request *http, str
     struct answer *answer = slot_of(users, hash);
     forget(users, answer);
     uint64_t until_ms = net_loop_ms(server->net) + REMEMBER_MS;
-    *answer = (struct answer){
-        hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user),
-        user != NULL ? access_user_owner(slice_of(user->data, user->size)) : 0};
+    *answer =
+        (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size),
+                        blob_ref(user), user != NULL ? access_user_owner(blob_slice(user)) : 0};
     users->bytes += credentials.size + (user != NULL ? user->size : 0);
 }
 

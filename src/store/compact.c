@@ -18,7 +18,7 @@ void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *m
     blob_unref(store->rows[STORE_META_SNAPSHOT]);
     store->rows[STORE_META_SNAPSHOT] = kept;
     store->durable.snapshot = *meta;
-    store->durable.snapshot.configuration = slice_of(kept->data, kept->size);
+    store->durable.snapshot.configuration = blob_slice(kept);
 }
 
 /* Stores the new meta and the new base, where given, in one transaction. With replace_log all rows

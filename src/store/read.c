@@ -14,7 +14,7 @@ void store_entries_keep(struct store_entries *entries, const struct raft_entry *
     kept->payload = (struct raft_payload){0};
     if (bytes.size == 0) return;
     struct blob *blob = blob_new(bytes.data, bytes.size);
-    kept->payload = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
+    kept->payload = (struct raft_payload){blob, blob_slice(blob)};
 }
 
 int store_walk_rows(struct store *store, enum store_statement statement, raft_index first,

@@ -208,7 +208,7 @@ static void set_request(struct transfer *transfer, struct slice options)
     }
     mp_get_string(options, "method", &value);
     curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
-    if (slice_equal(value, slice_text("HEAD"))) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
+    if (slice_is(value, "HEAD")) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
 }
 
 static void set_response(struct transfer *transfer, struct slice options)

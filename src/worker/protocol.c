@@ -18,7 +18,7 @@ bool link_take(struct slice *bytes, void *to, size_t size)
 {
     if (size > bytes->size) return false;
     memcpy(to, bytes->data, size);
-    *bytes = slice_of(bytes->data + size, bytes->size - size);
+    *bytes = slice_from(*bytes, size);
     return true;
 }
 
@@ -28,7 +28,7 @@ bool link_next(struct slice *bytes, struct link_head *head, struct slice *body)
     *head = (struct link_head){0};
     if (!link_take(&rest, head, sizeof *head) || head->size > rest.size) return false;
     *body = slice_of(rest.data, head->size);
-    *bytes = slice_of(rest.data + head->size, rest.size - head->size);
+    *bytes = slice_from(rest, head->size);
     return true;
 }
 

@@ -59,7 +59,7 @@ enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error
                    ? error_set(&why, ERROR_CORRUPT, "there are more bytes after it")
                    : state_restore_feed(trees->tree, bytes, &used, &why);
         if (code == ERROR_OK && state_restore_whole(trees->tree)) code = finish_tree(trees, &why);
-        bytes = slice_of(bytes.data + used, bytes.size - used);
+        bytes = slice_from(bytes, used);
     }
     return code == ERROR_OK ? code : fail(trees, &why, error);
 }

@@ -76,7 +76,7 @@ static bool read_payload(struct slice bytes, struct payload *payload)
     *payload = (struct payload){.step = STEPS};
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)) return false;
     for (unsigned i = 0; i < STEPS; i++) {
-        if (slice_equal(name, slice_text(step_names[i]))) payload->step = (enum step)i;
+        if (slice_is(name, step_names[i])) payload->step = (enum step)i;
     }
     bool has_settings = payload->step == STEP_BEGIN && count == counts[STEP_BEGIN] + 1;
     if (payload->step == STEPS || count != counts[payload->step] + has_settings ||
@@ -212,7 +212,7 @@ static enum error_code feed(struct host *host, struct slice bytes, struct error 
         } else {
             code = feed_system(host, bytes, &used, error);
         }
-        bytes = slice_of(bytes.data + used, bytes.size - used);
+        bytes = slice_from(bytes, used);
     }
     return code;
 }

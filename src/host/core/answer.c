@@ -18,7 +18,7 @@ bool is_admin_action(const struct waiter *waiter, const char *action, struct sli
     struct slice name, ignored;
     return waiter->kind == REQUEST_ADMIN && !waiter->remote &&
            admin_request_read(waiter, &name, arguments != NULL ? arguments : &ignored) &&
-           slice_equal(name, slice_text(action));
+           slice_is(name, action);
 }
 
 void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)

@@ -68,7 +68,7 @@ enum error_code host_fail(struct host *host, enum error_code code, const char *f
 struct raft_payload payload_copy(struct slice bytes)
 {
     struct blob *blob = blob_new(bytes.data, bytes.size);
-    return (struct raft_payload){blob, slice_of(blob->data, blob->size)};
+    return (struct raft_payload){blob, blob_slice(blob)};
 }
 
 bool address_valid(const char *address)

@@ -184,11 +184,11 @@ static void evaluate(struct host *host)
 static void follow_choice(struct host *host, struct slice id)
 {
     /* The chosen node also forgets its differences with nodes that are down. */
-    if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host);
+    if (slice_is(id, host->identity.id)) forget_differences(host);
     for (size_t i = 0;
          i < host->member_count && host->divergence->report.consistency == HOST_DISPUTED; i++) {
         const struct member *member = &host->members[i];
-        if (slice_equal(id, slice_text(member->id.text)) && member->comparison.differs != 0)
+        if (slice_is(id, member->id.text) && member->comparison.differs != 0)
             accept_outvoted(host, member);
     }
 }

@@ -525,7 +525,7 @@ void admin_run(struct host *host, struct waiter *waiter)
     struct slice name = {0};
     bool valid = admin_request_read(waiter, &name, &task.arguments);
     for (size_t i = 0; valid && i < sizeof actions / sizeof *actions; i++) {
-        if (!slice_equal(name, slice_text(actions[i].name))) continue;
+        if (!slice_is(name, actions[i].name)) continue;
         const char *wrong = wrong_argument(&task, actions[i].names_server);
         if (wrong == NULL && actions[i].arguments != NULL)
             wrong = unknown_argument(&task, actions[i].arguments);

@@ -76,14 +76,13 @@ void leaving_on_note(struct host *host, struct member *member, struct slice note
 {
     struct slice step = {0};
     mp_get_string(note, "leaving", &step);
-    if (slice_equal(step, slice_text("may"))) {
+    if (slice_is(step, "may")) {
         host->roster->leaving.may_stop = host_leaving(host);
         return;
     }
     member->leaving_until_us = host->now_us + timeouts_us(host, NOTE_TIMEOUTS);
-    bool allows =
-        slice_equal(step, slice_text("asks")) && host_is_leader(host) && can_spare(host, member);
-    member->spared = allows || slice_equal(step, slice_text("goes"));
+    bool allows = slice_is(step, "asks") && host_is_leader(host) && can_spare(host, member);
+    member->spared = allows || slice_is(step, "goes");
     if (allows) send_step(host, member, "may");
 }
 

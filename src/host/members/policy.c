@@ -304,9 +304,8 @@ static bool takes_vote(struct slice actions, const char *id)
     uint32_t count = 0;
     mp_read_array(&reader, &count);
     while (policy_read_action(&reader, &verb, &text)) {
-        bool takes =
-            slice_equal(verb, slice_text("evict")) || slice_equal(verb, slice_text("demote"));
-        if (takes && slice_equal(text, slice_text(id))) return true;
+        bool takes = slice_is(verb, "evict") || slice_is(verb, "demote");
+        if (takes && slice_is(text, id)) return true;
     }
     return false;
 }
@@ -331,7 +330,7 @@ static const struct {
 static size_t find_verb(struct slice verb)
 {
     size_t v = 0;
-    while (v < VERBS && !slice_equal(verb, slice_text(verbs[v].verb)))
+    while (v < VERBS && !slice_is(verb, verbs[v].verb))
         v++;
     return v;
 }
@@ -341,7 +340,7 @@ static const struct raft_server *server_named(const struct host *host, struct sl
 {
     const struct raft_configuration *now = host->status.configuration;
     for (size_t i = 0; i < now->server_count; i++) {
-        if (slice_equal(text, slice_text(now->servers[i].id.text))) return &now->servers[i];
+        if (slice_is(text, now->servers[i].id.text)) return &now->servers[i];
     }
     return NULL;
 }
@@ -410,8 +409,7 @@ static bool is_well_formed(struct slice actions, uint32_t *count)
         return false;
     for (uint32_t i = 0; i < *count; i++) {
         if (!policy_read_action(&reader, &verb, &text)) return false;
-        bool known =
-            slice_equal(verb, slice_text("admit")) || slice_equal(verb, slice_text("refuse"));
+        bool known = slice_is(verb, "admit") || slice_is(verb, "refuse");
         if (!known && find_verb(verb) == VERBS) return false;
     }
     return true;
@@ -456,16 +454,16 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
         mp_read_array(&reader, &count);
         policy_read_action(&reader, &verb, &text);
     }
-    bool refuses = slice_equal(verb, slice_text("refuse"));
-    bool admits = slice_equal(verb, slice_text("admit"));
-    bool votes = slice_equal(text, slice_text("voter"));
+    bool refuses = slice_is(verb, "refuse");
+    bool admits = slice_is(verb, "admit");
+    bool votes = slice_is(text, "voter");
     if (problem == NULL && refuses) {
         one->decision = POLICY_REFUSED;
         error_set(&one->error, ERROR_MEMBERSHIP_DENIED, "%.*s",
                   (int)(text.size < 400 ? text.size : 400), (const char *)text.data);
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;
-    } else if (problem == NULL && admits && (votes || slice_equal(text, slice_text("learner")))) {
+    } else if (problem == NULL && admits && (votes || slice_is(text, "learner"))) {
         one->decision = votes ? POLICY_VOTER : POLICY_LEARNER;
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;

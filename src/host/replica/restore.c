@@ -165,7 +165,7 @@ static void feed(struct host *host, struct slice bytes)
         code = feed_tree(host, bytes, &used, &error);
         if (code == ERROR_OK && used == 0) /* the last tree is complete */
             code = error_set(&error, ERROR_CORRUPT, "there are bytes after it");
-        bytes = slice_of(bytes.data + used, bytes.size - used);
+        bytes = slice_from(bytes, used);
     }
     bool over = code == ERROR_OK && restore->offset == restore->meta.size;
     if (over) code = end_state(host, &error);

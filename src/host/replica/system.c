@@ -70,8 +70,7 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
         struct slice name;
         uint64_t value;
         bool named = mp_read_string(&reader, &name);
-        if (named && slice_equal(name, slice_text("revoked")) &&
-            mp_read_string(&reader, &change->revoked))
+        if (named && slice_is(name, "revoked") && mp_read_string(&reader, &change->revoked))
             continue;
         if (!named || !mp_read_u64(&reader, &value))
             return error_set(error, ERROR_CORRUPT, "the change of settings is not readable");

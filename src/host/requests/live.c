@@ -512,7 +512,7 @@ static uint64_t shown_index(const struct host *host)
 
 static void send_result(struct host *host, const struct live_result *result, struct waiter *waiter)
 {
-    struct slice value = slice_of(result->value->data, result->value->size);
+    struct slice value = blob_slice(result->value);
     if (result->code != ERROR_OK && result->code != ERROR_REJECTED &&
         result->code != ERROR_COMMAND_FAILED) {
         /* No change of the state would fix this error. */

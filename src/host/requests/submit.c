@@ -249,7 +249,7 @@ static bool follower_may_read(const struct host *host, const struct waiter *wait
     struct slice name;
     return host->settings.follower_reads != 0 ||
            (host->has_sql && mp_read_array(&reader, &(uint32_t){0}) &&
-            mp_read_string(&reader, &name) && slice_equal(name, slice_text(SELECT_NAME)));
+            mp_read_string(&reader, &name) && slice_is(name, SELECT_NAME));
 }
 
 /* Always moves the waiter out of ARRIVED. */

@@ -122,8 +122,7 @@ static struct record record_at(const struct idempotency_keys *keys, const struct
 
 static struct block block_of(uint64_t position, struct slice bytes)
 {
-    return (struct block){{position, get_u64(bytes.data)},
-                          slice_of(bytes.data + BLOCK_HEAD, bytes.size - BLOCK_HEAD)};
+    return (struct block){{position, get_u64(bytes.data)}, slice_from(bytes, BLOCK_HEAD)};
 }
 
 static uint64_t block_end(const struct block *block)
@@ -495,7 +494,7 @@ bool idempotency_restored(struct idempotency_keys *keys, struct slice head,
         uint64_t number = get_u64(head.data + 8 * i);
         memcpy((char *)keys + numbers[i], &number, sizeof number);
     }
-    struct slice newest = slice_of(head.data + NUMBERS_SIZE, head.size - NUMBERS_SIZE);
+    struct slice newest = slice_from(head, NUMBERS_SIZE);
     if (newest.size > 0 &&
         (newest.size <= BLOCK_HEAD || newest.size - BLOCK_HEAD > keys->end.position))
         return false;

@@ -98,7 +98,7 @@ bool kept_read(struct slice bytes, struct kept *kept)
         return false;
     kept->command_hash = get_u64(bytes.data);
     kept->inputs_hash = get_u64(bytes.data + 8);
-    kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
+    kept->reply = slice_from(bytes, KEPT_HEAD);
     return true;
 }
 

@@ -353,7 +353,7 @@ static struct work *work_new(struct snapshot_thread *thread, const struct host_s
         blob_ref(job->bytes.blob);
     } else if (job->bytes.bytes.size > 0) { /* the bytes are only borrowed */
         struct blob *copy = blob_new(job->bytes.bytes.data, job->bytes.bytes.size);
-        work->job.bytes = (struct raft_payload){copy, slice_of(copy->data, copy->size)};
+        work->job.bytes = (struct raft_payload){copy, blob_slice(copy)};
     }
     return work;
 }
@@ -635,7 +635,7 @@ void snapshot_thread_report(struct snapshot_thread *thread)
         };
         if (work->found != NULL) {
             report.bytes.blob = work->found;
-            report.bytes.bytes = slice_of(work->found->data, work->found->size);
+            report.bytes.bytes = blob_slice(work->found);
             work->found = NULL; /* the callee owns it now */
         }
         thread->events.done(thread->events.context, &report);

@@ -140,8 +140,7 @@ static enum error_code read_json(struct slice json, bool nulls, struct buffer *o
 {
     /* a byte order mark may be ignored (RFC 8259) */
     static const char byte_order_mark[] = "\xef\xbb\xbf";
-    if (json.size >= 3 && memcmp(json.data, byte_order_mark, 3) == 0)
-        json = slice_of(json.data + 3, json.size - 3);
+    slice_take_prefix(&json, byte_order_mark);
     enum error_code code = check_shape(json, error);
     if (code) return code;
     json_set_alloc_funcs(memory_alloc, memory_free);

@@ -351,7 +351,7 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes,
                 (unsigned long long)entry->index, (unsigned long long)(append->prev_index + 1 + i));
         }
         if (entry->payload.bytes.size) entry->payload.blob = blob;
-        bytes = slice_of(bytes.data + size, bytes.size - size);
+        bytes = slice_from(bytes, size);
     }
     if (bytes.size)
         return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes after its entries",
@@ -389,7 +389,7 @@ enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_e
     enum error_code code = check_header(bytes, &covered, error);
     if (code) return code;
     *frame = (struct wire_frame){.type = (enum wire_type)bytes.data[AT_TYPE]};
-    struct slice body = slice_of(bytes.data + WIRE_HEADER_SIZE, bytes.size - WIRE_HEADER_SIZE);
+    struct slice body = slice_from(bytes, WIRE_HEADER_SIZE);
     unsigned element;
     if (!body_read(slice_of(body.data, covered), frame, &element)) {
         return error_set(error, ERROR_BAD_REQUEST, "%s frame: malformed (element %u)",
@@ -398,7 +398,7 @@ enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_e
     if (frame->type == WIRE_INSTALL_SNAPSHOT)
         return read_snapshot(blob, &frame->message.install_snapshot, error);
     if (frame->type != WIRE_APPEND) return ERROR_OK;
-    struct slice rest = slice_of(body.data + covered, body.size - covered);
+    struct slice rest = slice_from(body, covered);
     return read_entries(blob, rest, entries, &frame->message.append, error);
 }
 

@@ -209,7 +209,7 @@ static struct compiled *find_or_compile(lua_State *L, struct slice text, const c
     budget_charge(L, 1000 + text.size + strlen(name));
     for (struct compiled *one = cache->all; one < cache->all + cache->count; one++) {
         if (!slice_equal(buffer_slice(&one->text), text)) continue;
-        if (!slice_equal(buffer_slice(&one->name), slice_text(name))) continue;
+        if (!slice_is(buffer_slice(&one->name), name)) continue;
         budget_charge(L, one->steps);
         return one;
     }

@@ -67,8 +67,7 @@ static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t 
 static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t count, bool writes,
                                  struct fsm_postponed *at, struct buffer *reply)
 {
-    struct mp_reader reader =
-        mp_reader_of(slice_of(body.data + at->body_at, body.size - at->body_at));
+    struct mp_reader reader = mp_reader_of(slice_from(body, at->body_at));
     fsm->reads = at->reads;
     fsm->random = at->random;
     for (; at->call < count && at->call <= BATCH_CALLS; at->call++) {

@@ -150,16 +150,11 @@ static void write_nested(const struct resp_writer *writer, struct mp_reader *rea
     }
 }
 
-static bool is(struct slice name, const char *text)
-{
-    return slice_equal(name, slice_text(text));
-}
-
 static bool write_tagged_list(const struct resp_writer *writer, struct mp_reader *reader,
                               struct slice tag, uint32_t count)
 {
-    bool set = is(tag, "set"), pairs = is(tag, "pairs"), keyed = is(tag, "keyed");
-    if (!set && (count % 2 != 0 || !(pairs || keyed || is(tag, "map")))) return false;
+    bool set = slice_is(tag, "set"), pairs = slice_is(tag, "pairs"), keyed = slice_is(tag, "keyed");
+    if (!set && (count % 2 != 0 || !(pairs || keyed || slice_is(tag, "map")))) return false;
     if (writer->three ? pairs : keyed) {
         write_nested(writer, reader, count / 2);
     } else {
@@ -178,19 +173,19 @@ static bool write_tagged(const struct resp_writer *writer, struct mp_reader *rea
     if (!mp_read_string(reader, &tag) || !mp_read(reader, &item)) return false;
     if (item.type == MP_ARRAY) return write_tagged_list(writer, reader, tag, item.count);
     bool text = item.type == MP_STRING, boolean = item.type == MP_BOOLEAN;
-    if (text && is(tag, "ok"))
+    if (text && slice_is(tag, "ok"))
         write_line(writer->out, '+', item.string);
-    else if (text && is(tag, "err"))
+    else if (text && slice_is(tag, "err"))
         write_line(writer->out, '-', item.string);
-    else if (text && is(tag, "text"))
+    else if (text && slice_is(tag, "text"))
         resp_verbatim(writer, item.string);
-    else if (text && is(tag, "big_number"))
+    else if (text && slice_is(tag, "big_number"))
         write_number_text(writer, '(', item.string);
-    else if (text && is(tag, "receivers"))
+    else if (text && slice_is(tag, "receivers"))
         resp_integer(writer, (int64_t)writer->receivers(writer->context, item.string));
-    else if (boolean && is(tag, "none"))
+    else if (boolean && slice_is(tag, "none"))
         buffer_append_text(writer->out, writer->three ? "_\r\n" : "*-1\r\n");
-    else if (!boolean || !is(tag, "boolean"))
+    else if (!boolean || !slice_is(tag, "boolean"))
         return false;
     else if (writer->three)
         buffer_append_text(writer->out, item.boolean ? "#t\r\n" : "#f\r\n");

@@ -338,7 +338,7 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
         exchange->caller.user.data = exchange->user->data;
     }
     exchange->client = request->client;
-    exchange->is_head = slice_equal(request->method, slice_text("HEAD"));
+    exchange->is_head = slice_is(request->method, "HEAD");
     if (request_push(exchange->thread.L, route, request, params) ||
         (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
         respond_error(api, abandon(api, exchange, false), ERROR_BAD_REQUEST, "", error.text);

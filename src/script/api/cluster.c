@@ -62,7 +62,7 @@ static bool consistency_option(lua_State *L, struct request *request)
     if (lua_type(L, -1) != LUA_TSTRING) luaL_error(L, "consistency is a string");
     struct slice name = value_text(L, -1);
     for (size_t i = 0; i < sizeof levels / sizeof levels[0]; i++) {
-        if (!slice_equal(name, slice_text(levels[i]))) continue;
+        if (!slice_is(name, levels[i])) continue;
         request->consistency = (enum consistency)i;
         return true;
     }
@@ -180,7 +180,7 @@ static int failed(lua_State *L, bool relays)
  * name that a client has chosen, so only cluster.sql may name the query for ad hoc statements. */
 static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
 {
-    if (slice_equal(value_text(L, 1), slice_text(SELECT_NAME)) && strcmp(verb, "sql") != 0)
+    if (slice_is(value_text(L, 1), SELECT_NAME) && strcmp(verb, "sql") != 0)
         luaL_error(L, "cluster.%s cannot run an ad hoc statement: use cluster.sql", verb);
     const struct exchange *running = vm_of(L)->api->running;
     struct buffer *body = &vm_of(L)->api->scratch;

@@ -50,9 +50,8 @@ static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
     uint64_t sum = 0;
     for (size_t i = 0; i < request->header_count; i++) {
         const struct http_header *header = &request->headers[i];
-        bool is_token =
-            (has_token || has_user) && slice_equal(header->name, slice_text("authorization"));
-        bool is_cookie = has_user && slice_equal(header->name, slice_text("cookie"));
+        bool is_token = (has_token || has_user) && slice_is(header->name, "authorization");
+        bool is_cookie = has_user && slice_is(header->name, "cookie");
         if (!is_token && !is_cookie && !slice_is_listed(header->name, varying_headers))
             sum += mix(mix(seed, header->name), header->value);
     }

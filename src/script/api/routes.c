@@ -94,7 +94,7 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
                                  struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known)
 {
-    bool head = slice_equal(method, slice_text("HEAD"));
+    bool head = slice_is(method, "HEAD");
     const struct route *get = NULL;
     *path_known = false;
     for (size_t i = 0; i < routes->count; i++) {
@@ -102,7 +102,7 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
         if (!names_literally(route, literals) || !path_matches(route, path, params)) continue;
         *path_known = true;
         if (slice_equal(route->method, method)) return route;
-        if (head && !get && slice_equal(route->method, slice_text("GET"))) get = route;
+        if (head && !get && slice_is(route->method, "GET")) get = route;
     }
     if (get) path_matches(get, path, params);
     return get;

@@ -28,8 +28,8 @@
 
 static bool to_boolean(lua_State *L, struct slice text)
 {
-    bool value = slice_equal(text, slice_text("true"));
-    if (!value && !slice_equal(text, slice_text("false"))) return false;
+    bool value = slice_is(text, "true");
+    if (!value && !slice_is(text, "false")) return false;
     lua_pushboolean(L, value);
     return true;
 }
@@ -323,7 +323,7 @@ static void add_rule(struct fsm *fsm, struct slice row)
     struct fsm_rule rule = {.type = types, .required = mp_is_true(row, "required")};
     struct slice type;
     (void)mp_get_string(row, "type", &type);
-    while (!slice_equal(type, slice_text(rule.type->name)))
+    while (!slice_is(type, rule.type->name))
         rule.type++;
     (void)mp_get_string(row, "name", &rule.name);
     (void)mp_get_string(row, "place", &rule.place);

@@ -156,7 +156,7 @@ struct slice fsm_traceback(const struct fsm *fsm)
 {
     if (fsm->traceback.size == 0) return (struct slice){0};
     /* The first byte is a newline. */
-    return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1);
+    return buffer_from(&fsm->traceback, 1);
 }
 
 /* Returns the remedy for the limit that has stopped the call, or null. */

@@ -110,8 +110,7 @@ static void copy_below(struct fsm *fsm)
     while (state_scan_next(&cursor, &key, &time)) {
         if (key.string.size == path.size) continue;
         mp_write_integer(&fsm->carried, time.integer);
-        mp_write_string(&fsm->carried,
-                        slice_of(key.string.data + path.size, key.string.size - path.size));
+        mp_write_string(&fsm->carried, slice_from(key.string, path.size));
     }
 }
 
@@ -130,8 +129,7 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes,
                               const struct reordering *moved, uint64_t bytes_max)
 {
     if (fsm->carried.size == from) return 0;
-    struct mp_reader reader =
-        mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
+    struct mp_reader reader = mp_reader_of(buffer_from(&fsm->carried, from));
     const size_t size = fsm->path.size;
     struct slice rest;
     struct mp_item time;

@@ -333,7 +333,7 @@ static int run_named(lua_State *L)
     const struct fsm_function *function = call->function =
         fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
     if (!fsm->loaded || !function) {
-        if (query && !call->has_database && slice_equal(call->name, slice_text(SELECT_NAME)))
+        if (query && !call->has_database && slice_is(call->name, SELECT_NAME))
             return reject(
                 call, ERROR_BAD_REQUEST,
                 "the app has no SQL tables: `moonclave help guide/sql` says how to declare them");

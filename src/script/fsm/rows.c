@@ -141,7 +141,7 @@ static void add_table(struct fsm *fsm, struct slice name, struct slice declared)
         struct column *column = &table.columns[i];
         *column = (struct column){.type = types, .optional = mp_is_true(item, "optional")};
         (void)mp_get_string(item, "name", &column->name), (void)mp_get_string(item, "type", &type);
-        while (!slice_equal(type, slice_text(column->type->name)))
+        while (!slice_is(type, column->type->name))
             column->type++;
     }
     table.key_count = mp_get_array(declared, "key", &list);
@@ -487,8 +487,8 @@ static bool read_bound(struct mp_reader *reader, const char *name, double open,
                        struct mp_item *bound)
 {
     struct slice key;
-    if (!mp_read_string(reader, &key) || !slice_equal(key, slice_text(name)) ||
-        !mp_read(reader, bound) || bound->type == MP_NIL)
+    if (!mp_read_string(reader, &key) || !slice_is(key, name) || !mp_read(reader, bound) ||
+        bound->type == MP_NIL)
         return false;
     if (bound->type == MP_FLOAT && bound->number == open) bound->type = MP_NIL;
     return true;
@@ -505,7 +505,7 @@ static bool read_range(lua_State *L, struct mp_reader *reader, struct slice colu
     if (open_fields(L, 3, reader) != 1 || !mp_read_string(reader, &name) ||
         !slice_equal(name, column) || !mp_read(reader, &range))
         return false;
-    if (range.type == MP_STRING) return slice_equal(range.string, slice_text("all"));
+    if (range.type == MP_STRING) return slice_is(range.string, "all");
     return range.type == MP_MAP && range.count == 2 &&
            read_bound(reader, "from", -HUGE_VAL, &bounds[0]) &&
            read_bound(reader, "to", HUGE_VAL, &bounds[1]);

@@ -63,7 +63,7 @@ static bool find_select(void *context, struct slice body, struct select_query *s
         select->declared = query && query->rule;
         return true;
     }
-    return slice_equal(call.name, slice_text(SELECT_NAME));
+    return slice_is(call.name, SELECT_NAME);
 }
 
 static void count_select(void *context, struct slice name, const struct select_outcome *outcome)

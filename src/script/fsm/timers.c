@@ -238,7 +238,7 @@ int timers_context_field(lua_State *L, const char *name)
 static const char *push_objection(lua_State *L, struct slice timer)
 {
     struct fsm_call call = {0};
-    fsm_read_body(slice_of(timer.data + TIMER_HEAD, timer.size - TIMER_HEAD), &call);
+    fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
     const struct fsm_function *command = fsm_find(&fsm_of(L)->commands, call.name);
     budget_charge(L, FSM_ITEM_STEPS);
     if (!command)
@@ -361,7 +361,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     *timer = (struct machine_timer){.due_ms = expiry.due_ms};
     if (expiry.due_ms <= entry->time_ms) {
         state_begin(fsm->state);
-        bool done = expiry_fire(fsm, slice_of(expiry.key.data + 9, expiry.key.size - 9));
+        bool done = expiry_fire(fsm, slice_from(expiry.key, 9));
         state_commit(fsm->state);
         state_pack(fsm->state, RECORDS_UNPACKED);
         return done ? ERROR_OK : ERROR_TIMEOUT;

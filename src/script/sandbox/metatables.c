@@ -121,7 +121,7 @@ int metatables_set(lua_State *L)
 
 static bool is_name(lua_State *L, int at, const char *name)
 {
-    return lua_type(L, at) == LUA_TSTRING && slice_equal(value_text(L, at), slice_text(name));
+    return lua_type(L, at) == LUA_TSTRING && slice_is(value_text(L, at), name);
 }
 
 void metatables_rawset(lua_State *L, int at)

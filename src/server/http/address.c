@@ -28,8 +28,7 @@ static bool parse(struct slice *text, struct in6_addr *ip)
     *ip = (struct in6_addr){.s6_addr = {[10] = 0xff, 0xff}};
     if (memchr(text->data, '.', text->size) == NULL)
         return slice_to_text(*text, copy, sizeof copy) && uv_inet_pton(AF_INET6, copy, ip) == 0;
-    if (text->size > 7 && memcmp(text->data, "::ffff:", 7) == 0)
-        *text = slice_of(text->data + 7, text->size - 7);
+    slice_take_prefix(text, "::ffff:");
     *text = slice_split(text, ':');
     return slice_to_text(*text, copy, sizeof copy) &&
            uv_inet_pton(AF_INET, copy, ip->s6_addr + 12) == 0;
@@ -87,7 +86,7 @@ struct slice address_find(struct connection *connection, const struct http_reque
     struct in6_addr ip;
     (void)parse(&address, &ip);
     for (size_t i = http->header_count; i-- > 0;) {
-        if (slice_equal(http->headers[i].name, slice_text("x-forwarded-for")) &&
+        if (slice_is(http->headers[i].name, "x-forwarded-for") &&
             !follow(connection->server, http->headers[i].value, &address, &ip))
             break;
     }

@@ -390,7 +390,7 @@ static bool is_failure(struct slice value, struct slice *failure)
     struct slice code;
     if (!mp_map_get(value, "error", failure)) *failure = value;
     return mp_get_string(*failure, "code", &code) &&
-           slice_equal(code, slice_text(error_name(ERROR_COMMAND_FAILED)));
+           slice_is(code, error_name(ERROR_COMMAND_FAILED));
 }
 
 const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure)

@@ -34,7 +34,7 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
 bool cors_is_preflight(const struct http_request *http)
 {
     struct slice method;
-    return slice_equal(http->method, slice_text("OPTIONS")) &&
+    return slice_is(http->method, "OPTIONS") &&
            http_single_header(http, "access-control-request-method", &method, NULL) == ERROR_OK &&
            method.size > 0;
 }

@@ -220,7 +220,7 @@ static const struct site *site_of(struct slice path)
 {
     for (const struct site *site = sites;; site++) {
         size_t size = strlen(site->path);
-        if (size == 0) return slice_equal(path, slice_text("/")) ? site : NULL;
+        if (size == 0) return slice_is(path, "/") ? site : NULL;
         if (path.size >= size && memcmp(path.data, site->path, size) == 0 &&
             (path.size == size || path.data[size] == '/'))
             return site;
@@ -251,8 +251,8 @@ static bool send_file(struct web_connection *connection, const char *folder, str
  * program. */
 static bool send_client(struct web_connection *connection, struct slice path)
 {
-    bool is_module = slice_equal(path, slice_text("/v1/client.js"));
-    if (!is_module && !slice_equal(path, slice_text("/v1/client.d.ts"))) return false;
+    bool is_module = slice_is(path, "/v1/client.js");
+    if (!is_module && !slice_is(path, "/v1/client.d.ts")) return false;
     const struct http_header headers[] = {
         {slice_text("content-type"),
          slice_text(is_module ? type_of("client.js") : "application/typescript")},
@@ -282,8 +282,7 @@ bool static_serve(struct web_connection *connection, const struct http_request *
     if (outline_serves(app->outline, http, site->literals, &path_known)) return false;
     size_t size = strlen(site->path) + 1;
     if (http->path.size >= size)
-        return send_file(connection, site->folder,
-                         slice_of(http->path.data + size, http->path.size - size));
+        return send_file(connection, site->folder, slice_from(http->path, size));
     send_to_folder(connection, http);
     return true;
 }

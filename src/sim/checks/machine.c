@@ -74,7 +74,7 @@ static uint64_t take_envelope(struct sim *sim, struct slice *body)
     if (body->size < SIM_ENVELOPE) return 0;
     uint64_t number = get_u32(body->data);
     if (sim->options.front && !clients_find(sim, number)) return 0;
-    *body = slice_of(body->data + SIM_ENVELOPE, body->size - SIM_ENVELOPE);
+    *body = slice_from(*body, SIM_ENVELOPE);
     return number;
 }
 
@@ -90,7 +90,7 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
                 "a command is applied before a timer that is due");
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
-    struct slice answer = slice_of(reply->data + before, reply->size - before);
+    struct slice answer = buffer_from(reply, before);
     machine->refused_busy = judge_is_busy(sim, &(struct reply){code, answer});
     if (sim->options.front && number == 0 && entry->index > sim->history.applied) {
         const struct sim_operation operation = {.node = machine->node->number,
@@ -125,7 +125,7 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
     if (checked_hash(machine) != before)
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
     if (code == ERROR_TIMEOUT) return code;
-    struct slice answer = slice_of(reply->data + size, reply->size - size);
+    struct slice answer = buffer_from(reply, size);
     if (!state_reading)
         clients_queried(machine->node, number, machine_reply_hash(code, answer),
                         machine->fsm && machine->inner.saw(machine->fsm, MACHINE_TIME));

@@ -521,8 +521,7 @@ void disk_log_deinit(struct sim_log *log)
 
 struct slice disk_configuration(const struct sim_disk *disk)
 {
-    return disk->configuration ? slice_of(disk->configuration->data, disk->configuration->size)
-                               : (struct slice){0};
+    return disk->configuration ? blob_slice(disk->configuration) : (struct slice){0};
 }
 
 struct raft_payload payload_keep(struct raft_payload payload)
@@ -530,5 +529,5 @@ struct raft_payload payload_keep(struct raft_payload payload)
     if (payload.blob || payload.bytes.size == 0)
         return (struct raft_payload){blob_ref(payload.blob), payload.bytes};
     struct blob *copy = blob_new(payload.bytes.data, payload.bytes.size);
-    return (struct raft_payload){copy, slice_of(copy->data, copy->size)};
+    return (struct raft_payload){copy, blob_slice(copy)};
 }

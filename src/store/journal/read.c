@@ -148,7 +148,7 @@ static bool visit_batch(struct walk *walk, struct reader *reader, const struct j
         size_t size;
         if (raft_entry_decode(rest, &entry, &size, &damage) || entry.index != index)
             return visit_lost(walk, end, batch->offset, &damage);
-        rest = slice_of(rest.data + size, rest.size - size);
+        rest = slice_from(rest, size);
         if (index == walk->next && !walk->row(walk->context, walk->next++, &entry, &damage))
             return false;
     }
@@ -187,7 +187,7 @@ enum error_code journal_load_map(struct store *store, struct error *error)
     struct journal *journal = &store->journal;
     struct blob *row = NULL;
     enum error_code code = store_read_row(store, JOURNAL_MAP_KEY, "the journal's map", &row, error);
-    if (!code && !journal_map_decode(slice_of(row->data, row->size), &journal->map))
+    if (!code && !journal_map_decode(blob_slice(row), &journal->map))
         code = error_set(error, ERROR_CORRUPT, "the journal's map: its checksum does not match");
     blob_unref(row);
     for (size_t i = 0; i < journal->map.count; i++)

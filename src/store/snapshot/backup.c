@@ -75,7 +75,7 @@ void backup_write(struct backup_writer *writer, struct slice data, struct buffer
         buffer_append(out, data.data, size);
         writer->sum = hash_pair(writer->sum, get_u64(checksum));
         writer->offset += size;
-        data = slice_of(data.data + size, data.size - size);
+        data = slice_from(data, size);
         if (writer->offset == writer->size) write_trailer(writer, out);
     }
 }

@@ -63,7 +63,7 @@ static void encode_header(struct snapshot_slot *slot, const struct raft_snapshot
     uint8_t fixed[STORE_SNAPSHOT_HEADER_SIZE] = {0};
     buffer_append(&header, fixed, sizeof fixed);
     raft_snapshot_meta_encode(meta, &header);
-    struct slice bytes = slice_of(header.data + sizeof fixed, header.size - sizeof fixed);
+    struct slice bytes = buffer_from(&header, sizeof fixed);
     put_u32(header.data + AT_MAGIC, STORE_SNAPSHOT_MAGIC);
     header.data[AT_FORMAT] = FORMAT_LEVEL;
     header.data[AT_KIND] = (uint8_t)kind;
@@ -396,7 +396,7 @@ static enum error_code gather(struct snapshot_slot *slot, struct slice bytes, st
             if (code) return code;
         }
         slot->size += taken;
-        bytes = slice_of(bytes.data + taken, bytes.size - taken);
+        bytes = slice_from(bytes, taken);
     }
     return sync_if_due(slot, failure);
 }

@@ -327,8 +327,7 @@ int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, in
 {
     int result = SQLITE_OK;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
-        struct mp_reader reader =
-            mp_reader_of(slice_of(changes.data + *done, changes.size - *done));
+        struct mp_reader reader = mp_reader_of(slice_from(changes, *done));
         uint32_t count;
         uint64_t kind;
         struct slice name; /* of a ROWS_SCHEMA: the schema */

@@ -396,7 +396,7 @@ static uint64_t named_tables(sqlite3 *db, struct slice sql)
 /* For a named query, as for any query of the app, null means that an argument is missing. */
 static bool is_named_null(struct slice select, struct slice value)
 {
-    return slice_equal(value, slice_text("\xc0")) && mp_map_get(select, "name", &value);
+    return slice_is(value, "\xc0") && mp_map_get(select, "name", &value);
 }
 
 /* Finds the value of a parameter. An empty value means NULL. */

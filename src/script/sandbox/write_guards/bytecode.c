@@ -213,7 +213,7 @@ static void read_debug(const uint8_t **at, struct function *f)
         f->code[pc].locals += f->code[pc - 1].locals;
     for (int i = 1, count = read_number(at); i <= count; i++) {
         /* with its size in front */
-        if (slice_equal(read_string(at), slice_text("\x88require"))) f->require = i;
+        if (slice_is(read_string(at), "\x88require")) f->require = i;
     }
     f->end = *at;
 }
@@ -580,8 +580,7 @@ static void find_required(const struct function *f, struct buffer *out)
 {
     const struct slice *texts = (const void *)f->texts.data;
     for (const struct instruction *now = f->code; now < f->code + f->count; now++) {
-        bool is_global =
-            op_of(*now) == GETTABUP && slice_equal(texts[c_of(*now)], slice_text("require"));
+        bool is_global = op_of(*now) == GETTABUP && slice_is(texts[c_of(*now)], "require");
         if (op_of(now[1]) != LOADK ||
             !(is_global || (op_of(*now) == GETUPVAL && b_of(*now) + 1 == f->require)))
             continue;

@@ -113,7 +113,7 @@ lua_Integer frozen_position(lua_State *L)
 static bool is_lazy_field(lua_State *L, int class)
 {
     const struct slice key = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : slice_text("");
-    if (slice_equal(key, slice_text("__index")) && lua_rawequal(L, -1, class)) return true;
+    if (slice_is(key, "__index") && lua_rawequal(L, -1, class)) return true;
     const bool is_true = lua_isboolean(L, -1) && lua_toboolean(L, -1);
     if (!(is_true || lua_isfunction(L, -1)) ||
         !slice_is_listed(key, is_true ? LAZY_MARK : LAZY_METAMETHODS))
