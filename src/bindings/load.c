@@ -63,7 +63,7 @@ static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_
     answer->id = (uint32_t)id;
     answer->failed = reader.at[0] != 0xc0;
     answer->empty = reader.end - reader.at == 2 && reader.at[1] == 0xc0;
-    struct slice error = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    struct slice error = mp_rest(&reader);
     if (answer->failed && !mp_get_text(error, "code", answer->code, sizeof answer->code))
         strcpy(answer->code, "?");
     return (ptrdiff_t)size;

@@ -86,15 +86,13 @@ void app_load(struct node *node)
 enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, struct error *error)
 {
     struct buffer declared = {0}, plan = {0};
-    struct slice schema, queries = {0}, name, sql;
+    struct slice schema, name, sql;
     struct error why;
     enum error_code code = fsm_sql_of(fsm, bundle, &declared);
-    (void)mp_map_get(buffer_slice(&declared), "queries", &queries);
-    struct mp_reader all = mp_reader_of(queries);
-    bool has_queries =
-        mp_map_get(buffer_slice(&declared), "tables", &schema) && mp_read_map(&all, &(uint32_t){0});
+    struct mp_reader all = mp_get_pairs(buffer_slice(&declared), "queries");
+    bool has_tables = mp_map_get(buffer_slice(&declared), "tables", &schema);
     if (code != ERROR_TIMEOUT) code = ERROR_OK;
-    while (has_queries && code == ERROR_OK && mp_read_string(&all, &name) &&
+    while (has_tables && code == ERROR_OK && mp_read_string(&all, &name) &&
            mp_read_string(&all, &sql)) {
         if (sql_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
         code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s", (int)name.size,

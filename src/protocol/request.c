@@ -34,7 +34,7 @@ struct slice call_split(struct slice body, struct slice *caller)
         return body;
     struct mp_reader reader = mp_reader_of(slice_from(body, 1));
     if (body.data[0] > ARRAY_OF_TWO && mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) {
-        const struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
+        const struct slice rest = mp_rest(&reader);
         struct mp_item first;
         if (mp_read(&reader, &first) && (first.type == MP_MAP || first.type == MP_STRING))
             *caller = rest;

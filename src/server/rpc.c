@@ -75,7 +75,7 @@ static void write_rejection(struct buffer *out, uint32_t id, struct slice body)
         return;
     }
     mp_write_map(&flagged, count + 1);
-    mp_write_raw(&flagged, slice_of(reader.at, (size_t)(reader.end - reader.at)));
+    mp_write_raw(&flagged, mp_rest(&reader));
     mp_write_text(&flagged, "rejected");
     mp_write_boolean(&flagged, true);
     rpc_write_error(out, id, buffer_slice(&flagged));

@@ -241,7 +241,7 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     }
     if (!code && malformed) code = fail(restore, "malformed msgpack");
     if (code) return error_set(error, code, "%s", restore->failure.text);
-    size_t left = (size_t)(reader.end - reader.at);
+    size_t left = mp_rest(&reader).size;
     assert(!restore->whole || left <= given);
     *used = restore->whole ? given - left : given;
     if (restore->whole) {

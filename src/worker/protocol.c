@@ -32,11 +32,6 @@ bool link_next(struct slice *bytes, struct link_head *head, struct slice *body)
     return true;
 }
 
-static struct slice rest_of(const struct mp_reader *reader)
-{
-    return slice_of(reader->at, (size_t)(reader->end - reader->at));
-}
-
 /* ---- requests for the host ---- */
 
 /* All numbers of a request. Its other bytes are padding and the pointer to its body. */
@@ -130,7 +125,7 @@ void link_read_request(struct slice bytes, struct link_request *request)
                  read_headers(&reader, request->headers, &http->header_count);
     assert(whole); /* the node has written these bytes */
     access->role = (enum role)role;
-    http->body = rest_of(&reader);
+    http->body = mp_rest(&reader);
 }
 
 void link_write_response(struct buffer *out, const struct http_response *http)
@@ -149,6 +144,6 @@ bool link_read_response(struct slice bytes, struct link_response *response)
         !read_headers(&reader, response->headers, &count))
         return false;
     response->http = (struct http_response){(int)status, response->headers, count,
-                                            (enum http_body)kind, .body = rest_of(&reader)};
+                                            (enum http_body)kind, .body = mp_rest(&reader)};
     return status >= 200 && status <= 599 && kind <= HTTP_BODY_VALUE;
 }

@@ -66,6 +66,11 @@ bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malforme
  * the value is malformed or incomplete. */
 bool mp_skip(struct mp_reader *reader, struct slice *skipped);
 bool mp_at_end(const struct mp_reader *reader);
+/* Returns the bytes that have not been read yet. */
+static inline struct slice mp_rest(const struct mp_reader *reader)
+{
+    return slice_of(reader->at, (size_t)(reader->end - reader->at));
+}
 
 /* These read a value of one type. They return false if it is malformed or has another type, and the
  * reader must not be used after that. */
@@ -157,6 +162,8 @@ bool mp_get_text(struct slice map, const char *key, char *out, size_t size);
 /* Returns the length of the array under `key`, and a reader of its elements. A missing array counts
  * as empty. */
 uint32_t mp_get_array(struct slice map, const char *key, struct mp_reader *elements);
+/* Returns a reader of the keys and values of the map under `key`. A missing map counts as empty. */
+struct mp_reader mp_get_pairs(struct slice map, const char *key);
 /* Returns whether the map has `true` under `key`. */
 bool mp_is_true(struct slice map, const char *key);
 /* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address,

@@ -141,7 +141,7 @@ bool mp_at_end(const struct mp_reader *reader)
 INLINE_CALLS bool mp_read(struct mp_reader *reader, struct mp_item *item)
 {
     struct head head = {0};
-    size_t available = (size_t)(reader->end - reader->at);
+    size_t available = mp_rest(reader).size;
     if (head_at(reader->at, available, &head) != HEAD_WHOLE) return false;
     if (head.string_size > available - head.size) return false;
     if (head.item.type == MP_STRING)
@@ -154,7 +154,7 @@ INLINE_CALLS bool mp_read(struct mp_reader *reader, struct mp_item *item)
 bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malformed)
 {
     struct head head;
-    size_t available = (size_t)(reader->end - reader->at);
+    size_t available = mp_rest(reader).size;
     *malformed = available > 0 && head_at(reader->at, available, &head) == HEAD_BAD;
     return available > 0 && !*malformed && mp_read(reader, item);
 }
@@ -178,7 +178,7 @@ INLINE_CALLS static size_t size_of_value(const uint8_t *at, size_t available, si
 
 bool mp_skip(struct mp_reader *reader, struct slice *skipped)
 {
-    size_t size = size_of_value(reader->at, (size_t)(reader->end - reader->at), SIZE_MAX);
+    size_t size = size_of_value(reader->at, mp_rest(reader).size, SIZE_MAX);
     if (size == 0) return false;
     if (skipped) *skipped = slice_of(reader->at, size);
     reader->at += size;
@@ -284,6 +284,14 @@ uint32_t mp_get_array(struct slice map, const char *key, struct mp_reader *eleme
     if (mp_read_array(elements, &count)) return count;
     *elements = (struct mp_reader){0};
     return 0;
+}
+
+struct mp_reader mp_get_pairs(struct slice map, const char *key)
+{
+    struct slice found = {0};
+    (void)mp_map_get(map, key, &found);
+    struct mp_reader pairs = mp_reader_of(found);
+    return mp_read_map(&pairs, &(uint32_t){0}) ? pairs : (struct mp_reader){0};
 }
 
 bool mp_is_true(struct slice map, const char *key)

@@ -104,7 +104,7 @@ static struct slice state_of(struct slice snapshot, struct slice *system_root)
     for (int tree = 0; tree < 2; tree++) {
         if (!mp_skip(&reader, NULL)) return (struct slice){0};
     }
-    struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    struct slice rest = mp_rest(&reader);
     struct mp_item first;
     if (!mp_read(&reader, &first) || first.type != MP_BOOLEAN) return rest;
     if (mp_skip(&reader, &root)) mp_skip(&reader, system_root);

@@ -16,7 +16,7 @@ static bool read_call(struct mp_reader *reader, struct rpc_message *message)
     if (!mp_read_string(reader, &message->method)) return false;
     uint32_t count;
     /* The params are the last element, so they are the rest of the message. */
-    message->params = slice_of(reader->at, (size_t)(reader->end - reader->at));
+    message->params = mp_rest(reader);
     return mp_read_array(reader, &count);
 }
 

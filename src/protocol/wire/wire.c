@@ -241,7 +241,7 @@ static bool body_read(struct slice body, struct wire_frame *frame, unsigned *ele
     for (; left > 0; left--) { /* added by a newer program */
         if (!mp_skip(&reader, NULL)) return false;
     }
-    struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    struct slice rest = mp_rest(&reader);
     if (field->name == NULL) return rest.size == 0 && check_fields(frame);
     *(struct slice *)(void *)((char *)&frame->message + field->offset) = rest;
     return check_fields(frame);

@@ -354,7 +354,7 @@ void redis_watch(struct redis_client *client, struct slice tokens)
     struct mp_reader reader = mp_reader_of(tokens);
     uint32_t count;
     if (!mp_read_array(&reader, &count)) return;
-    buffer_append(&client->watched.bytes, reader.at, (size_t)(reader.end - reader.at));
+    buffer_append_slice(&client->watched.bytes, mp_rest(&reader));
     client->watched.count += count;
     client->unwatched--;
 }

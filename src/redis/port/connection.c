@@ -38,7 +38,7 @@ static void append_changed(struct buffer *steps, enum step_kind kind, struct sli
                   sizeof(struct step));
     buffer_append(steps, call.data, (size_t)(old.data - call.data));
     buffer_append_slice(steps, arguments);
-    buffer_append(steps, reader.at, (size_t)(reader.end - reader.at));
+    buffer_append_slice(steps, mp_rest(&reader));
 }
 
 /* Replaces the arguments of the only step that is left, which is a command that blocks. */

@@ -160,9 +160,7 @@ static void read_rules(struct outline *outline, struct slice report)
     struct slice map = {0}, name, text;
     outline->authenticates = mp_is_true(report, "authenticates");
     outline->is_public = mp_is_true(report, "public");
-    (void)mp_map_get(report, "declared", &map);
-    struct mp_reader pairs = mp_reader_of(map);
-    (void)mp_read_map(&pairs, &(uint32_t){0});
+    struct mp_reader pairs = mp_get_pairs(report, "declared");
     while (mp_read_string(&pairs, &name) && mp_read_string(&pairs, &text)) {
         const enum role rule = rule_of(text);
         outline->names = memory_grow(outline->names, outline->name_count, &outline->name_capacity,
@@ -254,12 +252,8 @@ uint32_t outline_denied(const struct outline *outline, enum role role, struct bu
 
 bool outline_requires_key(const struct outline *outline, struct slice name)
 {
-    struct slice keyed, listed;
-    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "keyed", &keyed))
-        return false;
-    struct mp_reader pairs = mp_reader_of(keyed);
-    for (mp_read_map(&pairs, &(uint32_t){0}); mp_read_string(&pairs, &listed);
-         mp_skip(&pairs, NULL)) {
+    struct mp_reader pairs = mp_get_pairs(outline_report(outline), "keyed");
+    for (struct slice listed; mp_read_string(&pairs, &listed); mp_skip(&pairs, NULL)) {
         if (listed.size == 0 || slice_equal(listed, name)) return true;
     }
     return false;
@@ -273,9 +267,7 @@ bool outline_is_public(const struct outline *outline)
 struct slice outline_cors(const struct outline *outline)
 {
     struct slice cors;
-    return outline != NULL && mp_map_get(buffer_slice(&outline->access), "cors", &cors)
-               ? cors
-               : (struct slice){0};
+    return mp_map_get(outline_report(outline), "cors", &cors) ? cors : (struct slice){0};
 }
 
 struct slice outline_report(const struct outline *outline)

@@ -138,7 +138,7 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes,
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = tree_read_key(&keys);
         tree_write_key(moved ? moved_key(moved, first) : first, &fsm->path);
-        buffer_append(&fsm->path, keys.at, (size_t)(keys.end - keys.at));
+        buffer_append_slice(&fsm->path, mp_rest(&keys));
         set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
         written += EXPIRY_BYTES + fsm->path.size;
         fsm->path.size = size;

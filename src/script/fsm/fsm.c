@@ -419,7 +419,7 @@ bool fsm_read_body(struct slice body, struct fsm_call *call)
     uint32_t count;
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &call->name)) return false;
     call_split(body, &call->caller);
-    call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at) - call->caller.size);
+    call->arguments = slice_of(reader.at, mp_rest(&reader).size - call->caller.size);
     return call->caller.size > 0 || count == 1u + (call->arguments.size > 0);
 }
 

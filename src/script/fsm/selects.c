@@ -19,10 +19,8 @@ static int return_arguments(lua_State *L)
 
 void fsm_add_selects(lua_State *L, int queries)
 {
-    struct slice all, name, sql;
-    if (!mp_map_get(fsm_sql(fsm_of(L)), "queries", &all)) return;
-    struct mp_reader reader = mp_reader_of(all);
-    (void)mp_read(&reader, &(struct mp_item){0});
+    struct slice name, sql;
+    struct mp_reader reader = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
     while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {
         value_push_text(L, name);
         lua_pushcfunction(L, return_arguments);
