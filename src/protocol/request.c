@@ -27,6 +27,12 @@ void call_add_caller(struct buffer *out, size_t start, const struct access *acce
     buffer_append_slice(out, name);
 }
 
+bool call_name(struct slice body, struct slice *name)
+{
+    struct mp_reader reader = mp_reader_of(body);
+    return mp_read_array(&reader, &(uint32_t){0}) && mp_read_string(&reader, name);
+}
+
 struct slice call_split(struct slice body, struct slice *caller)
 {
     *caller = (struct slice){0};

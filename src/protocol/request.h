@@ -57,6 +57,8 @@ struct request {
  * any other client. An admin who calls as a user has both. The app's own calls, whose role is
  * UNSET, have neither. */
 void call_add_caller(struct buffer *out, size_t start, const struct access *access);
+/* Reads the name at the start of a body. Returns false if there is none. */
+bool call_name(struct slice body, struct slice *name);
 /* Returns the bytes of a body's name and arguments. *caller is the rest, which may be empty. */
 struct slice call_split(struct slice body, struct slice *caller);
 /* Returns the map of a caller's user, or no bytes. */

@@ -346,10 +346,9 @@ enum error_code connection_may_name(const struct connection *connection, struct 
 /* Returns false unless the request is a command or query with a name. */
 static bool read_name(const struct request *request, struct slice *name)
 {
-    struct mp_reader reader = mp_reader_of(request->body);
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED ||
                   request->kind == REQUEST_QUERY;
-    return called && mp_read_array(&reader, &(uint32_t){0}) && mp_read_string(&reader, name);
+    return called && call_name(request->body, name);
 }
 
 enum error_code connection_may_call(const struct connection *connection,

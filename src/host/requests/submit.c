@@ -245,11 +245,9 @@ static bool fenced_off(const struct host *host, const struct waiter *waiter)
  * from the leader. */
 static bool follower_may_read(const struct host *host, const struct waiter *waiter)
 {
-    struct mp_reader reader = mp_reader_of(waiter->body.bytes);
     struct slice name;
     return host->settings.follower_reads != 0 ||
-           (host->has_sql && mp_read_array(&reader, &(uint32_t){0}) &&
-            mp_read_string(&reader, &name) && slice_is(name, SELECT_NAME));
+           (host->has_sql && call_name(waiter->body.bytes, &name) && slice_is(name, SELECT_NAME));
 }
 
 /* Always moves the waiter out of ARRIVED. */

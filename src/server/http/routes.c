@@ -106,12 +106,10 @@ static enum error_code write_session(const struct call *call, struct request *re
 static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body,
                                   struct error *error)
 {
-    struct mp_reader reader = mp_reader_of(body);
     struct slice name, declared, value;
     char text[NAME_MAX_BYTES + 1];
-    if (!mp_map_get(arguments, "wait", &value) || !mp_read_array(&reader, &(uint32_t){0}) ||
-        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name) ||
-        !slice_to_text(name, text, sizeof text))
+    if (!mp_map_get(arguments, "wait", &value) || !call_name(body, &name) ||
+        !fsm_has_query(fsm, name) || !slice_to_text(name, text, sizeof text))
         return ERROR_OK;
     if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value))
         return ERROR_OK;
@@ -126,11 +124,9 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
 static enum error_code check_key(const struct outline *outline, const struct request *request,
                                  struct error *error)
 {
-    struct mp_reader reader = mp_reader_of(request->body);
     struct slice name;
     if (request->kind != REQUEST_COMMAND || request->session != 0 ||
-        !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name) ||
-        !outline_requires_key(outline, name))
+        !call_name(request->body, &name) || !outline_requires_key(outline, name))
         return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST,
                      "this command needs the header Idempotency-Key: send a new random text, such "
