@@ -346,8 +346,7 @@ enum error_code connection_may_name(const struct connection *connection, struct 
 /* Returns false unless the request is a command or query with a name. */
 static bool read_name(const struct request *request, struct slice *name)
 {
-    bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED ||
-                  request->kind == REQUEST_QUERY;
+    bool called = api_is_command(request) || request->kind == REQUEST_QUERY;
     return called && call_name(request->body, name);
 }
 

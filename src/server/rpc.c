@@ -108,6 +108,15 @@ static void send_error(struct rpc_client *client, uint64_t id, enum error_code c
     send_reply(client, id, server_error(client->base.server, code, message));
 }
 
+/* Answers with the content of `body`, and frees that. Always returns OK. */
+static enum error_code send_buffer(struct rpc_client *client, uint64_t id, enum error_code code,
+                                   struct buffer *body)
+{
+    send_reply(client, id, &(struct reply){code, buffer_slice(body)});
+    buffer_deinit(body);
+    return ERROR_OK;
+}
+
 static enum error_code send_nil(struct rpc_client *client, uint64_t id)
 {
     send_reply(client, id, &(struct reply){ERROR_OK, slice_text("\xc0")});
@@ -219,9 +228,7 @@ static enum error_code report(struct rpc_client *client, uint64_t id,
     else
         operation_write_report(client->base.server, operation->report,
                                client->base.principal.access.role, &out);
-    send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
-    buffer_deinit(&out);
-    return ERROR_OK;
+    return send_buffer(client, id, ERROR_OK, &out);
 }
 
 static enum error_code overview(struct rpc_client *client, uint64_t id)
@@ -298,9 +305,7 @@ static enum error_code note_archived(struct rpc_client *client, uint64_t id, str
     struct mp_map map = mp_map_begin(&out);
     mp_put_u64(&map, "committed", host_committed(server->host));
     mp_put_boolean(&map, "leads", host_is_leader(server->host));
-    send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
-    buffer_deinit(&out);
-    return ERROR_OK;
+    return send_buffer(client, id, ERROR_OK, &out);
 }
 
 static enum error_code authenticate(struct rpc_client *client, uint64_t id, struct slice params,
@@ -357,9 +362,7 @@ static enum error_code refuse_wrong_cluster(struct rpc_client *client, uint64_t 
     mp_put_hex(&map, "cluster", own);
     mp_put_text(&map, "code", error_name(ERROR_ID_MISMATCH));
     mp_put_text(&map, "message", text);
-    send_reply(client, id, &(struct reply){ERROR_ID_MISMATCH, buffer_slice(&body)});
-    buffer_deinit(&body);
-    return ERROR_OK;
+    return send_buffer(client, id, ERROR_ID_MISMATCH, &body);
 }
 
 /* ---- dispatch ---- */

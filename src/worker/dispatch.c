@@ -79,12 +79,17 @@ static struct web_connection *job_end(struct job *job)
     return connection;
 }
 
-/* Like job_end, but also cancels the job's handler. */
-static struct web_connection *job_abort(struct job *job)
+static void job_cancel_handler(const struct job *job)
 {
     struct worker *worker = job->list->worker;
     if (worker != NULL)
         worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING, NOTHING);
+}
+
+/* Like job_end, but also cancels the job's handler. */
+static struct web_connection *job_abort(struct job *job)
+{
+    job_cancel_handler(job);
     return job_end(job);
 }
 
@@ -174,8 +179,7 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
     for (struct job *job = TAILQ_FIRST(&worker->jobs.all), *next; job != NULL; job = next) {
         next = TAILQ_NEXT(job, link);
         if (job->authenticates && ++job->ticks > ticks_max) {
-            worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING,
-                        NOTHING);
+            job_cancel_handler(job);
             job_refuse(job, ERROR_UNAVAILABLE,
                        "api.authenticate did not answer within api_stall_ms: try again");
         } else if (job->connection == NULL && ++job->ticks > ORPHAN_STALLS * ticks_max) {
@@ -359,8 +363,7 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         return false;
     if (head->type == LINK_RELAY) {
         bool is_query = request.kind == REQUEST_QUERY;
-        if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED && !is_query)
-            return false;
+        if (!api_is_command(&request) && !is_query) return false;
         if (job == NULL || job_drop_orphan(job)) return true;
         if (job->authenticates || job->write_id != 0) return false;
         if (pool->stopped)

@@ -107,14 +107,13 @@ static void sweep(uv_timer_t *timer)
 /* ---- input ---- */
 
 /* After bytes that are not valid HTTP, nothing on this connection can be understood. */
-static void refuse(struct web_connection *connection, enum error_code code,
-                   const struct error *error)
+static void refuse(struct web_connection *connection, const struct error *error)
 {
-    int status = http_error_status(connection->parser, code);
+    int status = http_error_status(connection->parser, error->code);
     log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s",
               net_stream_name(connection->base.stream), error->text);
     cors_prepare(connection, http_head(connection->parser));
-    http_write_error(net_stream_output(connection->base.stream), code, status, error->text,
+    http_write_error(net_stream_output(connection->base.stream), error->code, status, error->text,
                      connection->cors, false, false);
     connection_finish(&connection->base);
 }
@@ -185,7 +184,7 @@ static bool take_request(struct web_connection *connection)
     if (code != ERROR_OK) {
         /* If a missing or invalid token has caused the low limit, that is the error to report. */
         if (code == ERROR_TOO_LARGE) (void)may_send_body(connection, &error);
-        refuse(connection, error.code, &error);
+        refuse(connection, &error);
         return false;
     }
     if (request != NULL) {
@@ -197,7 +196,7 @@ static bool take_request(struct web_connection *connection)
     } else if (!may_send_body(connection, &error) ||
                client_memory_check_request(&connection->base, http_body_bytes(connection->parser),
                                            &error) != ERROR_OK) {
-        refuse(connection, error.code, &error);
+        refuse(connection, &error);
         return false;
     } else if (http_expects_continue(connection->parser)) {
         buffer_append_text(net_stream_output(stream), HTTP_CONTINUE);
@@ -309,7 +308,7 @@ static void answered(struct web_connection *connection)
 {
     connection->busy = connection->live = false;
     connection->source = (struct web_source){0};
-    if (connection->base.principal.streams != NULL) users_end_streams(&connection->base.principal);
+    users_end_streams(&connection->base.principal);
     connection->quiet_since_ms = net_loop_ms(connection->base.server->net);
     if (!keeps_alive(connection)) {
         connection_finish(&connection->base);
@@ -330,10 +329,7 @@ void web_send(struct web_connection *connection, const struct http_response *res
         return;
     }
     if (response->kind == HTTP_BODY_VALUE && json_has_too_many_floats(response->body)) {
-        struct buffer error = {0};
-        reply_write_error(&error, ERROR_INTERNAL, JSON_FLOATS_TEXT);
-        web_reply(connection, &(struct reply){ERROR_INTERNAL, buffer_slice(&error)});
-        buffer_deinit(&error);
+        web_fail(connection, ERROR_INTERNAL, JSON_FLOATS_TEXT);
         return;
     }
     assert(connection->busy && connection->base.stream != NULL);
