@@ -9,7 +9,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#define ARRAY_OF_TWO      0x92
+#define ARRAY_OF_TWO 0x92
+/* Clients without a token share their idempotency keys, so a key that is short enough to collide by
+ * accident is rejected. */
 #define ANONYMOUS_KEY_MIN 16
 
 void call_add_caller(struct buffer *out, size_t start, const struct access *access)

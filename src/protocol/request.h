@@ -42,8 +42,8 @@ struct request {
      * any leader may */
     uint64_t term;
     struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
-    uint64_t
-        client;  /* LIVE: the user or address whose share of memory it uses; 0: no share applies */
+    /* LIVE: the user or address whose share of memory it uses; 0: no share applies */
+    uint64_t client;
     bool prompt; /* LIVE: its minimum interval applies only after a slow run */
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
      * or if its state has diverged or is disputed. */

@@ -99,6 +99,7 @@ uint64_t exchange_spawn(lua_State *L)
     exchange->client = api->client;
     exchange->request_id = ++api->waits << SLOT_BITS | exchange->slot;
     api->ports.sleep(api->ports.context, exchange->request_id, 0);
+    /* Bit 32 stays clear, for api_is_request. */
     return exchange->id = SPAWNED | api->waits >> 32 << 33 | (uint32_t)api->waits;
 }
 

@@ -114,8 +114,7 @@ void api_cancel(struct api *api, uint64_t exchange);
 /* Returns true if the id is that of api_serve or api_authenticate, and not of a task or a spawned
  * function. */
 bool api_is_request(uint64_t exchange);
-/* Returns true for the requests after which a handler runs to its end, even if its client leaves.
- */
+/* Returns true for a command, with or without an idempotency key. */
 bool api_is_command(const struct request *request);
 
 /* Cancels the running tasks. Unless `term` is 0, then starts api.tasks with that term as the fence

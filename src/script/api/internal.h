@@ -123,7 +123,7 @@ struct exchange {
     struct blob *user;    /* from which caller.user borrows; null: none */
     bool relays;          /* the handler waits in cluster.relay */
     bool is_head;         /* the request's method is HEAD */
-    bool sent_command;    /* so it waits for the reply of a final cluster.relay */
+    bool sent_command;    /* The handler has sent a command, so it must run to its end. */
     bool relayed;         /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback; /* The handler has yielded, and a callback of luv resumes it. */
     uint64_t term;        /* For a task, the fence of its commands. 0 for a handler. */

@@ -22,9 +22,6 @@
 
 #include <string.h>
 
-/* Clients without a token share their idempotency keys, so a key that is short enough to collide by
- * accident is rejected. */
-
 /* Clients and proxies change these headers from one attempt to the next. */
 static const char varying_headers[] =
     "host, connection, keep-alive, content-length, content-encoding, transfer-encoding, expect, "

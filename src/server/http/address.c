@@ -91,7 +91,7 @@ struct slice address_find(struct connection *connection, const struct http_reque
             break;
     }
     /* One IPv6 subscriber has a whole /64. Bit 63 keeps the key apart from those of users. */
-    connection->address_key = hash_bytes(&ip, IN6_IS_ADDR_V4MAPPED(&ip) ? 16 : 8) | UINT64_C(1)
-                                                                                        << 63;
+    size_t size = IN6_IS_ADDR_V4MAPPED(&ip) ? 16 : 8;
+    connection->address_key = hash_bytes(&ip, size) | UINT64_C(1) << 63;
     return address;
 }

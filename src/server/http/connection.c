@@ -128,7 +128,7 @@ enum error_code web_identify(struct web_connection *connection, const struct htt
 }
 
 /* A body is kept in memory until it is complete. So anonymous clients may send one only if the app
- * is public, or may have users. */
+ * has a public rule, or may have users. */
 static bool may_send_body(struct web_connection *connection, struct error *error)
 {
     const struct http_request *head = http_head(connection->parser);
