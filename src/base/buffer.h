@@ -22,6 +22,9 @@ struct slice {
     size_t size;
 };
 
+/* The two arguments with which "%.*s" prints a slice. It evaluates `text` twice. */
+#define SLICE_PRINTF(text) (int)(text).size, (const char *)(text).data
+
 static inline struct slice slice_of(const void *data, size_t size)
 {
     return (struct slice){data, size};

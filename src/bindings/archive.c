@@ -247,7 +247,7 @@ static int select_rows(lua_State *L)
     push_buffer(L, &outcome.body);
     if (outcome.code == ERROR_OK) return push_data(L, check_slice(L, -1));
     (void)mp_get_string(check_slice(L, -1), "message", &why);
-    error_set(&error, outcome.code, "%.*s", (int)why.size, (const char *)why.data);
+    error_set(&error, outcome.code, "%.*s", SLICE_PRINTF(why));
     return push_failure(L, &error);
 }
 

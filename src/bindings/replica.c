@@ -98,7 +98,7 @@ static void on_fired(void *context, const struct machine_timer *timer, const str
 
 static void on_logged(void *context, const char *text)
 {
-    mp_write_string(context, slice_text(text));
+    mp_write_text(context, text);
 }
 
 static void ignore_log(void *context, enum log_level level, const char *text)

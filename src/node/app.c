@@ -95,8 +95,8 @@ enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, st
     while (has_tables && code == ERROR_OK && mp_read_string(&all, &name) &&
            mp_read_string(&all, &sql)) {
         if (sql_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
-        code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s", (int)name.size,
-                         (const char *)name.data, why.text);
+        code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s",
+                         SLICE_PRINTF(name), why.text);
     }
     buffer_deinit(&declared);
     buffer_deinit(&plan);

@@ -231,8 +231,7 @@ enum error_code http_check_charset(struct slice content_type, struct error *erro
     }
     struct slice shown = utf8_for_message(slice_of(text + at, end - at), 64);
     return error_set(error, ERROR_BAD_REQUEST,
-                     "JSON is read as UTF-8, and the content-type says %.*s", (int)shown.size,
-                     (const char *)shown.data);
+                     "JSON is read as UTF-8, and the content-type says %.*s", SLICE_PRINTF(shown));
 }
 
 enum error_code http_idempotency_key(const struct http_request *request, struct slice *key,

@@ -155,8 +155,7 @@ static void add_shipped(struct files *files, struct slice name)
     for (size_t form = 0; form < 2; form++) {
         char path[PATH_MAX], *file = path + strlen(ROCKS_FOLDER);
         struct buffer contents = {0};
-        snprintf(path, sizeof path, ROCKS_FOLDER "%.*s%s", (int)name.size, (const char *)name.data,
-                 forms[form]);
+        snprintf(path, sizeof path, ROCKS_FOLDER "%.*s%s", SLICE_PRINTF(name), forms[form]);
         for (size_t i = 0; i < name.size; i++)
             file[i] = file[i] == '.' ? '/' : file[i];
         const char *part = file + strlen("moonclave/");

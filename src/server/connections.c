@@ -365,7 +365,7 @@ enum error_code connection_may_call(const struct connection *connection,
         !slice_is(name, SELECT_NAME)) {
         name = utf8_for_message(name, NAME_MAX_BYTES);
         return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no %s '%.*s'",
-                         is_query ? "query" : "command", (int)name.size, (const char *)name.data);
+                         is_query ? "query" : "command", SLICE_PRINTF(name));
     }
     /* A command that runs other commands must be told which of them its client may not call. HTTP
      * and msgpack-RPC do not tell it (ctx.denied). */
@@ -377,7 +377,7 @@ enum error_code connection_may_call(const struct connection *connection,
     return error_set(error, ERROR_FORBIDDEN,
                      "%.*s can run other commands, so it needs the highest role in api.access, "
                      "which is %s: use such a token, or the port for which the app declares it",
-                     (int)name.size, (const char *)name.data, role_name(highest));
+                     SLICE_PRINTF(name), role_name(highest));
 }
 
 /* Only an admin may call as a user, because an admin could also deploy code that does so. The
@@ -399,8 +399,7 @@ static enum error_code check_as_user(const struct connection *connection, struct
     if (connections_know_roles(server, error) != ERROR_OK) return error->code;
     if (rule == ROLE_UNSET || rule > ROLE_USER || fsm_dispatches(server->fsm, name))
         return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
-    snprintf(asked, sizeof asked, "%.*s as the user %.*s", (int)name.size, name.data, (int)id.size,
-             id.data);
+    snprintf(asked, sizeof asked, "%.*s as the user %.*s", SLICE_PRINTF(name), SLICE_PRINTF(id));
     if (auth_required(server))
         audit(connection, EVENT_AUDIT, connection->principal.access.name, slice_text(asked));
     return ERROR_OK;

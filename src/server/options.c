@@ -25,7 +25,7 @@ enum error_code options_check_names(struct slice map, const char *known, struct 
         if (slice_is_listed(name, known)) continue;
         name = utf8_for_message(name, 64);
         return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s",
-                         (int)name.size, (const char *)name.data, known);
+                         SLICE_PRINTF(name), known);
     }
     return ERROR_OK;
 }

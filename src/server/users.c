@@ -151,7 +151,7 @@ enum error_code users_take(struct server *server, struct principal *principal,
         if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK)
             code = ERROR_INTERNAL;
         message = utf8_for_message(message, ERROR_TEXT_MAX - 1);
-        return error_set(error, code, "%.*s", (int)message.size, (const char *)message.data);
+        return error_set(error, code, "%.*s", SLICE_PRINTF(message));
     }
     struct blob *user = NULL;
     if (mp_get_string(answer, "user", &bytes)) {

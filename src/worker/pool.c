@@ -203,7 +203,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
     log_write(LOG_LEVEL_ERROR, "app", "%.*s: its routes are not served%s", shown(body), body.data,
               trial && pool->app->api_tried ? "; those of the last app are, until a restart" : "");
     body = utf8_for_message(body, sizeof pool->load_error - 1);
-    snprintf(pool->load_error, sizeof pool->load_error, "%.*s", (int)body.size, body.data);
+    snprintf(pool->load_error, sizeof pool->load_error, "%.*s", SLICE_PRINTF(body));
     if (trial) {
         pool->untried = false;
         server_api_failed(pool->server);

@@ -53,7 +53,7 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     else
         value_encode(L, at + 2, body);
     if (has_user) value_encode(L, at + 5, body);
-    if (caller != NULL) mp_write_string(body, slice_text(caller));
+    if (caller != NULL) mp_write_text(body, caller);
     ask->body = buffer_slice(body);
 }
 

@@ -192,7 +192,7 @@ static enum error_code feed_system(struct host *host, struct slice bytes, size_t
     if (code != ERROR_OK) return code;
     if (restored->app_error.size > 0)
         return error_set(error, ERROR_SCRIPT, "its app did not load there either: %.*s",
-                         (int)restored->app_error.size, (const char *)restored->app_error.data);
+                         SLICE_PRINTF(restored->app_error));
     if (staged->intake.tree != NULL) return ERROR_OK;
     const struct settings settings = coming_settings(host);
     return host->machine.stage_begin(host->machine.context, &settings, &restored->init,

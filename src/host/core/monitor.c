@@ -54,8 +54,7 @@ static void note_slow(struct host *host, struct slow_phase *phase, enum event_ty
         struct slice name =
             has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
         name = utf8_for_message(name, sizeof phase->command - 1);
-        snprintf(phase->command, sizeof phase->command, "%.*s", (int)name.size,
-                 (const char *)name.data);
+        snprintf(phase->command, sizeof phase->command, "%.*s", SLICE_PRINTF(name));
     }
     if (type == EVENT_SLOW_DISK)
         host->counters.slow_writes++;

@@ -411,8 +411,8 @@ static const char *unknown_argument(struct task *task, const char *known)
         if (slice_is_listed(name, "id, expected") || slice_is_listed(name, known)) continue;
         struct slice shown = utf8_for_message(name, 64);
         error_set(&task->error, ERROR_BAD_REQUEST,
-                  "there is no argument `%.*s`: there are id, expected%s%s", (int)shown.size,
-                  (const char *)shown.data, *known ? ", " : "", known);
+                  "there is no argument `%.*s`: there are id, expected%s%s", SLICE_PRINTF(shown),
+                  *known ? ", " : "", known);
         return task->error.text;
     }
     return NULL;

@@ -434,7 +434,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     struct slice message = slice_text(error_help(reply->code));
     mp_get_string(reply->body, "message", &message);
     error_set(&error, reply->code, "the cluster does not accept %s: %.*s", host->identity.id,
-              (int)message.size, (const char *)message.data);
+              SLICE_PRINTF(message));
     bool for_now = reply->code == ERROR_NOT_LEADER || reply->code == ERROR_UNAVAILABLE ||
                    reply->code == ERROR_TIMEOUT || reply->code == ERROR_OVERLOADED ||
                    reply->code == ERROR_SHUTTING_DOWN || reply->code == ERROR_DISK_FULL ||
@@ -574,7 +574,7 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
                   "start all with the same "
                   "list",
                   hello->identity.id, hello->address, host->identity.id, host->address,
-                  host->identity.id, (int)host->scratch.size, (const char *)host->scratch.data);
+                  host->identity.id, SLICE_PRINTF(host->scratch));
     } else if (!raft_id_none(&candidate->expected) &&
                strcmp(candidate->expected.text, hello->identity.id) != 0) {
         error_set(&problem, ERROR_ID_MISMATCH,

@@ -366,8 +366,7 @@ static bool policy_act(struct host *host, struct slice verb, struct slice text, 
         int length = (int)(text.size < 80 ? text.size : 80);
         host->counters.policy_refused++;
         error_set(&host->policy->refusal, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s",
-                  (int)verb.size, (const char *)verb.data, length, (const char *)text.data,
-                  action.why);
+                  SLICE_PRINTF(verb), length, (const char *)text.data, action.why);
         log_once(host, LOG_LEVEL_WARN, "refused an action of the membership policy",
                  host->policy->refusal.text);
         return false;

@@ -27,7 +27,7 @@ static enum error_code add_pair(struct settings_change *change, struct slice nam
     } else if (item.type == MP_INTEGER) {
         snprintf(text, sizeof text, "%" PRId64, item.integer);
     } else if (item.type == MP_STRING && item.string.size < sizeof text) {
-        snprintf(text, sizeof text, "%.*s", (int)item.string.size, (const char *)item.string.data);
+        snprintf(text, sizeof text, "%.*s", SLICE_PRINTF(item.string));
     } else {
         return error_set(error, ERROR_BAD_REQUEST,
                          "%s: a value is a whole number, or a text as in \"64MiB\"", key);

@@ -88,8 +88,7 @@ static enum error_code begin_state(struct host *host, struct error *error)
     restore->no_app = restore->intake.restored.app_error.size > 0;
     if (restore->no_app) {
         error_set(&host->app_error, ERROR_SCRIPT, "%.*s",
-                  (int)restore->intake.restored.app_error.size,
-                  (const char *)restore->intake.restored.app_error.data);
+                  SLICE_PRINTF(restore->intake.restored.app_error));
         return ERROR_OK;
     }
     return host->machine.restore_begin(host->machine.context, &restore->intake.restored.init,

@@ -106,7 +106,7 @@ enum error_code apply_settings(struct host *host, const struct raft_entry *entry
                             "another change came first, and together they are unsafe");
     if (change.revoked.size > 0)
         host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64,
-                 (int)change.revoked.size, (const char *)change.revoked.data, entry->index);
+                 SLICE_PRINTF(change.revoked), entry->index);
     settings_change_replicated(host, &change, entry->index);
     return apply_done(host, "index", entry->index);
 }

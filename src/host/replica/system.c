@@ -51,7 +51,7 @@ static enum error_code add_setting(struct settings_change *change, struct slice 
     if (!known || settings_set(&change->values, text, value, NULL) != ERROR_OK)
         return error_set(error, ERROR_VERSION,
                          "the cluster has a setting that this program does not know: %.*s",
-                         (int)name.size, (const char *)name.data);
+                         SLICE_PRINTF(name));
     change->count += !change->named[settings_index(row)];
     change->named[settings_index(row)] = true;
     return ERROR_OK;

@@ -55,8 +55,7 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     message.size = utf8_prefix_size(message, MESSAGE_MAX);
     host_log(host, LOG_LEVEL_WARN,
              "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
-             (int)timer->command.size, (const char *)timer->command.data, index, (int)code.size,
-             (const char *)code.data, (int)message.size, (const char *)message.data);
+             SLICE_PRINTF(timer->command), index, SLICE_PRINTF(code), SLICE_PRINTF(message));
     if (timers->reports == REPORTS_MAX)
         host_log(host, LOG_LEVEL_WARN,
                  "more timers that fail in this second are only counted: see the metrics");

@@ -235,8 +235,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     if (outcome->code == ERROR_CORRUPT && same_file &&
         mp_get_string(buffer_slice(&outcome->body), "message", &why)) {
         struct error error;
-        error_set(&error, outcome->code, "a SELECT has failed: %.*s", (int)why.size,
-                  (const char *)why.data);
+        error_set(&error, outcome->code, "a SELECT has failed: %.*s", SLICE_PRINTF(why));
         sql_discard(host, error.text);
     }
     select->started = false;

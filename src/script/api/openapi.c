@@ -19,9 +19,9 @@ static void write_errors(struct buffer *out)
     mp_write_array(out, sizeof codes / sizeof *codes);
     for (size_t i = 0; i < sizeof codes / sizeof *codes; i++) {
         mp_write_array(out, 3);
-        mp_write_string(out, slice_text(error_name(codes[i])));
+        mp_write_text(out, error_name(codes[i]));
         mp_write_integer(out, error_http_status(codes[i]));
-        mp_write_string(out, slice_text(error_help(codes[i])));
+        mp_write_text(out, error_help(codes[i]));
     }
 }
 

@@ -436,7 +436,7 @@ static void log_failure(struct fsm *fsm, struct slice name)
         else
             buffer_append_byte(&line, fsm->traceback.data[i]);
     }
-    log_write(LOG_LEVEL_DEBUG, "fsm", "%.*s", (int)line.size, (const char *)line.data);
+    log_write(LOG_LEVEL_DEBUG, "fsm", "%.*s", SLICE_PRINTF(line));
     buffer_deinit(&line);
 }
 

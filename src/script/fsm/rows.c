@@ -263,7 +263,7 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
     mp_write_boolean(&change, next->entry.may_drop);
     enum error_code code = ERROR_OK;
     if (!fsm_convert("moonclave/schema.lua", "admit", &change, &why))
-        code = error_set(error, ERROR_SCRIPT, "%.*s", (int)why.size, (const char *)why.data);
+        code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
     buffer_deinit(&change);
     return code;
 }

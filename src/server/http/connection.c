@@ -399,8 +399,8 @@ const struct reply *web_hide_failure(const struct web_connection *connection, st
     if (connection->base.principal.access.role > ROLE_USER ||
         server_may_log_failure(connection->base.server))
         log_write(LOG_LEVEL_ERROR, "app", "id %s: a command or query for %s failed: %.*s | %.*s",
-                  id, net_stream_name(connection->base.stream), (int)message.size,
-                  (const char *)message.data, (int)traceback.size, (const char *)traceback.data);
+                  id, net_stream_name(connection->base.stream), SLICE_PRINTF(message),
+                  SLICE_PRINTF(traceback));
     struct server *server = connection->base.server;
     buffer_clear(&server->error_body);
     reply_write_logged(&server->error_body, ERROR_COMMAND_FAILED, id,

@@ -8,8 +8,7 @@
 static void add_header(struct buffer *lines, const char *name, struct slice value)
 {
     if (value.size > 0 && http_header_is_valid(&(struct http_header){slice_text(name), value}))
-        buffer_append_format(lines, "%s: %.*s\r\n", name, (int)value.size,
-                             (const char *)value.data);
+        buffer_append_format(lines, "%s: %.*s\r\n", name, SLICE_PRINTF(value));
 }
 
 void cors_prepare(struct web_connection *connection, const struct http_request *http)
@@ -48,7 +47,7 @@ void cors_answer_preflight(struct web_connection *connection)
         "authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
         "last-event-id");
     if (mp_get_string(outline_cors(connection->base.server->app.outline), "headers", &own))
-        buffer_append_format(&names, ", %.*s", (int)own.size, (const char *)own.data);
+        buffer_append_format(&names, ", %.*s", SLICE_PRINTF(own));
     const struct http_header headers[] = {
         {slice_text("access-control-allow-methods"),
          slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},

@@ -39,7 +39,7 @@ static void begin_body(struct download *download, struct slice head)
              "content-disposition: attachment; filename=\"backup-%" PRIu64 ".moonclave\"\r\n"
              "moonclave-index: %" PRIu64 "\r\n"
              "moonclave-checksum: %.*s\r\n",
-             index, index, (int)checksum.size, (const char *)checksum.data);
+             index, index, SLICE_PRINTF(checksum));
     web_begin_body(download->connection, headers, download->left);
 }
 

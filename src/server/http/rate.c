@@ -59,7 +59,7 @@ static void reject(struct web_connection *connection, const struct http_request 
         log_write(LOG_LEVEL_WARN, "http",
                   "requests from %.*s exceed user_rate_max. If that is a proxy, all its clients "
                   "share one limit: list it in --trusted-proxies, and let it send X-Forwarded-For",
-                  (int)http->address.size, http->address.data);
+                  SLICE_PRINTF(http->address));
     if (live_is_stream(http)) {
         web_refuse(connection, http, ERROR_OVERLOADED, message);
         return;

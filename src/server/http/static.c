@@ -231,7 +231,7 @@ static const struct site *site_of(struct slice path)
 static bool send_file(struct web_connection *connection, const char *folder, struct slice asked)
 {
     char name[FILE_MAX + 1], file[FILE_MAX + 32];
-    snprintf(name, sizeof name, "%.*s", (int)asked.size, asked.data);
+    snprintf(name, sizeof name, "%.*s", SLICE_PRINTF(asked));
     if (strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != asked.size) return false;
     bool is_topic = strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL;
     if (*name == 0 && !is_topic) strcpy(name, "index.html");

@@ -581,9 +581,7 @@ void sql_reader_select(struct sql_reader *reader, struct slice select, size_t by
     outcome->code = code == ERROR_COMMAND_FAILED && name.size == 0 ? ERROR_BAD_REQUEST : code;
     if (code == ERROR_OK) return;
     struct error shown = error;
-    if (name.size > 0)
-        error_set(&shown, code, "%.*s: %.400s", (int)name.size, (const char *)name.data,
-                  error.text);
+    if (name.size > 0) error_set(&shown, code, "%.*s: %.400s", SLICE_PRINTF(name), error.text);
     reply_write_error(&outcome->body, outcome->code, shown.text);
 }
 
