@@ -89,3 +89,23 @@ describe("the text of a Lua error", function()
     end
   end)
 end)
+
+describe("a workflow's step", function()
+  it("has no user, also if an admin has started the workflow as a user", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.app" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function fsm.commands.who(_, _, ctx) return ctx.user and ctx.user.id or "nobody" end
+      function flows.define.ask(flow) return flow:command("who", {}) end
+      return fsm]]
+    )
+    local c <close> = sim.cluster { app = folder.path, nodes = 1 }
+    local as_ann = { user = { id = "ann" }, caller = { role = "admin" } }
+    assert(c:propose("flows.start", { id = "a", name = "ask" }, as_ann))
+    c:run(1)
+    assert.equal("nobody", c:query("flows.get", { id = "a" }).result)
+  end)
+end)

@@ -551,7 +551,8 @@ end
 ---workflow is running, if the steps would run as this command's user or anonymous caller, or if the
 ---command has already replayed more than INLINE_BYTES.
 function M.wake(world, run)
-  if world.state.busy or failures.are_hidden(world.ctx) or world.replayed > INLINE_BYTES then
+  local for_visitor = world.ctx.user or world.ctx.caller.role == "anonymous"
+  if world.state.busy or for_visitor or world.replayed > INLINE_BYTES then
     return M.wake_later(world, run)
   end
   return M.wake_now(world, run)
