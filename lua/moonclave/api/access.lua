@@ -57,10 +57,12 @@ local function rule_of_route(access, pattern, module)
   for _, key in ipairs(keys_of_route(pattern)) do
     rule = rule or access[key]
   end
+  local usual = (pattern:find "^GET " or pattern:find "^HEAD ") and "read" or "write"
   if module and not access[pattern] then
-    return stricter(rule, access[module .. ".*"] or MODULE_DEFAULT)
+    local opened = access[module .. ".*"] or MODULE_DEFAULT
+    return stricter(rule, opened == "read" and usual or opened)
   end
-  return rule or (pattern:find "^GET " or pattern:find "^HEAD ") and "read" or "write"
+  return rule or usual
 end
 
 ---Returns the effective rules, `{ commands = { NAME = rule }, queries = ..., routes = ... }`. The

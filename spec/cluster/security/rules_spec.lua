@@ -223,6 +223,11 @@ describe("api.access", function()
       "POST /v1/command/read.set",
       "write operate admin",
     },
+    {
+      "gives no PUT route of a module to the role read",
+      "PUT /hooks/read",
+      "write operate admin",
+    },
     { "can give a POST route to the role read", "POST /search", "read write operate admin" },
   } do
     cluster.it(row[1], function() assert.equal(row[3], admitted("HTTP", row[2])) end)
