@@ -2,6 +2,7 @@
 -- log, and so has the same state.
 local fsm = { version = 1, commands = {}, queries = {} }
 
+local KEY_BYTES_MAX = 4096
 local PAGE_BYTES = 4 * 1024 * 1024 -- a list ends after this many bytes, whatever its limit
 
 function fsm.init(config)
@@ -30,6 +31,12 @@ local function refuse(code, message) return nil, { code = code, message = messag
 local function write(state, key, value, ctx)
   if type(key) ~= "string" or key == "" then
     return refuse("bad_request", "a key is a string that is not empty")
+  end
+  if #key > KEY_BYTES_MAX then
+    return refuse(
+      "too_large",
+      ("a key has at most %d bytes, not %d"):format(KEY_BYTES_MAX, #key)
+    )
   end
   if type(value) ~= "string" then return refuse("bad_request", "a value is a string") end
   local max = state.value_bytes_max
@@ -79,7 +86,7 @@ function fsm.queries.list(state, query)
   local list, bytes = {}, 0
   local page = { prefix = query.prefix, after = query.after, limit = query.limit }
   for key, item in range(state.items, page) do
-    bytes = bytes + #item.value
+    bytes = bytes + #key + #item.value
     if bytes > PAGE_BYTES and #list > 0 then break end
     list[#list + 1] = { key = key, value = item.value, revision = item.revision }
   end

@@ -56,6 +56,13 @@ describe("the kv example", function()
     small:close()
   end)
 
+  it("rejects a key of more than 4 KiB", function()
+    local longest = ("k"):rep(4096)
+    assert.equal(200, (kv:request("PUT /kv/" .. longest, "v")))
+    assert.equal(413, (kv:request("PUT /kv/k" .. longest, "v")))
+    assert.equal(413, (kv:request("POST /kv/k" .. longest .. "/append", "v")))
+  end)
+
   it("appends to a value, and creates a missing key", function()
     assert.equal(200, (kv:request("POST /kv/log/append", "a")))
     assert.same({ 200, '{"revision":3}' }, kv:pair("POST /kv/log/append", "b\0"))
