@@ -313,6 +313,23 @@ describe("api.lua in the test kit", function()
     end
   )
 
+  it("leaves credentials that are not a JSON Web Token to a public route", function()
+    local api = [[return {
+      authenticate = require "moonclave.jwt".verifier { secret = ("k"):rep(32) },
+      access = { ["GET /hook"] = "public", me = "user" },
+      routes = { ["GET /hook"] = function(r) return 200, { r.caller.role, r.headers.authorization } end } }]]
+    local c <close> = start(api, { nodes = 1, secret = true })
+    for _, credentials in ipairs { "Bearer key-of-a-webhook", "Basic YTpi" } do
+      local headers = { authorization = credentials }
+      assert.same(
+        { 200, { "anonymous", credentials } },
+        answer(c, { path = "/hook", headers = headers })
+      )
+      assert.equal("401 unauthorized", refusal(c, { path = "/v1/query/me", headers = headers }))
+    end
+    assert.equal("401 unauthorized", refusal(c, { path = "/hook", token = "e30.e30.e30" }))
+  end)
+
   it(
     "runs tasks on the leader, on virtual time, and those of a new version after a deploy",
     function()

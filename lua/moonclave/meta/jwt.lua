@@ -31,7 +31,8 @@ local jwt = {}
 ---Returns a function for api.authenticate, which checks the token of `Authorization: Bearer TOKEN`
 ---as jwt.verify does. The user's `id` is the claim `sub`, and `expires` is `exp` plus the skew. A
 ---request without a token is anonymous. So is one with a bad token in the cookie, so that its user
----can sign in again.
+---can sign in again. Other credentials, such as `Basic` or a bearer token without the two dots of a
+---JSON Web Token, cause no error, so that the handler of a public webhook can check them.
 ---@param options moonclave.jwt.options
 ---@return fun(request: moonclave.request): table?, moonclave.error?
 function jwt.verifier(options) end

@@ -379,7 +379,6 @@ describe("in api.lua", function()
         assert.matches("another audience", with_claims('{ sub = "ada" }', 'audience = "app"'))
         assert.matches("another issuer", with_claims('{ sub = "ada" }', 'issuer = "me"'))
         for _, text in ipairs {
-          "x",
           "..",
           "a.b.c",
           "e30.e30.e30.e30",
@@ -410,8 +409,9 @@ describe("in api.lua", function()
         assert.equal("nil", run(ask, "{}"))
         assert.matches(
           "^unauthorized",
-          run(ask, '{ authorization = "Bearer x", cookie = "s=" .. token }')
+          run(ask, '{ authorization = "Bearer x.y.z", cookie = "s=" .. token }')
         )
+        assert.equal("nil", run(ask, '{ authorization = "Bearer x", cookie = "s=" .. token }'))
       end
     )
 

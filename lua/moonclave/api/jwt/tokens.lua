@@ -220,14 +220,11 @@ end
 function M.verifier(options)
   check("verifier", options)
   return function(request)
-    local header = request.headers.authorization
-    if header then
-      local token = header:match "^[Bb][Ee][Aa][Rr][Ee][Rr] +(%S+)%s*$"
-      if token then return user_of(token, options) end
-      if not options.cookie then
-        return failure("unauthorized", "the header must be `Authorization: Bearer TOKEN`")
-      end
-    end
+    -- Other credentials, such as the key of a webhook, are left to the handler of a public route.
+    local header = request.headers.authorization or ""
+    local bearer = header:match "^[Bb][Ee][Aa][Rr][Ee][Rr] +(%S+)%s*$"
+    if bearer and not bearer:find "%..*%." then return nil end
+    if bearer then return user_of(bearer, options) end
     local token = options.cookie and cookies.parse(request.headers.cookie)[options.cookie]
     if not token then return nil end
     local user, err = user_of(token, options)
