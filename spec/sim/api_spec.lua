@@ -330,6 +330,15 @@ describe("api.lua in the test kit", function()
     assert.equal("401 unauthorized", refusal(c, { path = "/hook", token = "e30.e30.e30" }))
   end)
 
+  it("answers 400 if a handler passes an invalid JSON body straight to the cluster", function()
+    local api = [[local cluster = require "moonclave.cluster"
+      return { routes = { ["POST /:verb"] = function(r) return cluster[r.params.verb]("reset", r:json()) end } }]]
+    local c <close> = start(api, { nodes = 1 })
+    for _, path in ipairs { "/relay", "/propose", "/query" } do
+      assert.equal("400 bad_request", refusal(c, { path = path, body = "{" }))
+    end
+  end)
+
   it(
     "runs tasks on the leader, on virtual time, and those of a new version after a deploy",
     function()

@@ -42,10 +42,17 @@ static void check_waiting(lua_State *L, const char *name)
                name);
 }
 
-/* Raises an error for an unknown option, which would otherwise have no effect. */
+/* Raises an error for an unknown option, which would otherwise have no effect. In a call such as
+ * relay(name, request:json()), `nil, err` may arrive as the arguments and the options. That error
+ * is raised as it is. */
 static void check_names(lua_State *L, const struct verb *verb)
 {
     luaL_checktype(L, 3, LUA_TTABLE);
+    if (lua_getfield(L, 3, "code") == LUA_TSTRING && lua_isnil(L, 2)) {
+        lua_pushvalue(L, 3);
+        lua_error(L);
+    }
+    lua_pop(L, 1);
     for (lua_pushnil(L); lua_next(L, 3); lua_pop(L, 1)) {
         const char *option = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "";
         if (!slice_is_listed(slice_text(option), verb->options))
