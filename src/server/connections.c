@@ -23,9 +23,10 @@
 
 #include <assert.h>
 
-#define IDLE_MS       10000
-#define RESERVED      16
-#define NOT_FOR_USERS "this is not open to users: give it the rule \"user\" in api.access"
+#define IDLE_MS  10000
+#define RESERVED 16
+#define NOT_FOR_USERS \
+    "this does not exist, or is not open to users: api.access says what users may call"
 
 /* ---- the limit ---- */
 
