@@ -11,6 +11,8 @@
 #include "server/http/connection.h"
 #include "server/options.h"
 
+#include <strings.h>
+
 struct subnet {
     struct in6_addr ip; /* an IPv4 address is mapped: ::ffff:10.0.0.1 */
     uint64_t bits;
@@ -25,10 +27,12 @@ static bool parse(struct slice *text, struct in6_addr *ip)
         slice_split(text, '[');
         *text = slice_split(text, ']');
     }
+    if (text->size > 7 && strncasecmp((const char *)text->data, "::ffff:", 7) == 0 &&
+        memchr(text->data, '.', text->size) != NULL)
+        *text = slice_of(text->data + 7, text->size - 7);
+    if (slice_to_text(*text, copy, sizeof copy) && uv_inet_pton(AF_INET6, copy, ip) == 0)
+        return true;
     *ip = (struct in6_addr){.s6_addr = {[10] = 0xff, 0xff}};
-    if (memchr(text->data, '.', text->size) == NULL)
-        return slice_to_text(*text, copy, sizeof copy) && uv_inet_pton(AF_INET6, copy, ip) == 0;
-    slice_take_prefix(text, "::ffff:");
     *text = slice_split(text, ':');
     return slice_to_text(*text, copy, sizeof copy) &&
            uv_inet_pton(AF_INET, copy, ip->s6_addr + 12) == 0;
