@@ -1,6 +1,8 @@
--- Each user and each anonymous address has a share of the memory for live results.
+-- Each user and each anonymous address has a share of the memory for live results, and each user
+-- also of the time.
 local cluster = require "support.cluster"
 local streams = require "support.streams"
+local uv = require "luv"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
@@ -8,12 +10,17 @@ function fsm.init() return { size = 1 } end
 function fsm.commands.grow(state) state.size = 20000 end
 function fsm.queries.text(state) return ("~"):rep(state.size) .. state.size end
 function fsm.queries.own(_, _, ctx) return ("~"):rep(ctx.user.id == "ann" and 1 or 1 << 20) end
+function fsm.queries.slow(state, _, ctx)
+  local x = 1
+  for i = 1, 100000 do x = x * 3 + i end
+  return ctx.user.id .. state.size
+end
 return fsm]]
 
 local API = [[
 return {
   routes = {},
-  access = { text = "public", own = "user", grow = "user" },
+  access = { text = "public", own = "user", slow = "user", grow = "user" },
   authenticate = function(request)
     return request.headers.authorization and { id = request.headers.authorization:sub(8) }
   end,
@@ -59,5 +66,33 @@ describe("the memory for live results", function()
     large:sees "its share"
     local small <close> = open("ann", "/v1/query/own?live")
     small:sees 'data: ""'
+  end)
+end)
+
+describe("the live queries of one user", function()
+  cluster.it("all run again, but only 50 a second after a burst of 50", function()
+    local folder = cluster.folder()
+    cluster.write_file(folder .. "/fsm.lua", FSM)
+    cluster.write_file(folder .. "/api.lua", API)
+    local c <close> = cluster.started { nodes = 1, app = folder }
+    cluster.remove(folder)
+    local list, header = {}, "authorization: Bearer ann"
+    for i = 1, 120 do
+      list[i] = ('{"query":"slow","arguments":{"n":%d}}'):format(i)
+    end
+    local live <close> =
+      streams.open(c, "n1", "/v1/live", header, "[" .. table.concat(list, ",") .. "]")
+    local function all_show(text)
+      cluster.eventually(
+        text,
+        function() return select(2, live.text:gsub(text, "")) == #list end
+      )
+    end
+    all_show "ann1"
+    local began = uv.hrtime()
+    local _ <close> = streams.open(c, "n1", "/v1/command/grow", header, "{}")
+    all_show "ann20000"
+    -- This is a lower bound, so a busy machine cannot break it.
+    assert.is_true(uv.hrtime() - began > 1e9)
   end)
 end)

@@ -50,12 +50,15 @@
 #define SLOTS           16384
 #define SHARE_DIVISOR   16 /* a client's share is the free memory divided by this */
 #define SPLIT_READS_MAX 64 /* see drop_value */
+#define PACE_FACTOR     50 /* see take_turn */
+#define PACE_BURST_US   1000000
 
 enum live_stage {
     STAGE_DUE_FIRST,     /* dirty, and runs next, because a request waits for its first result */
     STAGE_DUE,           /* dirty, and runs as soon as possible */
     STAGE_INTERVAL,      /* waits for the end of its minimum interval */
     STAGE_SLOW_INTERVAL, /* the same after a slow run; this queue is sorted by interval_ends_us */
+    STAGE_PACED,         /* dirty, and waits for its user's next turn; sorted in the same way */
     STAGE_IDLE,          /* not dirty, and has waiting requests */
     STAGE_TIMED,         /* like STAGE_IDLE, but the result depends on the time */
     STAGE_UNUSED,        /* has no waiting requests */
@@ -74,11 +77,12 @@ struct live_select {
     struct select_outcome outcome; /* its body is kept only in STAGE_SELECTED */
 };
 
-/* The memory that is charged to one client. */
+/* The memory and time that are charged to one client. */
 struct live_share {
     struct live_share *beside; /* the next in its hash slot */
     uint64_t client;
     size_t bytes;
+    uint64_t turn_us; /* see take_turn */
 };
 
 struct live_result {
@@ -118,7 +122,7 @@ struct live {
     /* the live results that a command in the background has touched; that thread owns this list and
      * `readers` until the command has ended */
     struct live_result *touched;
-    size_t count, bytes;
+    size_t count, bytes, share_count;
     uint64_t fast_us;    /* the sum of took_us in STAGE_INTERVAL */
     size_t select_count; /* the number of live results that have a `select` */
     raft_index applied;  /* the applied index and epoch as of the last live_catch_up */
@@ -133,12 +137,19 @@ struct live {
 
 /* ---- memory ---- */
 
-/* Adds to a client's bytes, and returns the sum. */
-static size_t add_bytes(struct live *live, uint64_t client, ptrdiff_t bytes)
+static struct live_share **find_share(struct live *live, uint64_t client)
 {
     struct live_share **at = &live->shares[client % SLOTS];
     while (*at != NULL && (*at)->client != client)
         at = &(*at)->beside;
+    return at;
+}
+
+/* Adds to a client's bytes, and returns the sum. */
+static size_t add_bytes(struct live *live, uint64_t client, ptrdiff_t bytes)
+{
+    struct live_share **at = find_share(live, client);
+    live->share_count += *at == NULL;
     if (*at == NULL) *at = memory_zero(1, sizeof **at);
     struct live_share *share = *at;
     share->client = client;
@@ -146,6 +157,7 @@ static size_t add_bytes(struct live *live, uint64_t client, ptrdiff_t bytes)
     live->bytes += (size_t)bytes;
     if (share->bytes > 0) return share->bytes;
     *at = share->beside;
+    live->share_count--;
     memory_free(share);
     return 0;
 }
@@ -196,14 +208,15 @@ static void dequeue(struct live *live, struct live_result *result)
     *(result->next != NULL ? &result->next->back : &live->queues[result->stage].end) = result->back;
 }
 
-/* Moves the live result to the end of another queue, or to its place in the one queue that is
+/* Moves the live result to the end of another queue, or to its place in a queue that is
  * sorted. */
 static void move(struct host *host, struct live_result *result, enum live_stage stage)
 {
     struct live *live = host->requests->live;
     if (result->back != NULL) dequeue(live, result);
-    struct live_result **at =
-        stage == STAGE_SLOW_INTERVAL ? &live->queues[stage].first : live->queues[stage].end;
+    struct live_result **at = stage == STAGE_SLOW_INTERVAL || stage == STAGE_PACED
+                                  ? &live->queues[stage].first
+                                  : live->queues[stage].end;
     while (*at != NULL && (*at)->interval_ends_us <= result->interval_ends_us)
         at = &(*at)->next;
     result->stage = stage;
@@ -212,6 +225,19 @@ static void move(struct host *host, struct live_result *result, enum live_stage 
     result->back = at;
     *at = result;
     *(result->next != NULL ? &result->next->back : &live->queues[stage].end) = &result->next;
+}
+
+/* Spreads out the repeated runs of one user's personal live results, so that they neither fill the
+ * queues nor lengthen the minimum interval for everybody. This is a token bucket: a run costs
+ * PACE_FACTOR times its last duration, but at most INTERVAL_US. Returns the result's next stage. */
+static enum live_stage take_turn(struct host *host, struct live_result *result)
+{
+    struct live_share *share = *find_share(host->requests->live, result->client);
+    if (share->turn_us < host->now_us) share->turn_us = host->now_us;
+    share->turn_us += sooner(1 + PACE_FACTOR * result->took_us, INTERVAL_US);
+    if (share->turn_us <= host->now_us + PACE_BURST_US) return STAGE_DUE;
+    result->interval_ends_us = share->turn_us - PACE_BURST_US;
+    return STAGE_PACED;
 }
 
 /* Moves the live result to the stage that matches its state. */
@@ -231,19 +257,25 @@ static void settle(struct host *host, struct live_result *result)
     if (result->dirty)
         stage = result->needed || result->value == NULL ? STAGE_DUE_FIRST : STAGE_DUE;
     if (result->waiters.count == 0) stage = STAGE_UNUSED;
-    if (stage != result->stage) move(host, result, stage);
+    if (stage == result->stage) return;
+    if (stage == STAGE_DUE && result->stage != STAGE_PACED && result->personal &&
+        result->client != 0)
+        stage = take_turn(host, result);
+    move(host, result, stage);
 }
 
 /* Returns the duration of a slow run, plus the durations of the other slow runs whose intervals are
  * not over. Each of those is capped at `took_us`, so that a very slow query does not delay the
- * others. */
-static uint64_t slow_runs_us(const struct live *live, uint64_t took_us)
+ * others. The sum is capped as if every client had used as much time as this result's client. */
+static uint64_t slow_runs_us(const struct live *live, uint64_t client, uint64_t took_us)
 {
-    uint64_t sum_us = took_us;
+    uint64_t sum_us = took_us, own_us = took_us;
     for (const struct live_result *at = live->queues[STAGE_SLOW_INTERVAL].first; at != NULL;
-         at = at->next)
-        sum_us += at->took_us < took_us ? at->took_us : took_us;
-    return sum_us;
+         at = at->next) {
+        sum_us += sooner(at->took_us, took_us);
+        if (at->client == client) own_us += at->took_us;
+    }
+    return sooner(sum_us, own_us * live->share_count);
 }
 
 /* Begins the minimum interval after a run, unless the run continues in the background or as a
@@ -260,7 +292,7 @@ static void begin_interval(struct host *host, struct live_result *result, uint64
     bool slow = took_us >= SLOW_US;
     if (!slow) live->fast_us += took_us;
     uint64_t interval_us =
-        LOAD_FACTOR * (slow ? slow_runs_us(live, result->took_us) : live->fast_us);
+        LOAD_FACTOR * (slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us);
     if (interval_us < INTERVAL_US) interval_us = INTERVAL_US;
     result->interval_ends_us = result->prompt && !slow ? 0 : host->now_us + interval_us;
     result->needed = false;
@@ -830,7 +862,7 @@ bool live_poll(struct host *host, uint64_t until_us)
     host_now(host);
     while ((result = live->queues[STAGE_SELECTED].first) != NULL && reads_may_run(host))
         end_select(host, result);
-    for (enum live_stage stage = STAGE_INTERVAL; stage <= STAGE_SLOW_INTERVAL; stage++) {
+    for (enum live_stage stage = STAGE_INTERVAL; stage <= STAGE_PACED; stage++) {
         while ((result = live->queues[stage].first) != NULL &&
                host->now_us >= result->interval_ends_us)
             settle(host, result);
@@ -839,7 +871,7 @@ bool live_poll(struct host *host, uint64_t until_us)
            host->now_us >= result->since_us + UNUSED_US)
         result_free(host, result);
     while ((result = first_due(live)) != NULL && reads_may_run(host)) {
-        uint64_t began_us = host->now_us;
+        uint64_t began_us = host_now(host);
         run(host, result);
         begin_interval(host, result, began_us);
         if (until_us > 0 && host->now_us >= until_us) break;
@@ -857,7 +889,7 @@ uint64_t live_wakes_us(const struct host *host)
     if (!host->ready) return host->now_us;
     const struct live_result *unused = live->queues[STAGE_UNUSED].first;
     uint64_t at_us = unused != NULL ? unused->since_us + UNUSED_US : 0;
-    for (enum live_stage stage = STAGE_INTERVAL; stage <= STAGE_SLOW_INTERVAL; stage++) {
+    for (enum live_stage stage = STAGE_INTERVAL; stage <= STAGE_PACED; stage++) {
         const struct live_result *next = live->queues[stage].first;
         if (next != NULL) at_us = sooner(at_us, next->interval_ends_us);
     }
