@@ -74,6 +74,11 @@ local function refused(pattern, reply)
 end
 
 describe("a command that api.access protects", function()
+  cluster.it("is not opened by a public rule for a command that runs others", function()
+    local node <close> = start 'access = { EVAL = "public" }'
+    refused("^NOPERM", node:connect "read":call("EVAL", FLUSH, "0"))
+  end)
+
   cluster.it("cannot be run through EXEC or a script over HTTP", function()
     local node <close> = start 'access = { FLUSHALL = "admin" }'
     local client = node:connect "write"

@@ -334,6 +334,9 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     enum role role = connection->principal.access.role;
     enum role rule = outline_access(outline, name);
     if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
+    /* A command that runs other commands cannot be opened, because that would open them too. */
+    if (rule != ROLE_UNSET && rule < usual && fsm_dispatches(connection->server->fsm, name))
+        rule = usual;
     /* An ad hoc statement can read all rows, as a backup does. The request of the machine's
      * extension can call any name. */
     if (slice_is(name, SELECT_NAME)) rule = ROLE_OPERATE;
@@ -371,9 +374,7 @@ enum error_code connection_may_call(const struct connection *connection,
     /* A command that runs other commands must be told which of them its client may not call. HTTP
      * and msgpack-RPC do not tell it (ctx.denied). */
     enum role highest = outline_access_max(connection->server->app.outline);
-    bool has_token = access->role > ROLE_USER;
-    if ((access->role >= highest && has_token) || !fsm_dispatches(fsm, name)) return ERROR_OK;
-    if (!has_token) return check_role(connection, ROLE_WRITE, name, error);
+    if (access->role >= highest || !fsm_dispatches(fsm, name)) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, name);
     return error_set(error, ERROR_FORBIDDEN,
                      "%.*s can run other commands, so it needs the highest role in api.access, "
