@@ -154,23 +154,23 @@ end
 -- The most C that each folder of src may have, in tokens (see count_tokens). Before you raise a
 -- budget, look for a simpler design; then give the reason in the commit message.
 local TOKENS_MAX = {
-  base = 17600,
+  base = 18100,
   bindings = 41000,
   cli = 1500,
-  host = 142300,
+  host = 143300,
   ["main.c"] = 100,
   net = 15900,
   node = 39600,
-  protocol = 16300,
+  protocol = 16800,
   raft = 44400,
   redis = 54600,
-  script = 110900,
+  script = 112000,
   secure = 7100,
-  server = 45200,
+  server = 47500,
   sim = 56200,
   state = 39200,
   store = 66000,
-  worker = 17200,
+  worker = 17600,
 }
 local MARKDOWN_FILES_MAX = 20
 

@@ -54,7 +54,7 @@ describe("a workflow", function()
     local guide <close> = assert(io.open "lua/moonclave/guide/erasure.md")
     local app = apps.new([[
       function flows.define.main(flow) flow:call "x" end
-      local orders = { columns = { person = "string", n = "integer" }, key = { "person", "n" } }
+      local orders = { columns = { person = "string", number = "integer" }, key = { "person", "number" } }
       fsm.sql = { tables = { orders = orders } }
       function fsm.commands.join(state) state.people = { ann = { signup = "w" } } end
     ]] .. guide:read "a":match "```lua\n(.-)```")

@@ -45,6 +45,7 @@ local rules = {
     out(os.date("!%c %G %V",$i));out(os.time({year=20$d$d,month=$i,day=$v}));out(debug.getinfo($d).currentline);
     out(xpcall(function() $x end,debug.traceback));out(debug.traceback($v,$d));
     out(moonclave.savepoint(function() state.x=$v $x end,type)) out(state.x);
+    out(moonclave.savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
     out(moonclave.limited(1000,function() for n=1,$d$d do $x end end,type));
     out(moonclave.stoppable(function() out(moonclave.pure($v)) $x pcall(moonclave.stop,$v) $x end,type));
     -- only the sandbox has these

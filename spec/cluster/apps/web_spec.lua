@@ -398,9 +398,9 @@ describe("a web app", function()
           { origin = EVIL, ["access-control-request-method"] = "PUT" }
         ).body
       )
-      assert.equal(401, ask(closed, "GET /v1/query/count").status)
       write { ["api.lua"] = 'return { cors = { origins = { "*" } } }' }
       assert.equal(0, (operate("deploy", app, "-y")))
+      assert.equal(401, ask(closed, "OPTIONS /own").status) -- waits until api.lua has loaded
       local early <close> =
         streams.open(closed, "n1", "/v1/query/count", "content-length: 9\r\norigin: " .. EVIL)
       early:sees("^HTTP/1.1 401.*access%-control%-allow%-origin: " .. EVIL)
