@@ -311,9 +311,12 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
     if (!mp_read_array(&reader, &count) || count == 0 || count > MANY_MAX)
         return error_set(error, ERROR_BAD_REQUEST,
                          "the body is a JSON array of 1 to %d live queries", MANY_MAX);
-    enum error_code code = users_add_streams(base, count + list.size / QUERY_BYTES, error);
-    for (struct mp_reader all = reader; code == ERROR_OK && mp_skip(&all, &item);)
+    enum error_code code = ERROR_OK;
+    for (struct mp_reader all = reader; code == ERROR_OK && mp_skip(&all, &item);) {
         code = read_one(item, &body, &(struct live_options){0}, error);
+        count += (uint32_t)(body.size / QUERY_BYTES);
+    }
+    if (code == ERROR_OK) code = users_add_streams(base, count, error);
     for (uint32_t position = 1; code == ERROR_OK && mp_skip(&reader, &item); position++) {
         struct live_options how = {.streams = true, .position = position};
         struct request query = *options;
