@@ -39,14 +39,15 @@ crowd.__index = crowd
 function M.crowd() return setmetatable({}, crowd) end
 
 -- Connects to a port of 127.0.0.1 or to the path of a unix socket, and begins to send a string or a
--- list of strings.
-function crowd:open(port, bytes)
+-- list of strings. `from` is an optional source address, such as 127.0.0.2.
+function crowd:open(port, bytes, from)
   local is_path = type(port) == "string"
   local one = setmetatable(
     { stream = is_path and uv.new_pipe() or uv.new_tcp(), text = "", ended = false },
     socket
   )
   self[#self + 1] = one
+  if from then assert(one.stream:bind(from, 0)) end
   local problem = cluster.await(function(resume)
     if is_path then
       one.stream:connect(port, resume)
