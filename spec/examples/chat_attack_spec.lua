@@ -15,7 +15,7 @@ end
 local function message(room, text) return ('{"room":%s,"text":"%s"}'):format(room, text) end
 local function now() return uv.hrtime() / 1e9 end
 
--- Returns a token like that of /sign-in. It saves the time of two password hashes for each attacker.
+-- Returns a token like that of /sign-in. It saves two password hashes for each attacker.
 local function make_token(name)
   local function encode(text, filter)
     return (
@@ -130,7 +130,7 @@ local function list_attacks(c, accounts)
   return attacks
 end
 
--- Signs in, posts, and sees each message in two live queries. Returns the longest time of each step.
+-- Signs in, posts, and sees each message in two live queries. Returns each step's longest time.
 local function use_chat(ann)
   local crowd <close> = sockets.crowd()
   local seconds = {}
