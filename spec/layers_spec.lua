@@ -14,8 +14,13 @@ local RAFT_TYPES = {
   "raft/identity.h",
 }
 -- The interfaces of the host that other folders implement: the machine, and the SQL tables' file.
-local HOST_MACHINE =
-  { "host/machine.h", "host/settings.h", "host/sql/rows.h", "host/sql/select.h" }
+local HOST_MACHINE = {
+  "host/machine.h",
+  "host/settings.h",
+  "host/sql/lookup.h",
+  "host/sql/rows.h",
+  "host/sql/select.h",
+}
 local BELOW =
   { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
 
@@ -46,6 +51,7 @@ local MAY_INCLUDE = {
     "base",
     "protocol/request.h",
     "host/sql/jobs.h",
+    "host/sql/lookup.h",
     "host/sql/rows.h",
     "host/sql/select.h",
     table.unpack(RAFT_TYPES),
@@ -157,19 +163,19 @@ local TOKENS_MAX = {
   base = 18100,
   bindings = 41000,
   cli = 1500,
-  host = 143300,
+  host = 145400,
   ["main.c"] = 100,
   net = 15900,
-  node = 39600,
+  node = 40400,
   protocol = 16800,
   raft = 44400,
   redis = 54600,
-  script = 112000,
+  script = 120400,
   secure = 7100,
   server = 47500,
   sim = 56200,
   state = 39200,
-  store = 66000,
+  store = 67900,
   worker = 17600,
 }
 local MARKDOWN_FILES_MAX = 20

@@ -149,7 +149,7 @@ local function context_of(mount, calls, ctx)
       return set(time, type(command) == "string" and name .. "." .. command or command, ...)
     end
   end
-  for _, field in ipairs { "put", "delete" } do
+  for _, field in ipairs { "get", "put", "update", "delete", "range" } do
     own.sql[field] = function(table, ...)
       return ctx.sql[field](name .. "_" .. tostring(table), ...)
     end

@@ -10,6 +10,7 @@ local M = {}
 
 local TABLES_MAX, COLUMNS_MAX, NAME_BYTES_MAX = 100, 200, 63
 local INDEXES_MAX, KEY_COLUMNS_MAX = 32, 16
+local DEFAULT_BYTES_MAX = 1024
 local KEEP_MS_MAX = 1 << 52
 
 local TYPES = { boolean = true, bytes = true, integer = true, number = true, string = true }
@@ -62,6 +63,37 @@ local function check_name(place, name, is_reserved)
   if is_reserved then fail(place, ": SQLite reserves this name: choose another") end
 end
 
+local function is_short_string(value)
+  return type(value) == "string" and #value <= DEFAULT_BYTES_MAX
+end
+
+-- Returns a default as its column stores it. A default is a part of the SQL text, in which releases
+-- of SQLite could round a fraction differently.
+local function default_of(place, kind, value)
+  local whole = math.type(value) and math.tointeger(value)
+  if kind == "integer" and whole then return whole end
+  if kind == "number" and whole and whole >= -(1 << 53) and whole <= 1 << 53 then
+    return whole + 0.0
+  end
+  if kind == "boolean" and type(value) == "boolean" then return value end
+  if kind == "bytes" and is_short_string(value) then return value end
+  if
+    kind == "string"
+    and is_short_string(value)
+    and utf8.len(value)
+    and not value:find "\0"
+  then
+    return value
+  end
+  fail(
+    place,
+    '.default must fit the type "%s", which cannot have a ?. Numbers must be whole, '
+      .. "and strings have at most %d bytes",
+    kind,
+    DEFAULT_BYTES_MAX
+  )
+end
+
 local function columns_of(place, declared)
   local names, columns = names_of(declared) or {}, {}
   if not names[1] then
@@ -70,9 +102,10 @@ local function columns_of(place, declared)
   if #names > COLUMNS_MAX then fail(place, ": a table has at most %d columns", COLUMNS_MAX) end
   for i, name in ipairs(names) do
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
-    local kind, mark = (type(declared[name]) == "string" and declared[name] or ""):match(
-      "^(%l*)(%??)$"
-    )
+    local options = type(declared[name]) == "table" and declared[name]
+      or { type = declared[name] }
+    check_options(place .. "." .. name, options, "type and default")
+    local kind, mark = (type(options.type) == "string" and options.type or ""):match "^(%l*)(%??)$"
     if not TYPES[kind] then
       fail(
         place,
@@ -82,6 +115,9 @@ local function columns_of(place, declared)
       )
     end
     columns[i] = { name = name, type = kind, optional = mark == "?" }
+    if options.default ~= nil then
+      columns[i].default = default_of(place .. "." .. name, options.type, options.default)
+    end
   end
   return columns
 end
@@ -112,6 +148,9 @@ local function table_of(place, declared)
       named[name].optional or named[name].type ~= "integer" and named[name].type ~= "string"
     then
       fail(place, '.key: the column `%s` must be "integer" or "string", without ?', name)
+    end
+    if named[name].default ~= nil then
+      fail(place, ".key: the column `%s` cannot have a default", name)
     end
   end
   if
@@ -180,12 +219,13 @@ local function compare_columns(name, old, new, note)
   local before, after = by_name(old.columns), by_name(new.columns)
   for _, column in ipairs(new.columns) do
     local was, path = before[column.name], name .. "." .. column.name
-    if not was and column.optional then
+    if not was and (column.optional or column.default ~= nil) then
       note("adds", "the column %s", path)
     elseif not was then
       note(
         "refused",
-        'the existing rows have no value for the new column %s: declare it as "%s?"',
+        'the existing rows have no value for the new column %s: declare it as "%s?", '
+          .. "or give it a default",
         path,
         column.type
       )

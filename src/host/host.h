@@ -153,6 +153,8 @@ struct host_ports {
     /* Starts a job on the file of the SQL tables. The port copies the job, which completes with
      * host_sql_done. Null means that this host keeps no rows. */
     void (*tables)(void *context, const struct sql_job *job);
+    /* Reads rows from that file, once a job has opened it. Null if the machine reads none. */
+    row_reader *look_up;
     /* Measures the disk after all writes and jobs given so far, and completes with
      * host_disk_measured. One measurement is pending at most. Null means that the node has no
      * free-space threshold. */

@@ -12,6 +12,7 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "host/settings.h"
+#include "host/sql/lookup.h"
 #include "host/sql/select.h"
 
 #include <stdatomic.h>
@@ -97,6 +98,9 @@ struct machine {
      * A call in the background may run on another thread. Changes that the machine's owner can see,
      * such as the names of the app's commands, take effect with the next call of this function.
      *
+     * A call that cannot read a row returns TIMEOUT too, even in the background or without limits,
+     * and is repeated in the same way.
+     *
      * An interrupted call also returns TIMEOUT. An interrupted apply or fire may have been executed
      * in part, so only restore_begin may follow it. */
     void (*set_run_limits)(void *context, struct machine_run_limits limits);
@@ -166,6 +170,14 @@ struct machine {
      * changes so far. The result is borrowed until the machine next changes. Null if the machine
      * has no tables. */
     struct slice (*changes)(void *context, uint64_t index);
+    /* Like `changes`, but returns the entry's read record, which is empty if it has read no row.
+     * May be null. */
+    struct slice (*reads)(void *context, uint64_t index);
+    /* Tells the machine where to read rows. Call it after a restore, and after each entry's changes
+     * have been collected. Until then the machine keeps all changes, and reads only tables that
+     * they have created. Returns the size of the changes that it still keeps. Null if `reads` is.
+     */
+    size_t (*follow_rows)(void *context, const struct row_file *file);
 
     /* Returns a hash of the whole state. This is cheap, because the hash is updated with every
      * change. */

@@ -116,7 +116,16 @@ void machine_thread_wait(void *node);           /* host_ports.background_wait */
 void machine_thread_collect(struct node *node); /* tells the host if the job has returned */
 void machine_thread_close(struct node *node);   /* no job may be running */
 
+/* ---- disk/lookup_thread.c ---- */
+struct store_sql;
+struct lookup_thread *lookup_thread_new(struct store_sql *tables); /* borrows `tables` */
+/* Works like a row_reader. One thread at a time may call it. */
+void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lookup,
+                       struct row_answer *answer);
+void lookup_thread_free(struct lookup_thread *thread);
+
 /* ---- disk/sql_thread.c ---- */
+row_reader sql_thread_look_up;                                        /* host_ports.look_up */
 void sql_thread_submit(void *node, const struct sql_job *job);        /* host_ports.tables */
 void sql_thread_collect(struct node *node);                           /* passes on the reports */
 void sql_thread_select(void *node, const struct host_select *select); /* host_ports.select */

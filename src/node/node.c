@@ -319,11 +319,11 @@ static void close_all(struct node *node)
     peers_close(node);
     overview_close(node);
     trim_close(node);
-    sql_thread_close(node);
     snapshot_thread_stop(node->snapshot_thread);
     log_thread_stop(node->log_thread);
     host_free(node->host);
     machine_thread_close(node);
+    sql_thread_close(node); /* A call of the machine may have read rows until now. */
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
     /* Freeing a large state can take seconds, so a process that is about to exit skips it. */

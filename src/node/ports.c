@@ -155,6 +155,7 @@ struct host_ports ports_for_host(struct node *node)
         .log_read = log_read,
         .snapshot = snapshot,
         .tables = sql_thread_submit,
+        .look_up = sql_thread_look_up,
         .select = sql_thread_select,
         .cancel_select = sql_thread_cancel_select,
         .check_selects = check_selects,

@@ -73,7 +73,7 @@ The sandbox has these parts of Lua 5.4:
 ---@field count? integer how many things have this problem; default 1. With 0, it is not reported
 ---@field detail? string  ids or error texts, which only the role `operate` sees
 
----`fsm.sql`: tables that commands write with `ctx.sql`, and that only SELECTs read.
+---`fsm.sql`: tables on disk, which commands read and write with `ctx.sql`, and SELECTs search.
 ---@class moonclave.sql
 ---@field tables table<string, moonclave.sql_table>  by name, in lower case
 ---@field queries? table<string, string> SELECTs by name, which are served as queries; `:name` is an
@@ -82,8 +82,9 @@ The sandbox has these parts of Lua 5.4:
 ---A table of `fsm.sql`. Each row also has `_index` and `_number`, which say where in the log it was
 ---written.
 ---@class moonclave.sql_table
----@field columns table<string, string> "boolean", "bytes", "integer", "number" or "string";
----  "string?" may be missing
+---@field columns table<string, string|{ type: string, default: any }> "boolean", "bytes",
+---  "integer", "number" or "string"; "string?" may be missing. A default replaces a missing value,
+---  also in the existing rows when a deploy adds the column
 ---@field key string[]        the columns that identify a row: integers and strings
 ---@field indexes? string[][]  more orders in which SELECTs find rows quickly
 ---@field keep_ms? integer    a row is deleted so long after it was last written
@@ -172,6 +173,37 @@ function ctx.publish(channel, message) end
 function ctx.overdraw(percent) end
 
 ctx.sql = {}
+
+---Returns a copy of the row that has this primary key, with its `_index` and `_number`, or nil. It
+---sees all earlier commands and the command's own writes. Queries, init and migrate may also read.
+---An unknown table, or a key that is incomplete or has a wrong type, raises an error.
+---@param table string
+---@param key table<string, string|integer>  a value for each column of the primary key
+---@return table<string, any>?
+function ctx.sql.get(table, key) end
+
+---Changes some columns of a row. `null` clears a column, or sets it to its default. Raises an error
+---if there is no row with this key, if a value does not fit its column, or if the key would change.
+---@param table string
+---@param key table<string, string|integer>
+---@param values table<string, any>  the new values by column
+function ctx.sql.update(table, key, values) end
+
+---@class moonclave.sql_range
+---@field from? string|integer the lowest value of the key's next column, inclusive
+---@field to? string|integer its highest value, inclusive
+---@field after? table|string|integer the last row of the previous page, or that row's key; or a
+---  value of the key's next column, all of whose rows are then skipped
+---@field limit? integer the most rows
+---@field reverse? boolean
+
+---Iterates over the rows whose primary key begins with `prefix`, in the order of their keys. Each
+---iteration finds the next row as the table is at that moment, so the loop may write to the table.
+---@param table string
+---@param prefix table<string, string|integer>|"all"  the first columns of the key, or "all"
+---@param options? moonclave.sql_range
+---@return fun(): table<string, any>?
+function ctx.sql.range(table, prefix, options) end
 
 ---Inserts a row into a table of `fsm.sql`, or replaces the row that has its key, if the command
 ---commits. A wrong type, an unknown column or a missing value raises an error. Also for init and

@@ -11,6 +11,9 @@
  * queries. Code that uses any of them must test machine_busy first; the simulator checks that.
  * Raft, proposals and membership go on. The call is interrupted when its query has ended, when its
  * DEPLOY is skipped, when the node stops, and when a snapshot replaces the state.
+ *
+ * An entry that cannot read a row even in the background is suspended. The machine stays busy, and
+ * sql/reads.c resumes the call when the file may be able to answer.
  */
 #include "host/core/core.h"
 
@@ -42,14 +45,35 @@ void background_start(struct host *host, const struct machine_call *call,
                       struct machine_figures figures)
 {
     struct background *background = &host->background;
-    assert(!machine_busy(host) && host->ports.background != NULL);
+    assert(!machine_busy(host));
     background->call = call;
     background->figures = figures;
     background->began_us = host_now(host);
     atomic_store(&background->interrupt, false);
     host->counters.long_calls++;
     set_run_limits(host, (struct machine_run_limits){.interrupt = &background->interrupt});
-    host->ports.background(host->ports.context, run, host);
+    background->is_suspended = true;
+    if (host->ports.background != NULL) background_resume(host);
+}
+
+/* A crash while an entry is suspended is not that entry's fault. */
+static void set_suspended(struct host *host, bool is_suspended)
+{
+    host->background.is_suspended = is_suspended;
+    if (applying_long(host) && host->ports.applying != NULL)
+        host->ports.applying(host->ports.context, is_suspended ? 0 : host->applied + 1);
+}
+
+void background_resume(struct host *host)
+{
+    assert(host->background.is_suspended);
+    set_suspended(host, false);
+    if (host->ports.background != NULL) {
+        host->ports.background(host->ports.context, run, host);
+    } else {
+        run(host);
+        background_done(host);
+    }
 }
 
 void background_done(struct host *host)
@@ -57,11 +81,21 @@ void background_done(struct host *host)
     struct background *background = &host->background;
     const struct machine_call *call = background->call;
     assert(call != NULL);
+    if (background_lacked_rows(host) && !call->query) {
+        set_suspended(host, true);
+        return;
+    }
+    background->is_suspended = false;
     background->call = NULL;
     background_init(host);
     if (background->ends_snapshot) machine_end_snapshot(host);
     host_now(host);
     call->ended(host, background->code);
+}
+
+bool background_lacked_rows(const struct host *host)
+{
+    return host->background.code == ERROR_TIMEOUT && !atomic_load(&host->background.interrupt);
 }
 
 void background_interrupt(struct host *host)
@@ -73,7 +107,7 @@ void background_abandon(struct host *host)
 {
     if (!machine_busy(host)) return;
     background_interrupt(host);
-    host->ports.background_wait(host->ports.context);
+    if (!host->background.is_suspended) host->ports.background_wait(host->ports.context);
     if (host->background.code != ERROR_INTERNAL) host->background.code = ERROR_TIMEOUT;
     background_done(host);
 }

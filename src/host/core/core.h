@@ -93,6 +93,7 @@ struct machine_call {
 struct background {
     const struct machine_call *call; /* the running call; null: none */
     atomic_bool interrupt;
+    bool is_suspended;              /* the call is not running, and waits for background_resume */
     enum error_code code;           /* its result, written by the other thread */
     uint64_t began_us;              /* of this call, or the last one */
     struct machine_figures figures; /* from before the call */
@@ -181,9 +182,11 @@ struct host {
     size_t member_count;
 
     /* sql/ */
-    bool has_sql;         /* the app has or has had SQL tables, as of the applied entry */
-    bool sql_full;        /* the last write to their file has found the disk full */
-    bool lacks_rows;      /* nothing is applied until a copy of that file has arrived */
+    bool has_sql;    /* the app has or has had SQL tables, as of the applied entry */
+    bool sql_full;   /* the last write to their file has found the disk full */
+    bool lacks_rows; /* nothing is applied until a copy of that file has arrived */
+    bool
+        lacks_record; /* nor until a newer snapshot has arrived (sql/reads.c); implies lacks_rows */
     bool holds_offers;    /* a follower is fetching that file for the snapshot that it is offered */
     uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
 
@@ -276,6 +279,9 @@ void background_init(struct host *host);
 void background_start(struct host *host, const struct machine_call *call,
                       struct machine_figures figures);
 void background_done(struct host *host);
+/* Returns true if the last call has ended because it could not read a row. */
+bool background_lacked_rows(const struct host *host);
+void background_resume(struct host *host);    /* Repeats the suspended call. */
 void background_interrupt(struct host *host); /* The call ends soon, with or without a result. */
 /* Interrupts the running call, if any, and waits for it. Its `ended` function gets TIMEOUT, even if
  * the call was complete. Unless the call is a query, the state must therefore be replaced or never

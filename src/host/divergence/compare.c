@@ -329,10 +329,10 @@ bool compare_poll(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     bool due =
-        host->now_us >= divergence->heartbeat_us || divergence->auditing || state_diverged(host);
+        host->now_us >= divergence->heartbeat_us || divergence->auditing || needs_repair(host);
     if (!due || !host_runs(host)) return false;
     if (host->now_us >= divergence->heartbeat_us) on_heartbeat(host);
-    bool more = host_runs(host) && (state_diverged(host) ? repair_poll(host) : audit_poll(host));
+    bool more = host_runs(host) && (needs_repair(host) ? repair_poll(host) : audit_poll(host));
     divergence->wake_us = comparing(host) || !state_trusted(host) ? divergence->heartbeat_us : 0;
     return more;
 }

@@ -107,6 +107,11 @@ void repair_read(struct host *host, const struct host_snapshot_report *report);
 void repair_arriving(struct host *host, const char *from);
 /* Is called when a snapshot of this node is durable. If a repair has fetched it, restores it. */
 void repair_stored(struct host *host);
+/* Returns true if the state must be replaced by a snapshot of the leader. */
+static inline bool needs_repair(const struct host *host)
+{
+    return state_diverged(host) || host->lacks_record;
+}
 void repair_end(struct host *host); /* Ends the repair, complete or not, if one is running. */
 
 #endif

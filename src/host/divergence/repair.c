@@ -12,6 +12,9 @@
  * up to that snapshot's index, so that the two states can be compared key by key. It then encodes
  * its own state as evidence, fetches the leader's, and restores it. After any failure the repair
  * begins again.
+ *
+ * A node that cannot replay an entry (sql/reads.c) replaces its state in the same way, but without
+ * applying entries or comparing the states.
  */
 #include "host/divergence/internal.h"
 
@@ -140,7 +143,7 @@ void repair_arriving(struct host *host, const char *from)
 bool repair_poll(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
-    assert(state_diverged(host));
+    assert(needs_repair(host));
     assert(host->applied <= repair->apply_limit);
     bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) &&
                host->stop.stage == STOP_NONE;
@@ -154,8 +157,14 @@ bool repair_poll(struct host *host)
         snapshot_abandon(host);
         return true;
     }
-    if (machine_busy(host)) repair->moved_us = host->now_us;
-    if (machine_busy(host) && repair->stage != REPAIR_FETCHING) return false;
+    const bool waits = machine_busy(host) && !host->lacks_record;
+    if (waits) repair->moved_us = host->now_us;
+    if (waits && repair->stage != REPAIR_FETCHING) return false;
+    if (repair->stage == REPAIR_REACHING && host->lacks_record &&
+        host->committed >= repair->apply_limit) {
+        snapshot_open_ahead(host, &repair->meta);
+        advance(host, REPAIR_FETCHING);
+    }
     if (repair->stage == REPAIR_REACHING && host->applied == repair->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
@@ -217,11 +226,12 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
     }
     if (note_number(note, "offset") != repair->offset || bytes.size > meta.size - repair->offset)
         return;
-    assert(host->applied == meta.index && host->snapshots->meta.index == meta.index);
+    assert(host->applied == meta.index || host->lacks_record);
+    assert(host->snapshots->meta.index == meta.index);
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&repair->theirs, bytes);
     repair->offset += bytes.size;
     advance(host, REPAIR_FETCHING);
-    if (repair->offset == meta.size) record_difference(host);
+    if (repair->offset == meta.size && !host->lacks_record) record_difference(host);
     snapshot_store(host, bytes, repair->offset == meta.size ? &meta : NULL);
 }
 
@@ -229,10 +239,14 @@ void repair_stored(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
     if (repair->stage != REPAIR_FETCHING || !host_runs(host)) return;
-    assert(state_diverged(host));
+    assert(needs_repair(host));
     assert(host->snapshots->index == repair->apply_limit && repair->offset == repair->meta.size);
-    host->divergence->repaired_index = repair->apply_limit;
     repair_end(host);
+    if (!state_diverged(host)) {
+        restore_begin(host, &host->snapshots->meta);
+        return;
+    }
+    host->divergence->repaired_index = host->snapshots->index;
     sql_discard(host, "its rows come from a wrong state");
     restore_begin(host, &host->snapshots->meta);
     host->divergence->report.repairs++;

@@ -493,9 +493,11 @@ static enum error_code apply_entry(struct host *host, const struct raft_entry *e
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 {
     enum error_code code = apply_entry(host, entry);
-    while (!host->dead && unfinished(host))
+    while (!host->dead && !machine_busy(host) && unfinished(host))
         code = apply_entry(host, entry);
-    return code;
+    if (!machine_busy(host)) return code;
+    return host_fail(host, ERROR_NOT_FOUND, "entry %" PRIu64 " reads rows that are not available",
+                     entry->index);
 }
 
 /* ---- an iteration ---- */
@@ -524,6 +526,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
            repair_lets_apply(host->divergence, host->applied + 1) && sql_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
+        if (entry->type == RAFT_RESTORE && !sql_has_records(host)) break;
         uint64_t began_us = host->now_us;
         assert(entry->index == host->applied + 1);
         raft_index index = entry->index;

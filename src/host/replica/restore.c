@@ -39,7 +39,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     assert(meta->index > 0);
-    assert(meta->index >= host->committed || state_diverged(host)); /* only a repair goes back */
+    assert(meta->index >= host->committed || needs_repair(host)); /* only a repair goes back */
     state_restore_free(restore->intake.tree);
     background_abandon(host);
     timers_end(host);
@@ -149,6 +149,7 @@ static void restored(struct host *host)
     skip_passed(host, restore->meta.index);
     settle_waiters(host, restore->meta.index);
     if (!restore->no_app) app_runs(host);
+    sql_follow(host);
     timers_update(host);
     space_snapshot_began(host);
     space_snapshot_ended(host, restore->meta.size, true);

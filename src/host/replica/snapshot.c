@@ -186,16 +186,15 @@ void snapshot_begin_parts(struct host *host)
     snapshots->machine_open = host->app_loaded;
 }
 
-void snapshot_open(struct host *host)
+static void prepare(struct host *host, raft_index index, uint64_t chain)
 {
     assert(host->snapshots->stage == SNAPSHOT_NONE);
-    assert(!half_applied(host)); /* a snapshot contains only whole entries */
     assert(!host->restoring);
     struct snapshots *snapshots = host->snapshots;
     audit_abandon(host);
-    raft_snapshot_prepare(host->raft, host->applied, &snapshots->meta, &snapshots->configuration);
-    assert(snapshots->meta.chain == 0 || snapshots->meta.chain == host->apply->log_chain);
-    snapshots->meta.chain = host->apply->log_chain;
+    raft_snapshot_prepare(host->raft, index, &snapshots->meta, &snapshots->configuration);
+    assert(snapshots->meta.chain == 0 || snapshots->meta.chain == chain);
+    snapshots->meta.chain = chain;
     snapshots->meta.has_sql_tables = host->has_sql;
     if (rows_are_asked(host)) sql_freeze(host);
     snapshots->stage = SNAPSHOT_WRITING;
@@ -210,9 +209,28 @@ void snapshot_open(struct host *host)
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
          waiter = waiter->next)
         waiter->number = snapshots->meta.index;
+}
+
+static void begin_file(struct host *host)
+{
+    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_BEGIN,
+                                          .token = host->snapshots->token,
+                                          .meta = host->snapshots->meta});
+}
+
+void snapshot_open(struct host *host)
+{
+    assert(!half_applied(host)); /* a snapshot contains only whole entries */
+    prepare(host, host->applied, host->apply->log_chain);
     snapshot_begin_parts(host);
-    job(host, &(struct host_snapshot_job){
-                  .kind = HOST_SNAPSHOT_BEGIN, .token = snapshots->token, .meta = snapshots->meta});
+    begin_file(host);
+}
+
+void snapshot_open_ahead(struct host *host, const struct raft_snapshot_meta *meta)
+{
+    prepare(host, meta->index, meta->chain);
+    buffer_clear(&host->snapshots->piece);
+    begin_file(host);
 }
 
 /* Encodes a slice of the sessions, and after them of the machine's state. Returns true if more is

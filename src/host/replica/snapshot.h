@@ -65,11 +65,13 @@ void snapshot_ask(struct host *host, struct waiter *waiter);
 void snapshot_abandon(struct host *host);
 /* Returns true if no snapshot is being taken, installed or restored. */
 bool snapshots_idle(const struct host *host);
-/* A repair calls these in order. snapshot_open begins a snapshot at the applied index.
- * snapshot_encode appends a slice of the snapshot's bytes to `out` instead of the file, and returns
- * false at the end. snapshot_store writes another node's bytes to the file. With the final bytes,
- * `last` is that node's meta, and before that it is null. */
+/* A repair calls these in order. snapshot_open begins a snapshot at the applied index, and
+ * snapshot_open_ahead an empty one at the committed index of `meta`. snapshot_encode appends a
+ * slice of the snapshot's bytes to `out` instead of the file, and returns false at the end.
+ * snapshot_store writes another node's bytes to the file. With the final bytes, `last` is that
+ * node's meta, and before that it is null. */
 void snapshot_open(struct host *host);
+void snapshot_open_ahead(struct host *host, const struct raft_snapshot_meta *meta);
 bool snapshot_encode(struct host *host, struct buffer *out);
 /* Returns true if the disk can take another write. */
 bool snapshot_may_write(const struct host *host);

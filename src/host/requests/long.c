@@ -133,6 +133,7 @@ void long_query_ended(struct host *host)
     queries->floor = host->committed;
     queries->yield_until_us =
         others ? host->now_us + (host->now_us - host->background.began_us) / YIELD_DIVISOR : 0;
+    if (background_lacked_rows(host)) queries->yield_until_us = retry_at(host);
 }
 
 static bool query_waits(const struct host *host)

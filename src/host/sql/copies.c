@@ -128,7 +128,8 @@ static raft_index needed(const struct host *host)
 {
     const struct sql *tables = host->sql;
     const struct fetch *fetch = &tables->fetch;
-    raft_index own = host->applied > tables->base ? host->applied : tables->base;
+    raft_index own = host->applied + half_applied(host);
+    if (own < tables->base) own = tables->base;
     bool offered = fetch->offered > tables->synced && fetch->offered > host->committed &&
                    host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);
     if (!tables->open || tables->restores) return 0;

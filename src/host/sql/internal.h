@@ -11,8 +11,22 @@ struct selects {
     uint64_t token;              /* the last one used */
 };
 
+struct row_reads {
+    atomic_bool allowed; /* the file is open, and is either verified or ahead of the state */
+    /* The machine's call writes these two: where its last lookup has found the file, or 0; and a
+     * failure of the disk. */
+    raft_index found_index;
+    struct error error;
+    uint64_t retry_us;   /* a suspended entry is not repeated before this time */
+    raft_index recorded; /* the last entry with a read record */
+    raft_index snapshot; /* the newest snapshot that `unneeded` takes into account */
+    /* The records up to these indexes may be deleted, and are deleted by a write that has begun. */
+    raft_index unneeded, expired;
+};
+
 struct sql {
     struct selects selects;
+    struct row_reads reads;
     bool active; /* this node needs the file */
 
     /* The file. At most one job that changes it is pending. */
@@ -108,6 +122,15 @@ bool copies_admit(struct host *host, const struct raft_message *message);
 void copies_arriving(struct host *host, const char *from);
 void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void copies_poll(struct host *host);
+
+/* ---- reads.c ---- */
+/* Appends the change that stores the applied entry's read record, if it has one. */
+void records_append(struct host *host, struct buffer *changes);
+/* Appends the change that deletes old read records, if any are due. */
+void records_expire(struct row_reads *reads, struct buffer *changes);
+/* Handles the failures of lookups, and resumes a suspended call. Returns true if there is more
+ * work. */
+bool row_reads_poll(struct host *host);
 
 /* ---- selects.c ---- */
 /* If the request is a SELECT, in any state, shortens its deadline to a second and returns true. */

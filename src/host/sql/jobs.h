@@ -7,7 +7,7 @@
 #define MOONCLAVE_HOST_SQL_JOBS_H
 
 #include "base/error.h"
-#include "base/hash.h"
+#include "host/sql/rows.h"
 #include "raft/identity.h"
 
 /* The file has the rows of all entries up to `index`, and `hash` is the state's hash after that
@@ -33,7 +33,8 @@ enum sql_kind {
     SQL_WRITE,
     SQL_DISCARD, /* sets the file aside, and creates an empty one */
     SQL_ADOPT,   /* replaces the file by the received copy */
-    /* replaces it by the backup's file at `from`, or by a new one with `bytes`; sets `position` */
+    /* replaces it by the backup's file at `from`, or by a new one; makes the changes in `bytes`,
+       and sets `position` */
     SQL_RESTORE,
 
     /* These serve the file as it was frozen by a WRITE. Later writes continue meanwhile. */
@@ -88,11 +89,5 @@ struct sql_report {
     struct sql_wal wal;
     struct buffer bytes; /* READ */
 };
-
-/* Returns the bit of an SQL table in a 64-bit set of tables. Several tables may share a bit. */
-static inline uint64_t sql_bit(struct slice name)
-{
-    return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;
-}
 
 #endif

@@ -5,9 +5,8 @@
  *
  * The schema is a map of the tables by name:
  *
- *   {TABLE: {"columns": [{"name", "optional", "type"} ...], "indexes": [[COLUMN ...] ...],
- *   "keep_ms"?,
- *            "key": [COLUMN ...]}}
+ *   {TABLE: {"columns": [{"default"?, "name", "optional", "type"} ...],
+ *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...]}}
  *
  * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be
  * keywords of SQL. Columns are sorted by name, and do not include `_index` and `_number`. No index
@@ -29,13 +28,18 @@
 #ifndef MOONCLAVE_HOST_SQL_ROWS_H
 #define MOONCLAVE_HOST_SQL_ROWS_H
 
-#define ROWS_COLUMNS_MAX 200 /* of a table, without `_index` and `_number` */
-#define ROWS_NAME_MAX    64  /* bytes of a name, with the final zero */
+#include "base/buffer.h"
+#include "base/hash.h"
+
+#define ROWS_COLUMNS_MAX 200      /* of a table, without `_index` and `_number` */
+#define ROWS_KEY_MAX     16       /* columns of a key */
+#define ROWS_NAME_MAX    64       /* bytes of a name, with the final zero */
+#define ROWS_RECORDS     "_reads" /* the table of read records: (_index, record) */
 
 enum rows_change {
     /* [kind, schema]: replaces the schema. Tables, columns and indexes that it does not name are
-     * dropped. New columns are optional, and other columns may become optional. A key or a type
-     * never changes. The first change of an app is always of this kind. */
+     * dropped. New columns are optional or have a default, and other columns may become optional. A
+     * key or a type never changes. The first change of an app is always of this kind. */
     ROWS_SCHEMA = 0,
     /* [kind, table, _index, _number, value ...]: inserts a row, or replaces the row that has its
      * key. There is a value for each column, in the schema's order. `_index` is ctx.index, which
@@ -52,6 +56,16 @@ enum rows_change {
     /* Like ROWS_PUT, but changes nothing if a row has that key. Only an import makes this change,
      * to bring back lost rows without replacing those that were written since. */
     ROWS_ADD = 4,
+    /* [kind, ROWS_RECORDS, log index, bytes]: stores the read record of an entry, from which it can
+     * be replayed when the file is ahead (script/fsm/row_reads.c). Only the host makes this change,
+     * and the ROWS_EXPIRE that deletes old records. */
+    ROWS_RECORD = 5,
 };
+
+/* Returns the bit of an SQL table in a 64-bit set of tables. Several tables may share a bit. */
+static inline uint64_t sql_bit(struct slice name)
+{
+    return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;
+}
 
 #endif

@@ -1,7 +1,7 @@
 /*
  * The app's SQL tables on this node. tables.c keeps their file in step with the state, and has the
  * rules. copies.c fetches and serves copies of the file, upload.c receives the file of a backup,
- * and selects.c runs SELECTs.
+ * selects.c runs SELECTs, and reads.c serves the reads of commands.
  */
 #ifndef MOONCLAVE_HOST_SQL_SQL_H
 #define MOONCLAVE_HOST_SQL_SQL_H
@@ -12,6 +12,14 @@ struct live_result; /* of a live query (requests/live.c) */
 
 /* ---- copies.c ---- */
 void copies_on_note(struct host *host, const struct identity *from, struct slice note);
+
+/* ---- reads.c ---- */
+/* Tells the machine how far the state and the file have come. Call it when host->applied has
+ * changed. */
+void sql_follow(struct host *host);
+/* Returns true if the file has the read records of all applied entries. A restore waits for that,
+ * because it drops unwritten changes, and the entries before it may yet be replayed. */
+bool sql_has_records(const struct host *host);
 
 /* ---- selects.c ---- */
 /* Returns whether the query with this body is a SELECT, and if so describes it. */

@@ -10,11 +10,12 @@
  * follower fetches a copy of the file before it installs a snapshot (copies.c). So a majority
  * always has each row, in its file or in its log.
  *
- * Wrong files. After a start, the file may be ahead of the state, and is not read. When the state
- * reaches the file's position, the hashes must be equal. A file that is damaged or of another
- * history is set aside. It may be the only remaining copy of some rows, so it is deleted only when
- * the node has all rows again, or needs its space (copies.c). A node whose file lacks rows applies
- * nothing, forwards queries and gives up leadership, but still stores entries and votes.
+ * Wrong files. After a start, the file may be ahead of the state, and only its read records are
+ * read. When the state reaches the file's position, the hashes must be equal. A file that is
+ * damaged or of another history is set aside. It may be the only remaining copy of some rows, so it
+ * is deleted only when the node has all rows again, or needs its space (copies.c). A node whose
+ * file lacks rows applies nothing, forwards queries and gives up leadership, but still stores
+ * entries and votes.
  *
  * Damage. The store verifies each page that it reads for a write, a SELECT, a copy or a backup. A
  * scan also verifies a megabyte in each election timeout, so that pages which nobody reads do not
@@ -60,6 +61,7 @@ void sql_submit(struct host *host, const struct sql_job *job)
     assert(job->kind > SQL_RESTORE || !host->sql->busy);
     host->sql->busy |= job->kind <= SQL_RESTORE;
     host->sql->open &= job->kind > SQL_RESTORE || job->kind == SQL_WRITE;
+    if (!host->sql->open) atomic_store(&host->sql->reads.allowed, false);
     host->ports.tables(host->ports.context, job);
 }
 
@@ -82,7 +84,7 @@ void sql_free_changes(struct sql *tables)
 static void forget_pending(struct sql *tables, raft_index base)
 {
     sql_free_changes(tables);
-    tables->counted = tables->first = 0;
+    tables->counted = tables->first = tables->reads.expired = tables->reads.recorded = 0;
     tables->queue_is_stale = tables->queuing;
     tables->base = base;
 }
@@ -94,6 +96,19 @@ static bool is_whole(const struct sql *tables)
            tables->file.index >= tables->base;
 }
 
+/* The entry after a file's position waits until that file is verified. */
+static bool is_usable(const struct host *host)
+{
+    const struct sql *tables = host->sql;
+    return is_whole(tables) && (tables->verified || host->applied < tables->file.index);
+}
+
+/* Call it whenever is_usable may have changed, because lookups come from another thread. */
+static void allow_lookups(struct host *host)
+{
+    atomic_store(&host->sql->reads.allowed, is_usable(host));
+}
+
 void sql_discard(struct host *host, const char *why)
 {
     struct sql *tables = host->sql;
@@ -103,6 +118,7 @@ void sql_discard(struct host *host, const char *why)
     error_set(&tables->damage, ERROR_CORRUPT, "%s", why);
     tables->discards = true;
     tables->synced = 0;
+    allow_lookups(host);
 }
 
 /* ---- following the state ---- */
@@ -150,13 +166,17 @@ void sql_applied(struct host *host, raft_index index)
         tables->restored = (struct sql_position){index, host_applied(host).state_hash};
         forget_pending(tables, index);
         buffer_append_slice(&tables->schema, changes);
+        records_append(host, &tables->schema);
     } else if (tables->open && index <= tables->file.index) {
         tables->base = index;
         verify(host);
-    } else if (changes.size > 0) {
+    } else {
+        const size_t before = tables->pending.size;
         buffer_append_slice(&tables->pending, changes);
-        if (tables->first == 0) tables->first = index;
+        records_append(host, &tables->pending);
+        if (tables->first == 0 && tables->pending.size > before) tables->first = index;
     }
+    sql_follow(host);
 }
 
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
@@ -164,9 +184,10 @@ void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
     struct sql *tables = host->sql;
     host->has_sql = meta->has_sql_tables;
     tables->active |= meta->has_sql_tables && host->ports.tables != NULL;
-    tables->restores = tables->verified = false;
+    tables->restores = tables->verified = host->lacks_record = false;
     tables->to_sync = 0;
     forget_pending(tables, meta->has_sql_tables ? meta->index : 0);
+    allow_lookups(host);
 }
 
 void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
@@ -184,12 +205,11 @@ static size_t behind_bytes(const struct host *host)
     return max < BEHIND_BYTES ? (size_t)max : BEHIND_BYTES;
 }
 
-/* The entry after a file's position waits until that file is verified. */
 bool sql_let_apply(const struct host *host)
 {
     const struct sql *tables = host->sql;
     if (!tables->active) return true;
-    return is_whole(tables) && (tables->verified || host->applied < tables->file.index) &&
+    return is_usable(host) &&
            tables->counted + tables->pending.size < STALL_FACTOR * behind_bytes(host);
 }
 
@@ -254,6 +274,7 @@ static void write_next(struct host *host, uint64_t copy)
         tables->pending = empty;
         tables->batch_position = next_position(host);
         tables->counted = tables->batch.size;
+        records_expire(&tables->reads, &tables->batch);
     }
     struct sql_job job = {.kind = SQL_WRITE,
                           .position = tables->batch_position,
@@ -290,9 +311,12 @@ static bool write_is_due(const struct host *host)
 {
     const struct sql *tables = host->sql;
     if (tables->to_sync > tables->synced && tables->to_sync <= host->applied) return true;
+    if (has_backlog(tables) ||
+        (host->purging != 0 && tables->reads.expired < tables->reads.unneeded))
+        return true;
     if (tables->first == 0) return false;
-    return has_backlog(tables) || host->now_us >= tables->next_write_us ||
-           tables->wanted >= tables->first || tables->pending.size >= behind_bytes(host) / 2;
+    return host->now_us >= tables->next_write_us || tables->wanted >= tables->first ||
+           tables->pending.size >= behind_bytes(host) / 2;
 }
 
 static void start_job(struct host *host)
@@ -324,12 +348,12 @@ static bool backups_read(const struct host *host)
 static void note_lack(struct host *host)
 {
     const struct sql *tables = host->sql;
-    if (!tables->open || tables->restores ||
-        host->lacks_rows == (tables->file.index < tables->base))
+    const bool is_behind = tables->file.index < tables->base;
+    if (!tables->open || tables->restores || host->lacks_rows == (is_behind || host->lacks_record))
         return;
     host->lacks_rows = !host->lacks_rows;
     host->route_again = true;
-    if (host->lacks_rows)
+    if (is_behind)
         host_log(
             host, LOG_LEVEL_WARN,
             "the SQL tables have the rows up to index %" PRIu64
@@ -361,6 +385,9 @@ bool sql_poll(struct host *host)
         tables->file.index >= tables->restored.index)
         tables->restores = false; /* An earlier process has already replaced the file. */
     verify(host);
+    allow_lookups(host);
+    more |= row_reads_poll(host);
+    if (host->dead) return false;
     if (thaw_is_due(host)) {
         tables->truncate_us = host->now_us + timeouts_us(host, 1);
         tables->frozen = (struct frozen){0};
@@ -390,6 +417,8 @@ uint64_t sql_wakes_us(const struct host *host)
         at_us = sooner(at_us, tables->next_write_us);
     if (host_runs(host) && tables->fetch.again_us > host->now_us)
         at_us = sooner(at_us, tables->fetch.again_us);
+    if (host->background.is_suspended && tables->reads.retry_us > host->now_us)
+        at_us = sooner(at_us, tables->reads.retry_us);
     if (tables->long_us > host->now_us) at_us = sooner(at_us, tables->long_us);
     return tables->frozen.until_us > host->now_us ? sooner(at_us, tables->frozen.until_us) : at_us;
 }
@@ -436,6 +465,7 @@ static void opened(struct host *host, const struct sql_job *job, const struct sq
     }
     tables->synced = tables->discards ? 0 : report->position.index;
     tables->generation++;
+    tables->reads.expired = 0;
     bool has_pending = tables->first != 0 && tables->file.index >= tables->first;
     if (job->kind != SQL_OPEN || tables->file.index != tables->base) tables->verified = false;
     if (has_pending) forget_pending(tables, host->applied);
@@ -481,7 +511,9 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
                  "stops sending the SQL tables, because their WAL would fill the disk");
     if (job->kind != SQL_WRITE || tables->frozen.size == 0 || report->thawed)
         tables->frozen = (struct frozen){0};
+    tables->reads.retry_us = 0;
     verify(host);
+    allow_lookups(host);
 }
 
 void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report)
@@ -560,8 +592,9 @@ bool sql_purge(struct host *host)
     struct sql *tables = host->sql;
     if (tables->exists[SQL_OF_BACKUP]) return false; /* upload_expire deletes it */
     if (!tables->active || tables->purged == host->purging) return true;
-    if (host_sql(host).readable && tables->synced >= host->purging && tables->frozen.copy == 0 &&
-        !tables->exists[SQL_INCOMING] && !tables->exists[SQL_QUEUE])
+    if (host_sql(host).readable && tables->synced >= host->purging &&
+        tables->reads.expired >= host->purging && !has_backlog(tables) &&
+        tables->frozen.copy == 0 && !tables->exists[SQL_INCOMING] && !tables->exists[SQL_QUEUE])
         sql_submit(host, &(struct sql_job){.kind = SQL_PURGE, .token = host->purging});
     return false;
 }

@@ -28,7 +28,8 @@ struct lane {
 
 struct sql_thread {
     struct net *net;
-    struct store_sql *tables; /* only the lanes use it */
+    struct store_sql *tables; /* the event loop does not use it */
+    struct lookup_thread *lookups;
     struct select_threads *readers;
     atomic_bool stopping;
 
@@ -78,6 +79,7 @@ static struct sql_thread *start(struct node *node)
                                                                .exclude_readers = exclude_readers,
                                                                .make_way = make_way,
                                                                .stopping = &thread->stopping});
+    thread->lookups = lookup_thread_new(thread->tables);
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     for (struct lane *lane = thread->lanes; status == 0 && lane < thread->lanes + 2; lane++) {
@@ -104,6 +106,11 @@ void sql_thread_submit(void *context, const struct sql_job *job)
     STAILQ_INSERT_TAIL(&lane->queue, work, link);
     uv_cond_signal(&lane->has_work);
     uv_mutex_unlock(&thread->mutex);
+}
+
+void sql_thread_look_up(void *node, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    lookup_thread_ask(((struct node *)node)->sql_thread->lookups, lookup, answer);
 }
 
 void sql_thread_select(void *node, const struct host_select *select)
@@ -159,6 +166,7 @@ void sql_thread_close(struct node *node)
             free_first(&lane->queue);
     }
     select_threads_close(thread->readers);
+    lookup_thread_free(thread->lookups);
     store_sql_free(thread->tables);
     while (!STAILQ_EMPTY(&thread->done))
         free_first(&thread->done);

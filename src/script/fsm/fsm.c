@@ -84,7 +84,10 @@ static int context_index(lua_State *L)
         return 1;
     }
     if (strcmp(name, "user") == 0) return push_user(L);
-    if (strcmp(name, "sql") == 0) return rows_push_functions(L);
+    if (strcmp(name, "sql") == 0) {
+        lua_pushvalue(L, lua_upvalueindex(2));
+        return 1;
+    }
     if (strcmp(name, "caller") == 0) return push_caller(L);
     if (strcmp(name, "denied") == 0) return push_denied(L);
     if (strcmp(name, "publish") == 0) {
@@ -112,6 +115,20 @@ void fsm_push_context(lua_State *L)
 
 /* ---- creation and limits ---- */
 
+/* Pushes ctx.sql, which is read-only like ctx. */
+static void push_sql(lua_State *L)
+{
+    lua_newtable(L);
+    lua_newtable(L);
+    lua_newtable(L);
+    luaL_setfuncs(L, rows_functions, 0);
+    lua_setfield(L, -2, "__index");
+    lua_pushcfunction(L, context_newindex);
+    lua_setfield(L, -2, "__newindex");
+    sandbox_seal(L);
+    lua_setmetatable(L, -2);
+}
+
 static int open_vm(lua_State *L)
 {
     static const luaL_Reg events[] = {
@@ -122,7 +139,8 @@ static int open_vm(lua_State *L)
     lua_newtable(L);
     lua_createtable(L, 0, 3);
     lua_pushcfunction(L, fsm_random);
-    luaL_setfuncs(L, events, 1);
+    push_sql(L);
+    luaL_setfuncs(L, events, 2);
     sandbox_seal(L);
     lua_setmetatable(L, -2);
     fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -162,8 +180,7 @@ static void close_fsm(struct fsm *fsm)
     fsm->restore = NULL;
     if (fsm->snapshot) state_snapshot_end(fsm->snapshot);
     fsm->snapshot = NULL;
-    buffer_deinit(&fsm->rows.changes);
-    fsm->rows = (struct fsm_rows){0};
+    rows_deinit(&fsm->rows);
     lua_close(fsm->L);
     state_free(fsm->state);
 }
@@ -536,6 +553,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
         }
         buffer_deinit(&error);
     }
+    rows_end_reads(&call->fsm->rows.record, code);
     count_call(call, began_ns, code);
     state_pack(fsm->state, RECORDS_UNPACKED);
     return code;
@@ -545,6 +563,7 @@ enum error_code fsm_call_query(struct fsm_call *call)
 {
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     enum error_code code = run_call(call, FSM_QUERY);
+    rows_end_reads(&call->fsm->rows.record, code);
     count_call(call, began_ns, code);
     state_pack(call->fsm->state, RECORDS_UNPACKED);
     return code;

@@ -132,7 +132,9 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     if (!fsm->loaded || fsm->successor) return;
     write_failed_timers(fsm, mp_put_map(&map, "failed_timers"));
     fsm->entry.time_ms = time_ms;
+    fsm->checks_health = true;
     write_functions(fsm, mp_put_map(&map, "functions"));
+    fsm->checks_health = false;
     fsm->entry.time_ms = applied_ms;
     mp_put_u64(&map, "time_ms", time_ms);
 }

@@ -36,13 +36,41 @@ struct fsm_postponed {
     uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
 };
 
-/* The changes of SQL tables (host/sql/rows.h) that the entry at `index` has made. */
-struct fsm_rows {
+/* The index of the unwritten changes. overlay.c describes it, and the elements of its arrays. */
+struct overlay {
+    size_t first, indexed; /* the offsets of the first change that is unwritten, and not indexed */
+    struct buffer entries, schemas;
+    struct state_table *index; /* maps keys to slots; null: it must be built */
+    uint64_t generation;       /* counts how often it was built */
+    uint64_t tables;           /* the set of the tables that it covers (sql_bit) */
+    struct buffer slots, versions, deletions;
+    struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
+    size_t loaded_bytes;
+    struct buffer key, converted; /* temporary */
+};
+
+/* The rows that the entry at `index` has read (row_reads.c). */
+struct read_record {
     uint64_t index;
-    struct buffer changes;
+    struct buffer bytes;
+    size_t kept_size; /* The bytes from this offset on belong to the running call. */
+    bool is_replayed; /* fsm_rows.answer has the file's record of this entry. */
+};
+
+/* The machine's part of the SQL tables. */
+struct fsm_rows {
+    struct row_file file;
+    struct buffer changes; /* those after file.base, as in host/sql/rows.h */
+    uint64_t index;        /* of the entry whose changes begin at the offset `start` */
+    size_t start;
     size_t committed_size; /* The changes from this offset on belong to the open transaction. */
     /* The number of rows put by the entry's earlier transactions, and by the open one. */
     uint64_t committed_puts, puts;
+    struct overlay overlay;
+    struct read_record record;
+    struct buffer low, high, row; /* the bounds and the result of the current read */
+    struct row_answer answer;     /* of the last lookup */
+    bool has_live_readers;        /* A live query has read a row. */
 };
 
 /* A command or a query of the app. */
@@ -79,6 +107,7 @@ struct fsm {
     struct fsm_rows rows;
     bool migrating;         /* A step of a deploy is running. */
     bool is_assembled;      /* The app has modules. Its `migrate` then runs in each upgrade. */
+    bool checks_health;     /* A health function is running. */
     bool is_pure;           /* moonclave.pure is on. */
     struct state *replaced; /* An old state that is being freed piece by piece, or null. */
     enum fsm_mode mode;
@@ -203,11 +232,11 @@ void fsm_end_published(struct fsm *fsm, bool committed);
 /* Passes the messages to the subscriber, and frees them. */
 void fsm_send_published(struct fsm *fsm, struct buffer *messages);
 
-/* ---- rows.c ---- */
+/* ---- rows.c, row_reads.c and overlay.c ---- */
 /* Validates and stores module.sql. Raises an error if it is invalid. */
 void fsm_take_sql(lua_State *L, int module);
-int rows_push_functions(lua_State *L); /* Pushes ctx.sql, and returns 1. */
-int rows_put(lua_State *L);            /* ctx.sql.put */
+extern const luaL_Reg rows_functions[]; /* ctx.sql */
+int rows_put(lua_State *L);             /* ctx.sql.put */
 int rows_add(lua_State *L);    /* Like ctx.sql.put, but keeps a row that has the same key. */
 int rows_delete(lua_State *L); /* ctx.sql.delete */
 /* Returns whether the open transaction has changed an SQL table. */
@@ -217,6 +246,15 @@ static inline bool rows_are_pending(const struct fsm *fsm)
 }
 /* Commits or drops the pending changes, in the open transaction. */
 void rows_end(struct fsm *fsm, bool commits);
+/* Undoes the changes from this offset on. */
+void rows_truncate(struct fsm_rows *rows, size_t size);
+/* Ends a command or a deploy. An interrupted one will be repeated, so its reads are forgotten. */
+static inline void rows_end_reads(struct read_record *record, enum error_code code)
+{
+    if (code == ERROR_TIMEOUT) record->bytes.size = record->kept_size;
+    record->kept_size = record->bytes.size;
+}
+void rows_deinit(struct fsm_rows *rows);
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next);
 /* Checks that the schema of `next` may follow the schema of `fsm`. Fails with SCRIPT and the
  * reason. */

@@ -36,21 +36,12 @@ void fsm_call_rollback_hooks(lua_State *L, int skipped)
 
 /* ---- savepoints ---- */
 
-/* Rolls back the changes of SQL tables to a savepoint. `before` is a copy of fsm->rows from the
- * beginning of that savepoint. */
-static void restore_rows(struct fsm *fsm, const struct fsm_rows *before)
-{
-    const bool is_same_entry = fsm->rows.index == before->index;
-    fsm->rows.changes.size = is_same_entry ? before->changes.size : 0;
-    fsm->rows.puts = is_same_entry ? before->puts : 0;
-    if (!rows_are_pending(fsm)) rows_end(fsm, false);
-}
-
 /* Makes the prepared call, and rolls back its changes if it raises an error. Returns Lua's status.
  * *written is the value of state_written before the rollback. */
 static int run_with_rollback(struct fsm *fsm, uint64_t *written)
 {
-    const struct fsm_rows rows = fsm->rows;
+    const size_t changes = fsm->rows.changes.size;
+    const uint64_t puts = fsm->rows.puts;
     const size_t published = fsm->published.size, begun = state_savepoint_begin(fsm->state);
     const uint64_t overdraft_percent = fsm->overdraft_percent;
     /* fsm->detached is in no undo log, so a rollback needs a copy of it. */
@@ -64,7 +55,9 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     fsm->detached = detached;
     fsm->published.size = published;
     fsm->overdraft_percent = overdraft_percent;
-    restore_rows(fsm, &rows);
+    rows_truncate(&fsm->rows, changes);
+    fsm->rows.puts = puts;
+    if (!rows_are_pending(fsm)) rows_end(fsm, false);
     return status;
 }
 

@@ -1,7 +1,6 @@
 /*
- * The app's SQL tables: fsm.sql, ctx.sql.put and ctx.sql.delete, and retention. The machine only
- * checks rows and lists their changes (host/sql/rows.h). It never reads a table, so no result
- * depends on SQLite or on a disk.
+ * The app's SQL tables: fsm.sql, ctx.sql.put and ctx.sql.delete, and retention. A write only
+ * checks the row, and adds it to a list of changes (host/sql/rows.h), which the host writes later.
  *
  * The changes of a transaction are appended to those of its entry, and cut off again if it fails.
  * If it commits, they go into a hash in the system root (timers.c). So nodes that have written
@@ -11,10 +10,9 @@
  * has marks, time -> index: the rows up to that `_index` were written by that time. A mark is due
  * keep_ms later, and fires like a timer.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/rows.h"
 
 #include "base/hash.h"
-#include "host/sql/rows.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -22,10 +20,10 @@
 
 /* This is far below SQLite's own limit, even for a row with an index. */
 #define ROW_BYTES_MAX (16 << 20)
+#define TOO_LARGE     "%s: a row has at most 16 MiB"
 /* An SQL table has about this many marks, so rows expire up to keep_ms / 1000 late. */
 #define MARKS_MAX   1000
 #define MARK_MS_MIN 100
-#define KEPT_BYTES  65536 /* A larger buffer of changes is freed after its entry. */
 
 /* ---- types: each function appends the value as its column stores it, or returns false ---- */
 
@@ -75,7 +73,7 @@ static bool write_string(struct buffer *out, struct mp_item value)
            utf8_valid(value.string) && write_bytes(out, value);
 }
 
-static const struct type {
+static const struct sql_type {
     const char *name, *wanted;
     bool (*write)(struct buffer *out, struct mp_item value);
 } types[] = {
@@ -88,40 +86,26 @@ static const struct type {
 
 /* ---- the declaration ---- */
 
-/* An element of fsm->tables. Names are borrowed from fsm->sql. */
-struct table {
-    struct slice name;
-    uint64_t keep_ms; /* 0: for ever */
-    bool needs_mark;  /* The open transaction has put a row. */
-    uint32_t column_count, key_count;
-    struct column {
-        struct slice name;
-        const struct type *type;
-        bool optional;
-    } columns[ROWS_COLUMNS_MAX];
-    uint16_t key[ROWS_COLUMNS_MAX]; /* positions in `columns` */
-};
-
 static size_t table_count(const struct fsm *fsm)
 {
-    return fsm->tables.size / sizeof(struct table);
+    return fsm->tables.size / sizeof(struct sql_table);
 }
 
-static struct table *table_at(const struct fsm *fsm, size_t position)
+static struct sql_table *table_at(const struct fsm *fsm, size_t position)
 {
-    return (struct table *)(void *)fsm->tables.data + position;
+    return (struct sql_table *)(void *)fsm->tables.data + position;
 }
 
-static struct table *find_table(const struct fsm *fsm, struct slice name)
+struct sql_table *rows_find_table(const struct buffer *tables, struct slice name)
 {
-    for (size_t i = 0; i < table_count(fsm); i++) {
-        if (slice_equal(table_at(fsm, i)->name, name)) return table_at(fsm, i);
+    for (size_t at = 0; at < tables->size; at += sizeof(struct sql_table)) {
+        struct sql_table *table = (void *)(tables->data + at);
+        if (slice_equal(table->name, name)) return table;
     }
     return NULL;
 }
 
-/* Returns column_count if there is no such column. */
-static uint32_t find_column(const struct table *table, struct slice name)
+uint32_t rows_find_column(const struct sql_table *table, struct slice name)
 {
     uint32_t position = 0;
     while (position < table->column_count && !slice_equal(table->columns[position].name, name))
@@ -129,25 +113,35 @@ static uint32_t find_column(const struct table *table, struct slice name)
     return position;
 }
 
-static void add_table(struct fsm *fsm, struct slice name, struct slice declared)
+static void add_table(struct buffer *tables, struct slice name, struct slice declared)
 {
-    struct table table = {.name = name};
+    struct sql_table table = {.name = name};
     struct mp_reader list;
     struct slice item, type;
     (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
     table.column_count = mp_get_array(declared, "columns", &list);
     assert(table.column_count <= ROWS_COLUMNS_MAX);
     for (uint32_t i = 0; i < table.column_count && mp_skip(&list, &item); i++) {
-        struct column *column = &table.columns[i];
-        *column = (struct column){.type = types, .optional = mp_is_true(item, "optional")};
+        struct sql_column *column = &table.columns[i];
+        *column = (struct sql_column){.type = types, .optional = mp_is_true(item, "optional")};
         (void)mp_get_string(item, "name", &column->name), (void)mp_get_string(item, "type", &type);
+        (void)mp_map_get(item, "default", &column->initial);
         while (!slice_is(type, column->type->name))
             column->type++;
     }
     table.key_count = mp_get_array(declared, "key", &list);
     for (uint32_t i = 0; i < table.key_count && mp_read_string(&list, &item); i++)
-        table.key[i] = (uint16_t)find_column(&table, item);
-    buffer_append(&fsm->tables, &table, sizeof table);
+        table.key[i] = (uint16_t)rows_find_column(&table, item);
+    buffer_append(tables, &table, sizeof table);
+}
+
+void rows_parse_schema(struct slice schema, struct buffer *tables)
+{
+    struct mp_reader reader = mp_reader_of(schema);
+    mp_read_map(&reader, &(uint32_t){0});
+    for (struct slice name, declared;
+         mp_read_string(&reader, &name) && mp_skip(&reader, &declared);)
+        add_table(tables, name, declared);
 }
 
 struct slice fsm_schema(const struct fsm *fsm)
@@ -159,16 +153,12 @@ struct slice fsm_schema(const struct fsm *fsm)
 void fsm_take_sql(lua_State *L, int module)
 {
     struct fsm *fsm = fsm_of(L);
-    struct slice name, declared;
-    uint32_t count;
+    struct slice name;
     if (lua_getfield(L, module, "sql") == LUA_TNIL) return;
     fsm_encode_plain(L, lua_gettop(L), &fsm->sql);
     if (!fsm_convert("moonclave/schema.lua", "declare", &fsm->sql, &name))
         luaL_error(L, "%s", value_push_text(L, name));
-    struct mp_reader tables = mp_reader_of(fsm_schema(fsm));
-    mp_read_map(&tables, &count);
-    while (mp_read_string(&tables, &name) && mp_skip(&tables, &declared))
-        add_table(fsm, name, declared);
+    rows_parse_schema(fsm_schema(fsm), &fsm->tables);
 }
 
 /* ---- the changes of an entry ---- */
@@ -179,9 +169,10 @@ static struct buffer *begin_change(struct fsm *fsm, uint64_t index, enum rows_ch
 {
     struct fsm_rows *rows = &fsm->rows;
     if (rows->index != index) {
-        if (rows->changes.capacity > KEPT_BYTES) buffer_deinit(&rows->changes);
-        buffer_clear(&rows->changes);
-        *rows = (struct fsm_rows){.index = index, .changes = rows->changes};
+        rows->index = index;
+        rows->start = rows->changes.size;
+        rows->committed_puts = 0;
+        overlay_begin_entry(rows);
     }
     mp_write_array(&rows->changes, 1 + count);
     mp_write_u64(&rows->changes, kind);
@@ -191,7 +182,13 @@ static struct buffer *begin_change(struct fsm *fsm, uint64_t index, enum rows_ch
 static struct slice machine_changes(void *context, uint64_t index)
 {
     const struct fsm_rows *rows = &((const struct fsm *)context)->rows;
-    return rows->index == index ? buffer_slice(&rows->changes) : (struct slice){0};
+    return rows->index == index ? buffer_from(&rows->changes, rows->start) : (struct slice){0};
+}
+
+static struct slice machine_reads(void *context, uint64_t index)
+{
+    const struct read_record *record = &((const struct fsm *)context)->rows.record;
+    return record->index == index ? buffer_slice(&record->bytes) : (struct slice){0};
 }
 
 /* Returns the system root, and makes its parts for rows if they are missing. */
@@ -206,7 +203,7 @@ static struct state_table *prepare_root(struct fsm *fsm)
     return root;
 }
 
-static void set_mark(struct fsm *fsm, const struct table *table)
+static void set_mark(struct fsm *fsm, const struct sql_table *table)
 {
     uint64_t gap_ms =
         table->keep_ms / MARKS_MAX > MARK_MS_MIN ? table->keep_ms / MARKS_MAX : MARK_MS_MIN;
@@ -229,15 +226,17 @@ void rows_end(struct fsm *fsm, bool commits)
                            rows->changes.size - rows->committed_size, hash);
         state_put(fsm->state, root, state_key_integer(PART_ROWS_HASH),
                   state_integer((int64_t)hash));
+        if (rows->has_live_readers) overlay_notify(fsm);
         rows->committed_size = rows->changes.size;
         rows->committed_puts += rows->puts;
+    } else {
+        rows_truncate(rows, rows->committed_size);
     }
     for (size_t i = 0; i < table_count(fsm); i++) {
-        struct table *table = table_at(fsm, i);
+        struct sql_table *table = table_at(fsm, i);
         if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
         table->needs_mark = false;
     }
-    rows->changes.size = rows->committed_size;
     rows->puts = 0;
 }
 
@@ -271,11 +270,13 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
 /* Rows that have no mark, because their table had no keep_ms, count as written now. */
 void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 {
+    overlay_end_schema(&fsm->rows, before ? fsm_schema(before) : (struct slice){0});
     write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
     for (size_t i = 0; i < table_count(fsm); i++)
         table_at(fsm, i)->needs_mark = true;
     for (size_t i = 0; before && i < table_count(before); i++) {
-        const struct table *was = table_at(before, i), *table = find_table(fsm, was->name);
+        const struct sql_table *was = table_at(before, i),
+                               *table = rows_find_table(&fsm->tables, was->name);
         if (was->keep_ms > 0 && (!table || table->keep_ms == 0))
             state_put(fsm->state, timers_part(fsm, PART_MARKS), state_key_string(was->name),
                       state_nil());
@@ -286,15 +287,13 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 void rows_declare(struct fsm *fsm)
 {
     if (table_count(fsm) == 0) return;
-    /* This drops the rows that the timers of the replaced state have written in this entry. */
-    fsm->rows.index = 0;
     write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
     fsm->rows.committed_size = fsm->rows.changes.size;
 }
 
 /* ---- retention ---- */
 
-static struct state_table *marks_of(const struct fsm *fsm, const struct table *table)
+static struct state_table *marks_of(const struct fsm *fsm, const struct sql_table *table)
 {
     /* null: the state is still being restored */
     const struct state_table *all = timers_part(fsm, PART_MARKS);
@@ -302,11 +301,11 @@ static struct state_table *marks_of(const struct fsm *fsm, const struct table *t
 }
 
 /* Returns the time at which the first mark is due, and its table; or MACHINE_NEVER. */
-static uint64_t first_due(const struct fsm *fsm, const struct table **first)
+static uint64_t first_due(const struct fsm *fsm, const struct sql_table **first)
 {
     uint64_t first_ms = MACHINE_NEVER;
     for (size_t i = 0; i < table_count(fsm); i++) {
-        const struct table *table = table_at(fsm, i);
+        const struct sql_table *table = table_at(fsm, i);
         const struct state_table *marks = table->keep_ms > 0 ? marks_of(fsm, table) : NULL;
         if (!marks || state_count(marks) == 0) continue;
         uint64_t due_ms =
@@ -320,13 +319,13 @@ static uint64_t first_due(const struct fsm *fsm, const struct table **first)
 
 uint64_t rows_due_ms(const struct fsm *fsm)
 {
-    const struct table *table;
+    const struct sql_table *table;
     return first_due(fsm, &table);
 }
 
 void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
 {
-    const struct table *table = NULL;
+    const struct sql_table *table = NULL;
     uint64_t due_ms = first_due(fsm, &table);
     assert(table);
     *timer = (struct machine_timer){.due_ms = due_ms, .command = table->name};
@@ -342,67 +341,65 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
 
 /* ---- ctx.sql ---- */
 
-static struct table *check_table(lua_State *L)
+struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct mp_reader *reader)
 {
-    const struct fsm *fsm = fsm_of(L);
-    if (fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot write rows: use a command");
+    struct fsm *fsm = fsm_of(L);
+    if (writes && fsm->mode == FSM_QUERY)
+        sandbox_raise(L, "a query cannot write rows: use a command");
     luaL_argexpected(L, lua_type(L, 1) == LUA_TSTRING, 1, "the name of a table");
-    struct table *table = find_table(fsm, value_text(L, 1));
+    struct sql_table *table = rows_find_table(&fsm->tables, value_text(L, 1));
     if (table)
         budget_charge(L, FSM_ITEM_STEPS * (1 + table->column_count));
     else
         luaL_error(L, "fsm.sql.tables has no table '%s'", lua_tostring(L, 1));
+    buffer_clear(&fsm->scratch);
+    for (int at = 2; at < 2 + count; at++) {
+        luaL_argexpected(L, lua_istable(L, at) || sandbox_is_handle(L, at), at, "table");
+        fsm_encode_charged(L, at, &fsm->scratch);
+    }
+    *reader = mp_reader_of(buffer_slice(&fsm->scratch));
+    if (fsm->scratch.size > ROW_BYTES_MAX) luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
     return table;
 }
 
-/* Appends an argument to fsm->scratch. It must be a table with names as its keys. */
-static void encode_argument(lua_State *L, int at)
-{
-    struct buffer *scratch = &fsm_of(L)->scratch;
-    luaL_argexpected(L, lua_istable(L, at) || sandbox_is_handle(L, at), at, "table");
-    fsm_encode_charged(L, at, scratch);
-    if (scratch->size > ROW_BYTES_MAX)
-        luaL_error(L, "%s: a row has at most 16 MiB", lua_tostring(L, 1));
-}
-
-/* Reads the next table of `reader`. Returns the number of its fields, each of which read_field must
- * read. */
-static uint32_t open_fields(lua_State *L, int at, struct mp_reader *reader)
+uint32_t rows_open_fields(lua_State *L, struct mp_reader *reader)
 {
     struct mp_item head;
     mp_read(reader, &head);
-    luaL_argcheck(L, head.type == MP_MAP || head.count == 0, at,
-                  "a table of names and values expected, got a list");
+    if (head.type != MP_MAP && head.count > 0)
+        luaL_error(L, "%s: a table of names and values expected, got a list", lua_tostring(L, 1));
     return head.count;
 }
 
 /* Fields come in sorted order, so every node meets the same mistake first. */
-static struct slice read_field(lua_State *L, int at, struct mp_reader *reader,
-                               struct mp_item *value)
+struct slice rows_read_field(lua_State *L, struct mp_reader *reader, struct mp_item *value,
+                             struct slice *bytes)
 {
-    struct slice name, bytes;
-    luaL_argcheck(L, mp_read_string(reader, &name), at,
-                  "a table of names and values expected, got an integer key");
-    mp_skip(reader, &bytes);
-    mp_read(&(struct mp_reader){bytes.data, bytes.data + bytes.size}, value);
+    struct slice name;
+    if (!mp_read_string(reader, &name))
+        luaL_error(L, "%s: a table of names and values expected, got an integer key",
+                   lua_tostring(L, 1));
+    mp_skip(reader, bytes);
+    mp_read(&(struct mp_reader){bytes->data, bytes->data + bytes->size}, value);
     return name;
 }
 
-/* Reads a value for each column of the table from argument 2. null is the same as a missing
- * value. */
-static void read_columns(lua_State *L, const struct table *table, struct mp_reader *reader,
-                         struct mp_item *values)
+/* null is the same as nil. `_index` and `_number` are ignored, so that a row which was read can be
+ * written back. */
+void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
+                       struct mp_item *values, bool keeps)
 {
-    for (uint32_t i = 0; i < table->column_count; i++)
+    for (uint32_t i = 0; !keeps && i < table->column_count; i++)
         values[i].type = MP_NIL;
-    for (uint32_t left = open_fields(L, 2, reader); left > 0; left--) {
+    for (uint32_t left = rows_open_fields(L, reader); left > 0; left--) {
         struct mp_item value;
-        struct slice name = read_field(L, 2, reader, &value);
-        uint32_t position = find_column(table, name);
-        if (position == table->column_count)
+        struct slice bytes, name = rows_read_field(L, reader, &value, &bytes);
+        uint32_t position = rows_find_column(table, name);
+        if (position < table->column_count)
+            values[position] = value;
+        else if (!slice_is(name, "_index") && !slice_is(name, "_number"))
             luaL_error(L, "%s has no column '%s'", lua_tostring(L, 1),
                        value_push_text(L, utf8_for_message(name, ROWS_NAME_MAX)));
-        values[position] = value;
     }
 }
 
@@ -420,14 +417,13 @@ static const char *push_description(lua_State *L, struct mp_item value)
     }
 }
 
-/* Appends a value to the change that began at the offset `start`. A script may catch the error, so
- * the change is removed first. */
-static void write_value(lua_State *L, size_t start, const struct column *column,
-                        struct mp_item value, bool optional)
+void rows_write_value(lua_State *L, struct buffer *out, size_t start,
+                      const struct sql_column *column, struct mp_item value)
 {
-    struct buffer *out = &fsm_of(L)->rows.changes;
-    if (value.type == MP_NIL && optional) {
+    if (value.type == MP_NIL && column->optional) {
         mp_write_nil(out);
+    } else if (value.type == MP_NIL && column->initial.size > 0) {
+        mp_write_raw(out, column->initial);
     } else if (!column->type->write(out, value)) {
         out->size = start;
         luaL_error(L, "%s.%s must be %s, but it is %s", lua_tostring(L, 1),
@@ -436,40 +432,34 @@ static void write_value(lua_State *L, size_t start, const struct column *column,
     }
 }
 
-/* Returns the offset of the next change. */
-static size_t next_offset(const struct fsm *fsm)
-{
-    return fsm->rows.index == fsm->entry.index ? fsm->rows.changes.size : 0;
-}
-
-/* Charges for the change that began at the offset `start`, which stays in memory until the entry is
- * applied. */
-static int charge_change(lua_State *L, size_t start)
-{
-    budget_charge_bytes(L, fsm_of(L)->rows.changes.size - start);
-    return 0;
-}
-
-static int write_row(lua_State *L, enum rows_change kind)
+void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
+                const struct mp_item *values)
 {
     struct fsm *fsm = fsm_of(L);
-    struct table *table = check_table(L);
-    struct mp_item values[ROWS_COLUMNS_MAX];
-    buffer_clear(&fsm->scratch);
-    encode_argument(L, 2);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->scratch));
-    read_columns(L, table, &reader, values);
-
-    const size_t start = next_offset(fsm);
+    const size_t start = fsm->rows.changes.size;
     struct buffer *out = begin_change(fsm, fsm->entry.index, kind, 3 + table->column_count);
     mp_write_string(out, table->name);
     mp_write_u64(out, fsm->entry.index + fsm->entry.fence_offset);
     mp_write_u64(out, fsm->rows.committed_puts + fsm->rows.puts + 1);
     for (uint32_t i = 0; i < table->column_count; i++)
-        write_value(L, start, &table->columns[i], values[i], table->columns[i].optional);
+        rows_write_value(L, out, start, &table->columns[i], values[i]);
+    if (out->size - start > ROW_BYTES_MAX) { /* Updates can enlarge one column after another. */
+        out->size = start;
+        luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
+    }
     fsm->rows.puts++;
     table->needs_mark = true;
-    return charge_change(L, start);
+    budget_charge_bytes(L, out->size - start);
+}
+
+static int write_row(lua_State *L, enum rows_change kind)
+{
+    struct mp_reader reader;
+    struct mp_item values[ROWS_COLUMNS_MAX];
+    struct sql_table *table = rows_begin_call(L, true, 1, &reader);
+    rows_read_columns(L, table, &reader, values, false);
+    rows_write(L, table, kind, values);
+    return 0;
 }
 
 int rows_put(lua_State *L)
@@ -502,7 +492,7 @@ static bool read_range(lua_State *L, struct mp_reader *reader, struct slice colu
 {
     struct slice name;
     struct mp_item range;
-    if (open_fields(L, 3, reader) != 1 || !mp_read_string(reader, &name) ||
+    if (rows_open_fields(L, reader) != 1 || !mp_read_string(reader, &name) ||
         !slice_equal(name, column) || !mp_read(reader, &range))
         return false;
     if (range.type == MP_STRING) return slice_is(range.string, "all");
@@ -511,9 +501,8 @@ static bool read_range(lua_State *L, struct mp_reader *reader, struct slice colu
            read_bound(reader, "to", HUGE_VAL, &bounds[1]);
 }
 
-/* Returns how many columns of the primary key have a value. A partial key needs a range. */
-static uint32_t check_key(lua_State *L, const struct table *table, const struct mp_item *values,
-                          bool has_range)
+uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struct mp_item *values,
+                        bool has_range)
 {
     const char *name = lua_tostring(L, 1);
     uint32_t count = 0, given = 0;
@@ -523,7 +512,7 @@ static uint32_t check_key(lua_State *L, const struct table *table, const struct 
         given += values[i].type != MP_NIL;
     if (count == table->key_count) {
         if (given > count)
-            luaL_error(L, "%s: rows are deleted by key: leave out the other columns", name);
+            luaL_error(L, "%s: rows are found by their key: leave out the other columns", name);
         if (has_range) luaL_error(L, "%s: a whole key is one row: leave out the range", name);
     } else if (!has_range || given > count) {
         luaL_error(
@@ -536,41 +525,34 @@ static uint32_t check_key(lua_State *L, const struct table *table, const struct 
 int rows_delete(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    const struct table *table = check_table(L);
     const bool has_range = !lua_isnoneornil(L, 3);
     struct mp_item values[ROWS_COLUMNS_MAX], bounds[2] = {{.type = MP_NIL}, {.type = MP_NIL}};
-    buffer_clear(&fsm->scratch);
-    encode_argument(L, 2);
-    if (has_range) encode_argument(L, 3);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->scratch));
-    read_columns(L, table, &reader, values);
-    uint32_t count = check_key(L, table, values, has_range);
-    const struct column *next = &table->columns[table->key[has_range ? count : 0]];
+    struct mp_reader reader;
+    const struct sql_table *table = rows_begin_call(L, true, 1 + has_range, &reader);
+    rows_read_columns(L, table, &reader, values, false);
+    uint32_t count = rows_check_key(L, table, values, has_range);
+    const struct sql_column *next = &table->columns[table->key[has_range ? count : 0]];
     if (has_range && !read_range(L, &reader, next->name, bounds))
         luaL_error(L,
                    "%s.%s needs a value in the key, or a range under its name: \"all\", or both "
                    "`from` and `to`",
                    lua_tostring(L, 1), value_push_text(L, next->name));
 
-    const size_t start = next_offset(fsm);
-    mp_write_string(begin_change(fsm, fsm->entry.index, ROWS_DELETE, 3 + count), table->name);
+    const size_t start = fsm->rows.changes.size;
+    struct buffer *out = begin_change(fsm, fsm->entry.index, ROWS_DELETE, 3 + count);
+    mp_write_string(out, table->name);
     for (int i = 0; i < 2; i++)
-        write_value(L, start, next, bounds[i], true);
+        bounds[i].type == MP_NIL ? mp_write_nil(out)
+                                 : rows_write_value(L, out, start, next, bounds[i]);
     for (uint32_t i = 0; i < count; i++)
-        write_value(L, start, &table->columns[table->key[i]], values[table->key[i]], false);
-    return charge_change(L, start);
-}
-
-/* Each access makes a new table, so a script cannot change it for other commands. */
-int rows_push_functions(lua_State *L)
-{
-    static const luaL_Reg functions[] = {{"delete", rows_delete}, {"put", rows_put}, {NULL, NULL}};
-    luaL_newlibtable(L, functions);
-    luaL_setfuncs(L, functions, 0);
-    return 1;
+        rows_write_value(L, out, start, &table->columns[table->key[i]], values[table->key[i]]);
+    budget_charge_bytes(L, out->size - start);
+    return 0;
 }
 
 void fsm_machine_rows(struct machine *machine)
 {
     machine->changes = machine_changes;
+    machine->reads = machine_reads;
+    machine->follow_rows = overlay_follow;
 }

@@ -140,7 +140,11 @@ static enum error_code stage_take(void *context, const struct settings *settings
     fsm->replaced = fsm->state;
     state_observe(fsm->replaced, NULL);
     fsm->state = state_new();
+    /* The timers of the replaced state may have read rows in this entry, and may be replayed. */
+    const struct read_record record = fsm->rows.record;
+    fsm->rows.record.bytes = (struct buffer){0};
     fsm_reset(fsm);
+    fsm->rows.record = record;
     fsm_set_limits(fsm, settings);
     code = fsm_load(fsm, entry, bundle, NULL, error);
     assert(code == ERROR_OK || code == ERROR_INTERNAL); /* The app did load in stage_begin. */

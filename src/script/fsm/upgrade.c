@@ -258,6 +258,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
         code = run_step(step, timers_check_pending, NULL, error);
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
+    rows_end_reads(&fsm->rows.record, code);
     rows_end(fsm, false); /* The old VM forgets to which tables a rollback has written. */
     return code;
 }

@@ -279,6 +279,18 @@ static struct slice checked_changes(void *context, uint64_t index)
     return machine->inner.changes(machine->inner.context, index);
 }
 
+static struct slice checked_reads(void *context, uint64_t index)
+{
+    struct sim_machine *machine = context;
+    return machine->inner.reads(machine->inner.context, index);
+}
+
+static size_t checked_follow_rows(void *context, const struct row_file *file)
+{
+    struct sim_machine *machine = context;
+    return machine->inner.follow_rows(machine->inner.context, file);
+}
+
 const struct machine machine_checker = {
     .configure = checked_configure,
     .load = checked_load,
@@ -302,6 +314,8 @@ const struct machine machine_checker = {
     .find_select = checked_find_select,
     .pending = checked_pending,
     .changes = checked_changes,
+    .reads = checked_reads,
+    .follow_rows = checked_follow_rows,
 };
 
 void machine_begin(struct sim_machine *machine, struct sim_node *node, struct machine *table)

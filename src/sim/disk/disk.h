@@ -146,6 +146,7 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
 
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job);
 void sql_note(void *context, const struct sql_job *job);
+row_reader sql_read_rows; /* host_ports.look_up */
 void sql_end_process(struct sim_node *node);
 void sql_deinit(struct sim_sql *tables);
 void disk_report_free(void *report); /* the data of a DISK_REPORT */

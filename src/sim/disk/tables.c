@@ -53,6 +53,12 @@ void sql_note(void *context, const struct sql_job *job)
         node->sim->sql_bytes = vfs_lossy_size(tables->vfs) + 1;
 }
 
+void sql_read_rows(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    const struct sim_node *node = context;
+    store_sql_look_up(node->disk.tables.store, lookup, answer);
+}
+
 static void work_free(struct sql_work *work)
 {
     buffer_deinit(&work->bytes);

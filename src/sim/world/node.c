@@ -289,6 +289,7 @@ const struct host_ports node_ports = {
     .log_read = disk_note_read,
     .snapshot = port_snapshot,
     .tables = sql_note,
+    .look_up = sql_read_rows,
     .select = selects_note,
     .cancel_select = selects_note_cancel,
     .send = port_send,

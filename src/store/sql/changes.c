@@ -1,14 +1,13 @@
-/* Turns the changes of host/sql/rows.h into SQL. The machine has checked them, so they are read
- * without checks. */
+/* Turns the changes of host/sql/rows.h and the lookups of host/sql/lookup.h into SQL. The machine
+ * has checked them, so they are read without checks. */
 #include "store/sql/internal.h"
 
 #include "base/memory.h"
-#include "host/sql/rows.h"
 
 #include <assert.h>
+#include <limits.h>
 
-#define NAME        "\"%.*s\"" /* a name has no quotes in it */
-#define TEXT(slice) (int)(slice).size, (const char *)(slice).data
+#define NAME "\"%.*s\"" /* a name has no quotes in it */
 
 /* ---- reading a schema ---- */
 
@@ -39,7 +38,7 @@ static bool next_table(struct mp_reader *tables, struct slice *name, struct slic
     return mp_read_string(tables, name) && mp_skip(tables, table);
 }
 
-/* Returns the description of a table, or an empty slice. */
+/* Returns the description of a table. It is empty for ROWS_RECORDS, which is in no schema. */
 static struct slice find_table(struct slice schema, struct slice wanted)
 {
     struct slice name, table;
@@ -82,7 +81,7 @@ static void append_names(struct buffer *sql, struct mp_reader names, const char 
 {
     const char *separator = "";
     for (struct slice name; mp_read_string(&names, &name); separator = ",")
-        buffer_append_format(sql, "%s%s%.*s%s", separator, quote, TEXT(name), quote);
+        buffer_append_format(sql, "%s%s%.*s%s", separator, quote, SLICE_PRINTF(name), quote);
 }
 
 /* An index is named after its table and its columns, as in "entries:account,time". */
@@ -94,9 +93,9 @@ static void append_indexes(struct buffer *sql, struct slice name, struct slice o
         if (has_element(list(except, "indexes"), index)) continue;
         buffer_append_format(
             sql, "%s \"%.*s:", creates ? "CREATE INDEX IF NOT EXISTS" : "DROP INDEX IF EXISTS",
-            TEXT(name));
+            SLICE_PRINTF(name));
         append_names(sql, inside(index), "");
-        if (creates) buffer_append_format(sql, "\" ON " NAME " (", TEXT(name));
+        if (creates) buffer_append_format(sql, "\" ON " NAME " (", SLICE_PRINTF(name));
         if (creates) append_names(sql, inside(index), "\"");
         buffer_append_text(sql, creates ? ");" : "\";");
     }
@@ -107,18 +106,42 @@ static void append_indexes(struct buffer *sql, struct slice name, struct slice o
 static void append_create(struct buffer *sql, struct slice name, struct slice table)
 {
     struct slice part, column, quoted;
-    buffer_append_format(sql, "CREATE TABLE " NAME " (", TEXT(name));
+    buffer_append_format(sql, "CREATE TABLE " NAME " (", SLICE_PRINTF(name));
     for (struct mp_reader key = list(table, "key"); mp_read_string(&key, &part);)
-        buffer_append_format(sql, NAME " %s, ", TEXT(part), type_of(find_column(table, part)));
+        buffer_append_format(sql, NAME " %s, ", SLICE_PRINTF(part),
+                             type_of(find_column(table, part)));
     for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);) {
         if (mp_map_get(column, "name", &quoted) && !has_element(list(table, "key"), quoted))
-            buffer_append_format(sql, NAME " %s, ", TEXT(field(column, "name")), type_of(column));
+            buffer_append_format(sql, NAME " %s, ", SLICE_PRINTF(field(column, "name")),
+                                 type_of(column));
     }
     buffer_append_text(sql, "_index INTEGER, _number INTEGER, PRIMARY KEY (");
     append_names(sql, list(table, "key"), "\"");
     buffer_append_format(
         sql, ")) WITHOUT ROWID; CREATE INDEX \"%.*s:_index\" ON " NAME " (_index, _number);",
-        TEXT(name), TEXT(name));
+        SLICE_PRINTF(name), SLICE_PRINTF(name));
+}
+
+/* SQLite gives the default to the existing rows without rewriting them. The default of a `number`
+ * is whole, because releases of SQLite may round a decimal fraction differently. */
+static void append_default(struct buffer *sql, struct slice column)
+{
+    struct slice bytes;
+    struct mp_item value;
+    if (!mp_map_get(column, "default", &bytes)) return;
+    mp_read(&(struct mp_reader){bytes.data, bytes.data + bytes.size}, &value);
+    buffer_append_text(sql, " DEFAULT ");
+    if (value.type != MP_STRING) {
+        buffer_append_integer(sql, value.type == MP_BOOLEAN ? value.boolean
+                                   : value.type == MP_FLOAT ? (int64_t)value.number
+                                                            : value.integer);
+        return;
+    }
+    const bool is_blob = slice_is(field(column, "type"), "bytes");
+    buffer_append_text(sql, is_blob ? "x'" : "'");
+    for (const uint8_t *at = value.string.data; at < value.string.data + value.string.size; at++)
+        buffer_append_format(sql, is_blob ? "%02x" : *at == '\'' ? "'%c" : "%c", *at);
+    buffer_append_byte(sql, '\'');
 }
 
 static void append_columns(struct buffer *sql, struct slice name, struct slice of,
@@ -127,9 +150,11 @@ static void append_columns(struct buffer *sql, struct slice name, struct slice o
     struct slice column;
     for (struct mp_reader columns = list(of, "columns"); mp_skip(&columns, &column);) {
         if (find_column(except, field(column, "name")).size > 0) continue;
-        buffer_append_format(sql, "ALTER TABLE " NAME " %s COLUMN " NAME " %s;", TEXT(name),
-                             adds ? "ADD" : "DROP", TEXT(field(column, "name")),
+        buffer_append_format(sql, "ALTER TABLE " NAME " %s COLUMN " NAME " %s", SLICE_PRINTF(name),
+                             adds ? "ADD" : "DROP", SLICE_PRINTF(field(column, "name")),
                              adds ? type_of(column) : "");
+        if (adds) append_default(sql, column);
+        buffer_append_byte(sql, ';');
     }
 }
 
@@ -139,7 +164,7 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
     struct slice name, table;
     for (struct mp_reader tables = inside(from); next_table(&tables, &name, &table);) {
         if (find_table(to, name).size == 0)
-            buffer_append_format(&sql, "DROP TABLE " NAME ";", TEXT(name));
+            buffer_append_format(&sql, "DROP TABLE " NAME ";", SLICE_PRINTF(name));
     }
     for (struct mp_reader tables = inside(to); next_table(&tables, &name, &table);) {
         struct slice old = find_table(from, name);
@@ -158,18 +183,18 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
     return result;
 }
 
-void sql_set_schema(struct sql_writer *writer, struct slice schema)
+void sql_set_schema(struct sql_connection *writer, struct slice schema)
 {
-    for (size_t i = 0; i < writer->put_count; i++) {
-        sqlite3_finalize(writer->puts[i].statement);
-        buffer_deinit(&writer->puts[i].is_blob);
+    for (size_t i = 0; i < writer->prepared_count; i++) {
+        sqlite3_finalize(writer->prepared[i].statement);
+        buffer_deinit(&writer->prepared[i].converted);
     }
-    writer->put_count = 0;
+    writer->prepared_count = 0;
     buffer_clear(&writer->schema);
     buffer_append_slice(&writer->schema, schema);
 }
 
-static int change_schema(struct sql_writer *writer, struct slice schema)
+static int change_schema(struct sql_connection *writer, struct slice schema)
 {
     sqlite3_stmt *statement = NULL;
     int result = store_sql_migrate(writer->db, buffer_slice(&writer->schema), schema);
@@ -227,45 +252,53 @@ static int prepare(sqlite3 *db, struct buffer *sql, sqlite3_stmt **statement)
     return result;
 }
 
-static int prepare_put(struct sql_writer *writer, struct slice wanted, bool replaces)
+/* Returns the place of a statement, which is null until the caller has prepared it. */
+static struct sql_prepared *find_prepared(struct sql_connection *writer, struct slice name,
+                                          unsigned shape)
 {
-    struct sql_put put = {.replaces = replaces};
-    struct slice table = {0}, column;
-    struct buffer sql = {0};
-    struct mp_reader tables = inside(buffer_slice(&writer->schema));
-    while (next_table(&tables, &put.name, &table) && !slice_equal(put.name, wanted))
-        continue;
-    buffer_append_format(&sql, "INSERT OR %s INTO " NAME " (_index, _number",
-                         replaces ? "REPLACE" : "IGNORE", TEXT(wanted));
-    buffer_append(&put.is_blob, "\0", 2);
-    for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);) {
-        buffer_append_format(&sql, ", " NAME, TEXT(field(column, "name")));
-        buffer_append_byte(&put.is_blob, slice_is_word(field(column, "type"), "bytes"));
+    for (size_t i = 0; i < writer->prepared_count; i++) {
+        if (writer->prepared[i].shape == shape && slice_is(name, writer->prepared[i].name))
+            return &writer->prepared[i];
     }
-    for (size_t i = 0; i < put.is_blob.size; i++)
-        buffer_append_text(&sql, i == 0 ? ") VALUES (?" : ", ?");
-    buffer_append_text(&sql, ")");
-    int result = prepare(writer->db, &sql, &put.statement);
-    if (result != SQLITE_OK) {
-        buffer_deinit(&put.is_blob);
-        return result;
-    }
-    writer->puts =
-        memory_grow(writer->puts, writer->put_count, &writer->put_capacity, sizeof *writer->puts);
-    writer->puts[writer->put_count++] = put;
-    return SQLITE_OK;
+    writer->prepared = memory_grow(writer->prepared, writer->prepared_count,
+                                   &writer->prepared_capacity, sizeof *writer->prepared);
+    struct sql_prepared *added = &writer->prepared[writer->prepared_count++];
+    *added = (struct sql_prepared){.shape = shape};
+    slice_to_text(name, added->name, sizeof added->name);
+    return added;
 }
 
-static int put_row(struct sql_writer *writer, struct slice name, bool replaces,
+/* Appends the names of all columns in the order of a row, and notes which of them have this type.
+ */
+static void append_row(struct buffer *sql, struct slice table, const char *type,
+                       struct buffer *has_type)
+{
+    struct slice column;
+    buffer_clear(has_type);
+    buffer_append(has_type, table.size > 0 ? "\0\0" : "\0\1", 2);
+    buffer_append_text(sql, table.size > 0 ? "_index, _number" : "_index, record");
+    for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);) {
+        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(field(column, "name")));
+        buffer_append_byte(has_type, slice_is(field(column, "type"), type));
+    }
+}
+
+static int put_row(struct sql_connection *writer, struct slice name, unsigned kind,
                    struct mp_reader *values, uint32_t count)
 {
-    size_t at = 0;
-    while (at < writer->put_count &&
-           (writer->puts[at].replaces != replaces || !slice_equal(writer->puts[at].name, name)))
-        at++;
-    int result = at < writer->put_count ? SQLITE_OK : prepare_put(writer, name, replaces);
-    if (result != SQLITE_OK) return result;
-    return run(writer->puts[at].statement, values, count, buffer_slice(&writer->puts[at].is_blob));
+    struct sql_prepared *put = find_prepared(writer, name, kind);
+    if (put->statement == NULL) {
+        struct buffer sql = {0};
+        buffer_append_format(&sql, "INSERT OR %s INTO " NAME " (",
+                             kind == ROWS_ADD ? "IGNORE" : "REPLACE", SLICE_PRINTF(name));
+        append_row(&sql, find_table(buffer_slice(&writer->schema), name), "bytes", &put->converted);
+        for (size_t i = 0; i < put->converted.size; i++)
+            buffer_append_text(&sql, i == 0 ? ") VALUES (?" : ", ?");
+        buffer_append_text(&sql, ")");
+        const int result = prepare(writer->db, &sql, &put->statement);
+        if (result != SQLITE_OK) return result;
+    }
+    return run(put->statement, values, count, buffer_slice(&put->converted));
 }
 
 /* The parameters are numbered as the values are: the two bounds, then the beginning of the key. */
@@ -276,16 +309,26 @@ static void append_range(struct buffer *sql, struct slice table, struct mp_reade
     struct slice column = {0};
     struct mp_item bound;
     for (uint32_t at = 3; mp_read_string(&key, &column) && at <= count; at++)
-        buffer_append_format(sql, " AND " NAME " = ?%u", TEXT(column), (unsigned)at);
+        buffer_append_format(sql, " AND " NAME " = ?%u", SLICE_PRINTF(column), (unsigned)at);
     for (int at = 1; at <= 2 && mp_read(&values, &bound); at++) {
         if (bound.type != MP_NIL)
-            buffer_append_format(sql, " AND " NAME " %s ?%d", TEXT(column),
+            buffer_append_format(sql, " AND " NAME " %s ?%d", SLICE_PRINTF(column),
                                  at == 1 ? ">=" : "<=", at);
     }
 }
 
+/* Appends the first `count` columns of the primary key, each followed by `suffix`. */
+static void append_key(struct buffer *sql, struct slice table, unsigned count, const char *suffix)
+{
+    struct mp_reader key = list(table, "key");
+    struct slice column;
+    if (table.size == 0) buffer_append_text(sql, "_index");
+    for (unsigned i = 0; i < count && mp_read_string(&key, &column); i++)
+        buffer_append_format(sql, "%s" NAME "%s", i > 0 ? ", " : "", SLICE_PRINTF(column), suffix);
+}
+
 /* Only some builds of SQLite have DELETE with LIMIT. */
-static int delete_rows(struct sql_writer *writer, struct slice name, bool expires,
+static int delete_rows(struct sql_connection *writer, struct slice name, bool expires,
                        struct mp_reader *values, uint32_t count, int64_t rows_max)
 {
     const struct slice table = find_table(buffer_slice(&writer->schema), name);
@@ -293,12 +336,12 @@ static int delete_rows(struct sql_writer *writer, struct slice name, bool expire
     sqlite3_stmt *statement;
     buffer_append_text(&sql, "DELETE");
     if (rows_max < INT64_MAX) {
-        buffer_append_format(&sql, " FROM " NAME " WHERE (", TEXT(name));
-        append_names(&sql, list(table, "key"), "\"");
+        buffer_append_format(&sql, " FROM " NAME " WHERE (", SLICE_PRINTF(name));
+        append_key(&sql, table, UINT_MAX, "");
         buffer_append_text(&sql, ") IN (SELECT ");
-        append_names(&sql, list(table, "key"), "\"");
+        append_key(&sql, table, UINT_MAX, "");
     }
-    buffer_append_format(&sql, " FROM " NAME " WHERE %s", TEXT(name),
+    buffer_append_format(&sql, " FROM " NAME " WHERE %s", SLICE_PRINTF(name),
                          expires ? "_index <= ?" : "1");
     if (!expires) append_range(&sql, table, *values, count);
     if (rows_max < INT64_MAX) buffer_append_format(&sql, " LIMIT %lld)", (long long)rows_max);
@@ -310,7 +353,7 @@ static int delete_rows(struct sql_writer *writer, struct slice name, bool expire
 
 /* Dropping a table overwrites all its pages in one transaction, which may not fit on the disk. This
  * first deletes up to *left rows of the tables that the new schema lacks, and subtracts them. */
-static int empty_dropped(struct sql_writer *writer, struct slice schema, int64_t *left)
+static int empty_dropped(struct sql_connection *writer, struct slice schema, int64_t *left)
 {
     int result = SQLITE_OK;
     struct slice name, table;
@@ -323,7 +366,7 @@ static int empty_dropped(struct sql_writer *writer, struct slice schema, int64_t
     return result;
 }
 
-int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, int64_t rows_max)
+int sql_change(struct sql_connection *writer, struct slice changes, size_t *done, int64_t rows_max)
 {
     int result = SQLITE_OK;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
@@ -341,11 +384,136 @@ int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, in
         if (kind == ROWS_SCHEMA)
             result = change_schema(writer, name);
         else if (!deletes)
-            result = put_row(writer, name, kind == ROWS_PUT, &reader, count - 2);
+            result = put_row(writer, name, (unsigned)kind, &reader, count - 2);
         else
             result = delete_rows(writer, name, kind == ROWS_EXPIRE, &reader, count - 2, left);
         if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
         if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
     return result;
+}
+
+/* ---- looking up rows ---- */
+
+#define PAGE_BYTES_MAX (256u << 10) /* An answer ends with the row that reaches this size. */
+
+struct bound {
+    struct mp_item values[ROWS_KEY_MAX];
+    unsigned count;
+    bool is_above;
+};
+
+/* Returns the name of the table. */
+static struct slice read_bound(struct slice key, struct bound *bound)
+{
+    const struct slice name = slice_split(&key, 0);
+    for (bound->count = 0; key.size > 1; bound->count++) {
+        struct mp_item *value = &bound->values[bound->count];
+        value->type = key.data[0] == KEY_STRING ? MP_STRING : MP_INTEGER;
+        key = slice_from(key, 1);
+        if (value->type == MP_STRING) {
+            value->string = slice_split(&key, 0);
+        } else {
+            value->integer = (int64_t)(__builtin_bswap64(get_u64(key.data)) ^ KEY_SIGN_BIT);
+            key = slice_from(key, 8);
+        }
+    }
+    bound->is_above = key.size > 0;
+    return name;
+}
+
+static void append_bound(struct buffer *sql, struct slice table, unsigned count,
+                         const char *comparison)
+{
+    if (count == 0) return;
+    buffer_append_text(sql, " AND (");
+    append_key(sql, table, count, "");
+    buffer_append_format(sql, ") %s (?", comparison);
+    for (unsigned i = 1; i < count; i++)
+        buffer_append_text(sql, ", ?");
+    buffer_append_text(sql, ")");
+}
+
+static int select_rows(struct sql_connection *connection, const struct row_lookup *lookup,
+                       struct row_answer *answer)
+{
+    struct bound low, high;
+    const struct slice name = read_bound(lookup->low, &low);
+    read_bound(lookup->high, &high);
+    const uint8_t shape[] = {(uint8_t)(2 * low.count + low.is_above),
+                             (uint8_t)(2 * high.count + high.is_above), lookup->reverse, 1};
+    struct sql_prepared *select = find_prepared(connection, name, get_u32(shape));
+    int result = SQLITE_OK;
+    if (select->statement == NULL) {
+        const struct slice table = find_table(buffer_slice(&connection->schema), name);
+        struct buffer sql = {0};
+        buffer_append_text(&sql, "SELECT ");
+        append_row(&sql, table, "boolean", &select->converted);
+        buffer_append_format(&sql, " FROM " NAME " WHERE 1", SLICE_PRINTF(name));
+        append_bound(&sql, table, low.count, low.is_above ? ">" : ">=");
+        append_bound(&sql, table, high.count, high.is_above ? "<=" : "<");
+        buffer_append_text(&sql, " ORDER BY ");
+        append_key(&sql, table, UINT_MAX, lookup->reverse ? " DESC" : "");
+        result = prepare(connection->db, &sql, &select->statement);
+    }
+    sqlite3_stmt *row = select->statement;
+    for (unsigned i = 0; result == SQLITE_OK && i < low.count + high.count; i++)
+        result = bind(row, (int)i + 1, i < low.count ? &low.values[i] : &high.values[i - low.count],
+                      false);
+    if (result != SQLITE_OK) return result;
+    for (uint32_t count = 1; !answer->has_more && sqlite3_step(row) == SQLITE_ROW; count++) {
+        mp_write_array(&answer->bytes, (uint32_t)select->converted.size);
+        for (int i = 0; i < (int)select->converted.size; i++) {
+            if (select->converted.data[i] && sqlite3_column_type(row, i) != SQLITE_NULL)
+                mp_write_boolean(&answer->bytes, sqlite3_column_int(row, i));
+            else
+                sql_write_value(&answer->bytes, row, i);
+        }
+        answer->has_more = count == lookup->limit || answer->bytes.size >= PAGE_BYTES_MAX;
+    }
+    return sqlite3_reset(row);
+}
+
+/* The statement for the position stays active while the rows are read, so both are of one version
+ * of the file. */
+int sql_look_up(struct sql_connection *connection, const struct row_lookup *lookup,
+                struct row_answer *answer)
+{
+    int result =
+        connection->position != NULL
+            ? SQLITE_OK
+            : sqlite3_prepare_v2(
+                  connection->db,
+                  "SELECT log_index, iif(log_index < ?1, schema, (SELECT record FROM " ROWS_RECORDS
+                  " WHERE _index = ?1)) FROM _moonclave",
+                  -1, &connection->position, NULL);
+    sqlite3_stmt *position = connection->position;
+    if (result == SQLITE_OK) result = sqlite3_bind_int64(position, 1, (int64_t)lookup->applied + 1);
+    if (result != SQLITE_OK) return result;
+    answer->index = 0;
+    answer->has_more = false;
+    if (sqlite3_step(position) == SQLITE_ROW) {
+        const void *data = sqlite3_column_blob(position, 1);
+        const struct slice bytes = slice_of(data, (size_t)sqlite3_column_bytes(position, 1));
+        answer->index = (uint64_t)sqlite3_column_int64(position, 0);
+        if (answer->index > lookup->applied) {
+            buffer_append_slice(&answer->bytes, bytes);
+        } else if (answer->index == lookup->base) {
+            if (!slice_equal(bytes, buffer_slice(&connection->schema)))
+                sql_set_schema(connection, bytes);
+            result = select_rows(connection, lookup, answer);
+        }
+    }
+    const int ended = sqlite3_reset(position);
+    return result != SQLITE_OK ? result : ended;
+}
+
+void sql_disconnect(struct sql_connection *connection)
+{
+    sql_set_schema(connection, (struct slice){0});
+    sqlite3_finalize(connection->position);
+    sqlite3_close(connection->db);
+    buffer_deinit(&connection->schema);
+    memory_free(connection->prepared);
+    *connection = (struct sql_connection){0};
 }

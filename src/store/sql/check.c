@@ -1,10 +1,12 @@
 /* Reads a whole file of tables, for `doctor` and for the simulator. */
 #include "store/sql/internal.h"
 
-static void write_value(struct buffer *out, sqlite3_stmt *row, int column)
+void sql_write_value(struct buffer *out, sqlite3_stmt *row, int column)
 {
     int type = sqlite3_column_type(row, column);
-    if (type == SQLITE_INTEGER) {
+    if (type == SQLITE_NULL) {
+        mp_write_nil(out);
+    } else if (type == SQLITE_INTEGER) {
         mp_write_integer(out, sqlite3_column_int64(row, column));
     } else if (type == SQLITE_FLOAT) {
         mp_write_float(out, sqlite3_column_double(row, column));
@@ -25,7 +27,7 @@ static int add_rows(sqlite3 *db, const char *table, struct sql_digest *digest)
         for (int i = 0; i < sqlite3_column_count(row); i++) {
             if (sqlite3_column_type(row, i) == SQLITE_NULL) continue;
             buffer_clear(&value);
-            write_value(&value, row, i);
+            sql_write_value(&value, row, i);
             cells += sql_cell_hash(slice_text(sqlite3_column_name(row, i)), buffer_slice(&value));
         }
         digest->rows++;

@@ -45,6 +45,7 @@
 #define STAMP_FROM_END     24
 #define INTERIOR_PAGE      2 /* the first byte of an index b-tree page */
 #define LEAF_PAGE          10
+#define ROWID_LEAF_PAGE    13 /* of the read records */
 
 /* The addition to an open database or WAL. It follows the file of the VFS below, whose pMethods
  * points to it. */
@@ -91,8 +92,8 @@ static bool is_sound(const uint8_t *page, int size, uint32_t number)
     return memcmp(seal, page + size - sizeof seal, sizeof seal) == 0;
 }
 
-/* Zeroes the unallocated region of an index b-tree page (section 1.6 of SQLite's file format). All
- * of an app's tables are WITHOUT ROWID, so they have no other b-tree pages.
+/* Zeroes the unallocated region of a b-tree page that holds rows (section 1.6 of SQLite's file
+ * format).
  *
  * An overflow or freelist page begins with a page number, whose first byte could pass for a page
  * type in a very large file. Pages of that type are then left alone, and `moonclave purge` reports
@@ -101,8 +102,8 @@ static void scrub(uint8_t *page, int size, uint32_t file_pages)
 {
     const int type = page[0], end = page[5] << 8 | page[6];
     const int start = (type == INTERIOR_PAGE ? 12 : 8) + 2 * (page[3] << 8 | page[4]);
-    if ((type == INTERIOR_PAGE || type == LEAF_PAGE) && (int)(file_pages >> 24) < type - 1 &&
-        start < end && end <= size - SQL_TRAILER_BYTES)
+    if ((type == INTERIOR_PAGE || type == LEAF_PAGE || type == ROWID_LEAF_PAGE) &&
+        (int)(file_pages >> 24) < type - 1 && start < end && end <= size - SQL_TRAILER_BYTES)
         memset(page + start, 0, (size_t)(end - start));
 }
 

@@ -3,37 +3,49 @@
 #define MOONCLAVE_STORE_SQL_INTERNAL_H
 
 #include "base/msgpack/mp.h"
+#include "host/sql/rows.h"
 #include "store/sql/checksums.h"
 #include "store/sql/tables.h"
 
 #include <sqlite3.h>
 
-/* The statement that puts a row into a table. The slices are parts of the schema. */
-struct sql_put {
-    struct slice name;
-    bool replaces; /* true for ROWS_PUT, and false for ROWS_ADD */
+/* A prepared statement for a table. */
+struct sql_prepared {
+    char name[ROWS_NAME_MAX];
+    unsigned shape; /* the kind of a change, or the form of a lookup's bounds */
     sqlite3_stmt *statement;
-    struct buffer is_blob; /* a byte for each column */
+    /* a byte for each column: true if a change binds it as a blob, or if a lookup returns it as a
+     * boolean */
+    struct buffer converted;
 };
 
 /* A connection, with the schema that its file has. */
-struct sql_writer {
+struct sql_connection {
     sqlite3 *db; /* null: closed */
     struct buffer schema;
-    struct sql_put *puts;
-    size_t put_count, put_capacity;
+    struct sql_prepared *prepared;
+    size_t prepared_count, prepared_capacity;
+    sqlite3_stmt *position; /* for lookups; null: not prepared */
 };
 
 /* ---- tables.c ---- */
 /* Reads the row of `_moonclave`. `writer` gets the schema, unless it is null. */
-int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_writer *writer);
+int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_connection *writer);
+
+/* ---- check.c ---- */
+/* Appends a column of the current row as msgpack. */
+void sql_write_value(struct buffer *out, sqlite3_stmt *row, int column);
 
 /* ---- changes.c ---- */
 /* Makes the changes from the offset *done on, within the caller's transaction, and advances it past
  * those that are complete. Stops after rows_max rows, also within a delete, unless that is
  * INT64_MAX. */
-int sql_change(struct sql_writer *writer, struct slice changes, size_t *done, int64_t rows_max);
-/* Also finalizes all statements. */
-void sql_set_schema(struct sql_writer *writer, struct slice schema);
+int sql_change(struct sql_connection *writer, struct slice changes, size_t *done, int64_t rows_max);
+/* Answers a lookup in one read transaction. Does not set answer->error. */
+int sql_look_up(struct sql_connection *connection, const struct row_lookup *lookup,
+                struct row_answer *answer);
+void sql_disconnect(struct sql_connection *connection); /* Closes it, and frees its memory. */
+/* Also finalizes the statements for the tables. */
+void sql_set_schema(struct sql_connection *writer, struct slice schema);
 
 #endif

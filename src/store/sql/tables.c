@@ -50,7 +50,10 @@ struct store_sql {
     struct sql_vfs checked; /* for connections */
     int64_t scanned;        /* the offset at which the next SQL_SCAN job begins */
     const char *names[SQL_FILES];
-    struct sql_writer writer;
+    struct sql_connection writer;
+    sqlite3_mutex *mutex;          /* guards the next two fields */
+    struct sql_connection lookups; /* a read-only connection, which is opened when it is needed */
+    bool admits_readers;
     /* the length of the WAL now, and at the last checkpoint that could not empty it */
     int wal_pages, tried_pages;
     int copied_pages; /* how far into the WAL the last checkpoint got */
@@ -126,7 +129,7 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
              "secure_delete = ON");
 }
 
-int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_writer *writer)
+int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_connection *writer)
 {
     sqlite3_stmt *row;
     int result = sqlite3_prepare_v2(db, "SELECT log_index, state_hash, schema FROM _moonclave", -1,
@@ -168,6 +171,7 @@ static int create_position(sqlite3 *db)
     return execute(
         db, "BEGIN; CREATE TABLE IF NOT EXISTS _moonclave (log_index INTEGER, state_hash INTEGER,"
             " commits INTEGER, schema BLOB);"
+            "CREATE TABLE IF NOT EXISTS " ROWS_RECORDS " (_index INTEGER PRIMARY KEY, record BLOB);"
             "INSERT INTO _moonclave SELECT 0, 0, 0, x'' WHERE NOT EXISTS (SELECT 1 FROM "
             "_moonclave); COMMIT");
 }
@@ -210,11 +214,9 @@ static bool pin(struct store_sql *tables)
 static void close_own(struct store_sql *tables, bool checkpoints)
 {
     thaw(tables);
-    sql_set_schema(&tables->writer, (struct slice){0});
     if (tables->writer.db != NULL && !checkpoints)
         sqlite3_db_config(tables->writer.db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
-    sqlite3_close(tables->writer.db);
-    tables->writer.db = NULL;
+    sql_disconnect(&tables->writer);
     tables->wal_pages = tables->tried_pages = 0;
 }
 
@@ -225,7 +227,7 @@ static enum error_code open_own(struct store_sql *tables, struct sql_report *rep
 {
     assert(tables->writer.db == NULL);
     assert(tables->copy == 0);
-    struct sql_writer *writer = &tables->writer;
+    struct sql_connection *writer = &tables->writer;
     int result = connect(tables, SQL_OWN, &writer->db);
     if (result == SQLITE_OK) sqlite3_wal_hook(writer->db, committed, tables);
     if (result == SQLITE_OK) result = create_position(writer->db);
@@ -243,6 +245,10 @@ static enum error_code open_own(struct store_sql *tables, struct sql_report *rep
 
 static void exclude_readers(struct store_sql *tables, bool excluded)
 {
+    sqlite3_mutex_enter(tables->mutex);
+    tables->admits_readers = !excluded && tables->writer.db != NULL;
+    sql_disconnect(&tables->lookups);
+    sqlite3_mutex_leave(tables->mutex);
     if (tables->options.exclude_readers != NULL)
         tables->options.exclude_readers(tables->options.context, excluded);
 }
@@ -372,7 +378,7 @@ static bool is_in_place(struct store_sql *tables)
 
 static int commit(struct store_sql *tables, const struct sql_job *job, struct slice changes)
 {
-    struct sql_writer *writer = &tables->writer;
+    struct sql_connection *writer = &tables->writer;
     int result = execute(writer->db, job->sync || job->copy != 0
                                          ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
                                          : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
@@ -457,7 +463,7 @@ static enum error_code read_queue(struct store_sql *tables, const struct sql_job
 static enum error_code write_own(struct store_sql *tables, const struct sql_job *job,
                                  struct sql_report *report)
 {
-    struct sql_writer *writer = &tables->writer;
+    struct sql_connection *writer = &tables->writer;
     /* The host has forgotten the last copy, even if this write fails. */
     if (job->copy != 0) thaw(tables);
     if (!is_in_place(tables))
@@ -690,13 +696,35 @@ static bool same_position(struct sql_position a, struct sql_position b)
     return a.index == b.index && a.hash == b.hash;
 }
 
+/* Until the next snapshot, a restart replays the entries before a restore. So the restored file
+ * gets the read records of the node's own, in place of the backup's. Unreadable ones are left out.
+ */
+static int move_records(sqlite3 *from, sqlite3 *to)
+{
+    sqlite3_stmt *row, *insert = NULL;
+    int result = execute(to, "DELETE FROM " ROWS_RECORDS);
+    if (result == SQLITE_OK)
+        result =
+            sqlite3_prepare_v2(to, "INSERT INTO " ROWS_RECORDS " VALUES (?, ?)", -1, &insert, NULL);
+    sqlite3_prepare_v2(from, "SELECT * FROM " ROWS_RECORDS, -1, &row, NULL);
+    while (result == SQLITE_OK && sqlite3_step(row) == SQLITE_ROW) {
+        for (int i = 0; i < 2; i++)
+            sqlite3_bind_value(insert, i + 1, sqlite3_column_value(row, i));
+        sqlite3_step(insert);
+        result = sqlite3_reset(insert);
+    }
+    sqlite3_finalize(row);
+    sqlite3_finalize(insert);
+    return result;
+}
+
 /* The file has the new position already if a crash has interrupted this job before. */
 static enum error_code restore(struct store_sql *tables, const struct sql_job *job,
                                struct error *error)
 {
     enum sql_file which = job->from.index == 0 ? SQL_INCOMING : SQL_OF_BACKUP;
     struct sql_position found = {0};
-    struct sql_writer writer = {0};
+    struct sql_connection writer = {0};
     if (which == SQL_INCOMING && delete_database(tables, which, true, error) != ERROR_OK)
         return error->code;
     if (which == SQL_OF_BACKUP && !exists(tables, tables->names[which]))
@@ -704,14 +732,17 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
                          "this node was not sent the SQL tables of the backup");
     int result = connect(tables, which, &writer.db);
     if (result == SQLITE_OK && which == SQL_INCOMING) result = create_position(writer.db);
-    if (result == SQLITE_OK && which == SQL_INCOMING)
-        result = sql_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
-    if (result == SQLITE_OK) result = sql_read_position(writer.db, &found, NULL);
+    if (result == SQLITE_OK) result = sql_read_position(writer.db, &found, &writer);
     bool fits = same_position(found, job->from) || same_position(found, job->position);
-    if (result == SQLITE_OK && fits) result = write_position(writer.db, job->position);
+    if (result == SQLITE_OK && same_position(found, job->from)) {
+        result = execute(writer.db, "BEGIN");
+        if (result == SQLITE_OK) result = move_records(tables->writer.db, writer.db);
+        if (result == SQLITE_OK) result = sql_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
+        if (result == SQLITE_OK) result = write_position(writer.db, job->position);
+        if (result == SQLITE_OK) result = execute(writer.db, "COMMIT");
+    }
     enum error_code code = failure(tables->names[which], writer.db, result, error);
-    sqlite3_close(writer.db);
-    buffer_deinit(&writer.schema);
+    sql_disconnect(&writer);
     if (code == ERROR_OK && !fits)
         return error_set(error, ERROR_CORRUPT, "%s: it is of another backup", tables->names[which]);
     return code != ERROR_OK ? code : replace_own(tables, which, error);
@@ -789,10 +820,33 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     if (code == ERROR_IO) tables->failed = true;
 }
 
+/* A simulated file has only the writer's connection, and no other thread. */
+void store_sql_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    struct store_sql *tables = context;
+    struct sql_connection *connection =
+        tables->options.vfs != NULL ? &tables->writer : &tables->lookups;
+    sqlite3_mutex_enter(tables->mutex);
+    int result = tables->admits_readers ? SQLITE_OK : SQLITE_BUSY;
+    if (result == SQLITE_OK && connection->db == NULL) {
+        result = sqlite3_open_v2(tables->names[SQL_OWN], &connection->db,
+                                 SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, tables->checked.name);
+        sqlite3_busy_timeout(connection->db, LOCK_WAIT_MS);
+    }
+    if (result == SQLITE_OK) result = sql_look_up(connection, lookup, answer);
+    /* The file was deleted, or the process has no descriptor left for now. */
+    if (result == SQLITE_CANTOPEN)
+        result = exists(tables, tables->names[SQL_OWN]) ? SQLITE_BUSY : SQLITE_CORRUPT;
+    answer->error.code = failure(tables->names[SQL_OWN], connection->db, result, &answer->error);
+    if (result != SQLITE_OK) sql_disconnect(&tables->lookups);
+    sqlite3_mutex_leave(tables->mutex);
+}
+
 struct store_sql *store_sql_new(const struct store_sql_options *options)
 {
     struct store_sql *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
+    tables->mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_FAST);
     tables->vfs = store_vfs(options->vfs);
     sql_vfs_init(&tables->checked, tables->vfs, options->vfs != NULL ? 512 : SQL_PAGE_BYTES);
     for (int i = 0; i < SQL_FILES; i++)
@@ -803,12 +857,12 @@ struct store_sql *store_sql_new(const struct store_sql_options *options)
 void store_sql_free(struct store_sql *tables)
 {
     if (tables == NULL) return;
+    sql_disconnect(&tables->lookups);
+    sqlite3_mutex_free(tables->mutex);
     close_own(tables, !tables->failed);
     sqlite3_vfs_unregister(&tables->checked.base);
     for (int i = 0; i < SQL_FILES; i++)
         sqlite3_free_filename((char *)(uintptr_t)tables->names[i]);
-    buffer_deinit(&tables->writer.schema);
-    memory_free(tables->writer.puts);
     memory_free(tables);
 }
 

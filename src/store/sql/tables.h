@@ -8,7 +8,8 @@
  *
  * - tables.db, with -wal and -shm, has the tables. Each is WITHOUT ROWID, in the order of its key,
  *   and has an index on (_index, _number). The table _moonclave has one row with the log index that
- *   the file has reached, the hash of the state at that index, and the schema.
+ *   the file has reached, the hash of the state at that index, and the schema. _reads has the read
+ * records.
  * - tables.incoming is a copy that is being fetched from another node.
  * - tables.restore is the file of a backup. It stays until its restore is committed, or for an
  *   hour.
@@ -22,6 +23,7 @@
 #define MOONCLAVE_STORE_SQL_TABLES_H
 
 #include "host/sql/jobs.h"
+#include "host/sql/lookup.h"
 
 #include <stdatomic.h>
 
@@ -58,6 +60,10 @@ void store_sql_free(struct store_sql *tables); /* Null is allowed. */
 
 /* Does a job and fills in the report. The caller frees report->bytes. */
 void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report);
+
+/* A row_reader, whose context is a struct store_sql. It has a connection of its own, so another
+ * thread may call it during a job. It ignores lookup->interrupt. */
+void store_sql_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer);
 
 /* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if
  * the file is closed. */

@@ -1,0 +1,124 @@
+/*
+ * The host's part in the reads of commands and queries (script/fsm/row_reads.c).
+ *
+ * An entry that cannot get a row is suspended, and never has an outcome of this node's own:
+ *
+ * - If the file is closed, or lacks changes that the machine has forgotten, the entry waits for the
+ * writer.
+ * - If the file is damaged, it is set aside, and the entry waits for a copy.
+ * - If the file is ahead and lacks the entry's read record, the entry can never run here. That
+ * happens with a copy whose source has much newer snapshots. The node then fetches the leader's
+ * snapshot (divergence/repair.c).
+ *
+ * A node needs the records after its newest snapshot. It keeps those after the one before, so that
+ * its file also suits nodes whose snapshot is somewhat older.
+ */
+#include "host/sql/internal.h"
+
+#include "host/replica/snapshot.h"
+#include "host/sql/rows.h"
+
+#include <inttypes.h>
+
+/* The machine keeps this many bytes of unwritten changes during a long write, such as an index
+ * build. Beyond that it forgets them, and reads wait for the writer. */
+#define UNWRITTEN_BYTES_MAX (32u << 20)
+
+/* Runs on the thread of the machine's call. */
+static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    const struct host *host = context;
+    struct row_reads *reads = &host->sql->reads;
+    if (atomic_load(&reads->allowed))
+        host->ports.look_up(host->ports.context, lookup, answer);
+    else
+        answer->error.code = ERROR_UNAVAILABLE;
+    const enum error_code code = answer->error.code;
+    reads->found_index = code == ERROR_OK ? answer->index : 0;
+    if (code != ERROR_OK && code != ERROR_TIMEOUT && code != ERROR_UNAVAILABLE)
+        reads->error = answer->error;
+}
+
+void sql_follow(struct host *host)
+{
+    const struct machine *machine = &host->machine;
+    struct row_file file = {look_up, host, host->applied, host->sql->base};
+    if (machine->follow_rows == NULL || !host->sql->active) return;
+    host->sql->reads.found_index = 0;
+    if (machine->follow_rows(machine->context, &file) <= UNWRITTEN_BYTES_MAX) return;
+    file.base = host->applied;
+    machine->follow_rows(machine->context, &file);
+}
+
+static void begin_change(struct buffer *out, enum rows_change kind, raft_index index)
+{
+    mp_write_array(out, kind == ROWS_RECORD ? 4 : 3);
+    mp_write_u64(out, kind);
+    mp_write_text(out, ROWS_RECORDS);
+    mp_write_u64(out, index);
+}
+
+/* Records count as bytes of the log, because a snapshot frees both. */
+void records_append(struct host *host, struct buffer *changes)
+{
+    const struct machine *machine = &host->machine;
+    if (machine->reads == NULL || !host->app_loaded) return;
+    const struct slice record = machine->reads(machine->context, host->applied);
+    if (record.size == 0) return;
+    begin_change(changes, ROWS_RECORD, host->applied);
+    mp_write_string_head(changes, (uint32_t)record.size, false);
+    buffer_append_slice(changes, record);
+    host->snapshots->log_bytes += record.size;
+    host->sql->reads.recorded = host->applied;
+}
+
+void records_expire(struct row_reads *reads, struct buffer *changes)
+{
+    if (reads->expired < reads->unneeded) begin_change(changes, ROWS_EXPIRE, reads->unneeded);
+    reads->expired = reads->unneeded;
+}
+
+bool sql_has_records(const struct host *host)
+{
+    return host->sql->reads.recorded <= host->sql->file.index;
+}
+
+/* A follower may be about to fetch a copy for the snapshot that this node offers. */
+static void find_unneeded(struct host *host)
+{
+    struct row_reads *reads = &host->sql->reads;
+    if (reads->snapshot != host->snapshots->index && !host->holds_offers) {
+        reads->unneeded = reads->snapshot;
+        reads->snapshot = host->snapshots->index;
+    }
+    if (reads->unneeded < host->purging && host->purging <= reads->snapshot)
+        reads->unneeded = host->purging;
+}
+
+bool row_reads_poll(struct host *host)
+{
+    struct row_reads *reads = &host->sql->reads;
+    find_unneeded(host);
+    if (machine_busy(host) && !host->background.is_suspended) return false;
+    if (reads->error.code == ERROR_CORRUPT)
+        sql_discard(host, reads->error.text);
+    else if (reads->error.code != ERROR_OK)
+        host_fatal(host, &reads->error);
+    reads->error.code = ERROR_OK;
+    if (!machine_busy(host) || host->lacks_record || host->dead) return false;
+    if (applying_long(host) && reads->found_index > host->applied && background_lacked_rows(host)) {
+        host_log(host, LOG_LEVEL_WARN,
+                 "the SQL tables are at index %" PRIu64
+                 ", and do not have the rows that entry %" PRIu64
+                 " has read: this node applies nothing until the leader has sent a newer snapshot",
+                 reads->found_index, host->applied + 1);
+        host->lacks_record = true;
+        snapshot_abandon(host);
+        return true;
+    }
+    if (applying_long(host) && (host->now_us < reads->retry_us || !atomic_load(&reads->allowed)))
+        return false;
+    reads->retry_us = retry_at(host);
+    background_resume(host);
+    return true;
+}
