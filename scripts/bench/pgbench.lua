@@ -34,11 +34,12 @@ end
 
 -- ---- Moonclave ----
 
--- options: flags, program, and history, which replaces HISTORY in the app.
+-- options: flags, program, nodes, and history and accounts, which say where the app keeps those.
 function M.moonclave(scale, options)
   local c = systems.moonclave {
     app = "scripts/bench/tpcb",
     program = options.program,
+    nodes = options.nodes,
     flags = { "--state-bytes-max=0", table.unpack(options.flags) },
   }
   if options.history then
@@ -49,11 +50,16 @@ function M.moonclave(scale, options)
         cluster
           .read_file "scripts/bench/tpcb/fsm.lua"
           :gsub('HISTORY = "state"', ("HISTORY = %q"):format(options.history))
+          :gsub(
+            'ACCOUNTS_IN = "state"',
+            ("ACCOUNTS_IN = %q"):format(options.accounts or "state")
+          )
       )
     )
   end
   local function call(path, body)
-    local answer = assert(c:http(c:leader(), "POST", path .. "?timeout=60", body))
+    local answer =
+      assert(c:http(c:leader(), "POST", path .. "?timeout=60", body, { limit_ms = 70000 }))
     assert(answer.status == 200, answer.body)
     return answer.body
   end
@@ -68,19 +74,19 @@ function M.moonclave(scale, options)
   end
   function c.load()
     c:start()
-    for _ = 1, scale do
-      call("/v1/command/add_branch", "{}")
-    end
+    repeat
+      local loaded = tonumber(call("/v1/command/load", "{}"))
+    until loaded == ACCOUNTS * scale
     kit.settle(c)
   end
   function c.transact(clients, seconds)
     return kit.measure(c, { clients = clients, keys = 1, size = 0, seconds = seconds })
   end
   function c.sum(name, column)
-    if name == "history" and options.history == "sql" then
+    if options[name] == "sql" then
       local sum, rows = call(
         "/v1/sql",
-        '{"sql":"SELECT sum(delta) AS a, count(*) AS b FROM history"}'
+        ('{"sql":"SELECT sum(%s) AS a, count(*) AS b FROM %s"}'):format(column, name)
       ):match '"a":(%-?%d+),"b":(%d+)'
       return tonumber(sum), tonumber(rows)
     end

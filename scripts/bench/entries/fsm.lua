@@ -58,4 +58,25 @@ function fsm.queries.rows(state)
   return sum
 end
 
+fsm.sql.tables.events =
+  { columns = { tenant = "integer", id = "string" }, key = { "tenant", "id" } }
+
+-- Records numbered events of 100 tenants, and returns how many were duplicates. The ids of a tenant
+-- grow with time, like ULIDs.
+function fsm.commands.record(_, batch, ctx)
+  local duplicates = 0
+  for number = batch.first, batch.first + batch.count - 1 do
+    local key = {
+      tenant = number % 100,
+      id = ("%010x%016x"):format(number // 1000, number * 0x9e3779b97f4a7c15),
+    }
+    if ctx.sql.get("events", key) then
+      duplicates = duplicates + 1
+    else
+      ctx.sql.put("events", key)
+    end
+  end
+  return duplicates
+end
+
 return fsm

@@ -4,6 +4,8 @@ local fsm = { version = 1, commands = {}, queries = {} }
 local ACCOUNTS, TELLERS = 100000, 10 -- of each branch
 local FILLER = (" "):rep(84) -- pgbench fills this column only in the accounts
 local HISTORY = "state" -- where the history is: "state", "sql" or "none"
+local ACCOUNTS_IN = "state" -- or "sql", which needs the history in SQL too
+local LOADED_AT_ONCE = 20000
 
 if HISTORY == "sql" then
   fsm.sql = {
@@ -23,28 +25,50 @@ if HISTORY == "sql" then
   }
 end
 
-function fsm.init() return { accounts = {}, tellers = {}, branches = {}, history = {} } end
+if ACCOUNTS_IN == "sql" then
+  fsm.sql.tables.accounts = {
+    key = { "id" },
+    columns = { id = "integer", branch = "integer", balance = "integer", filler = "string" },
+  }
+end
+
+function fsm.init()
+  return { loaded = 0, accounts = {}, tellers = {}, branches = {}, history = {} }
+end
 
 fsm.arguments = {
   transact = { account = "integer", teller = "integer", branch = "integer", delta = "integer" },
 }
 
-function fsm.commands.add_branch(state)
-  local accounts, tellers, branch = state.accounts, state.tellers, #state.branches + 1
+-- Adds some accounts, with their branch and its tellers. Returns the number of all accounts.
+function fsm.commands.load(state, _, ctx)
+  local accounts, branch = state.accounts, state.loaded // ACCOUNTS + 1
   state.branches[branch] = { balance = 0 }
-  for _ = 1, TELLERS do
-    tellers[#tellers + 1] = { branch = branch, balance = 0 }
+  for id = #state.tellers + 1, branch * TELLERS do
+    state.tellers[id] = { branch = branch, balance = 0 }
   end
-  for _ = 1, ACCOUNTS do
-    accounts[#accounts + 1] = { branch = branch, balance = 0, filler = FILLER }
+  for id = state.loaded + 1, state.loaded + LOADED_AT_ONCE do
+    if ACCOUNTS_IN == "sql" then
+      ctx.sql.put("accounts", { id = id, branch = branch, balance = 0, filler = FILLER })
+    else
+      accounts[id] = { branch = branch, balance = 0, filler = FILLER }
+    end
   end
-  return branch
+  state.loaded = state.loaded + LOADED_AT_ONCE
+  return state.loaded
 end
 
+local function account_of(state, id, ctx)
+  return ACCOUNTS_IN == "sql" and ctx.sql.get("accounts", { id = id }) or state.accounts[id]
+end
+
+function fsm.queries.balance(state, query, ctx) return account_of(state, query.id, ctx).balance end
+
 function fsm.commands.transact(state, command, ctx)
-  local account, delta = state.accounts[command.account], command.delta
+  local account, delta = account_of(state, command.account, ctx), command.delta
   local teller, branch = state.tellers[command.teller], state.branches[command.branch]
   account.balance = account.balance + delta
+  if ACCOUNTS_IN == "sql" then ctx.sql.put("accounts", account) end
   teller.balance = teller.balance + delta
   branch.balance = branch.balance + delta
   if HISTORY == "state" then
