@@ -13,8 +13,6 @@
 #include "base/buffer.h"
 #include "base/error.h"
 
-#include <stdatomic.h>
-
 enum { KEY_INTEGER = 1, KEY_STRING = 2, KEY_ABOVE = 0xff };
 #define KEY_SIGN_BIT (UINT64_C(1) << 63)
 
@@ -24,8 +22,7 @@ struct row_lookup {
     struct slice low, high; /* the keys from `low` on, and below `high` */
     bool reverse;
     uint32_t limit; /* the most rows to return, at least 1 */
-    /* The lookup may wait until this flag is set. Null: the caller is the event loop. */
-    const atomic_bool *interrupt;
+    bool may_block; /* false: the caller is the event loop */
 };
 
 struct row_answer {

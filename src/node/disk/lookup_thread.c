@@ -1,9 +1,9 @@
 /*
  * The thread that reads rows for commands and queries (host_ports.look_up).
  *
- * Its caller waits for the answer, which takes microseconds if the pages are cached. The thread
- * exists so that the caller can stop waiting: the event loop after WAIT_NS, and a call in the
- * background when it is interrupted. So a slow or stalled disk never blocks Raft.
+ * The event loop waits for the answer, which takes microseconds if the pages are cached. The thread
+ * exists so that the loop can stop waiting after WAIT_NS. The call is then repeated in the
+ * background, where it reads the file itself. So a slow or stalled disk never blocks Raft.
  */
 #include "node/internal.h"
 
@@ -57,12 +57,11 @@ struct lookup_thread *lookup_thread_new(struct store_sql *tables)
     return thread;
 }
 
-/* Returns false if the caller gives up while the thread is still busy. */
-static bool await_idle(struct lookup_thread *thread, const atomic_bool *interrupt)
+/* Returns false if the thread is still busy after WAIT_NS. */
+static bool await_idle(struct lookup_thread *thread)
 {
     uv_mutex_lock(&thread->mutex);
-    while (thread->busy && (uv_cond_timedwait(&thread->answered, &thread->mutex, WAIT_NS) == 0 ||
-                            (interrupt != NULL && !atomic_load(interrupt))))
+    while (thread->busy && uv_cond_timedwait(&thread->answered, &thread->mutex, WAIT_NS) == 0)
         continue;
     const bool is_idle = !thread->busy;
     uv_mutex_unlock(&thread->mutex);
@@ -81,8 +80,12 @@ static void set_flag(struct lookup_thread *thread, bool *flag)
 void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lookup,
                        struct row_answer *answer)
 {
+    if (lookup->may_block) {
+        store_sql_look_up(thread->tables, lookup, answer);
+        return;
+    }
     answer->error.code = ERROR_TIMEOUT;
-    if (!await_idle(thread, lookup->interrupt)) return;
+    if (!await_idle(thread)) return;
     buffer_clear(&thread->bounds);
     buffer_append_slice(&thread->bounds, lookup->low);
     buffer_append_slice(&thread->bounds, lookup->high);
@@ -90,7 +93,7 @@ void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lo
     thread->lookup.low.data = thread->bounds.data;
     thread->lookup.high.data = thread->bounds.data + lookup->low.size;
     set_flag(thread, &thread->busy);
-    if (!await_idle(thread, lookup->interrupt)) return;
+    if (!await_idle(thread)) return;
     const struct buffer spare = answer->bytes;
     *answer = thread->answer;
     thread->answer.bytes = spare;

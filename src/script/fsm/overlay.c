@@ -474,7 +474,7 @@ static void look_up(lua_State *L, bool reverse, uint32_t limit)
                                       buffer_slice(&rows->high),
                                       reverse,
                                       limit,
-                                      budget_of(L)->interrupt};
+                                      !fsm_in_foreground(fsm_of(L))};
     if (rows->file.read == NULL)
         sandbox_raise(L, "the rows of the SQL tables are not available here");
     budget_expect(L, STEPS_PER_TICK); /* This also checks the time. */

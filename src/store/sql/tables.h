@@ -62,7 +62,7 @@ void store_sql_free(struct store_sql *tables); /* Null is allowed. */
 void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report);
 
 /* A row_reader, whose context is a struct store_sql. It has a connection of its own, so another
- * thread may call it during a job. It ignores lookup->interrupt. */
+ * thread may call it during a job. It always waits for the disk. */
 void store_sql_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer);
 
 /* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if
