@@ -25,6 +25,8 @@
 #define LOADED_BYTES  (2u << 20) /* of rows from the file, before the index is built again */
 #define KEPT_BYTES    (1u << 20) /* A larger buffer is freed when it becomes empty. */
 #define CHANGE_STEPS  20         /* Indexing or skipping a row takes about this long. */
+/* A call with more than about 25 lookups moves to the background, where they are faster. */
+#define LOOKUP_STEPS 10000
 
 /* These give the elements of a buffer that holds an array of structs. */
 #define ITEMS(buffer, type) ((struct type *)(void *)(buffer).data)
@@ -477,7 +479,7 @@ static void look_up(lua_State *L, bool reverse, uint32_t limit)
                                       !fsm_in_foreground(fsm_of(L))};
     if (rows->file.read == NULL)
         sandbox_raise(L, "the rows of the SQL tables are not available here");
-    budget_expect(L, STEPS_PER_TICK); /* This also checks the time. */
+    budget_expect(L, LOOKUP_STEPS); /* This also checks the time. */
     if (rows->answer.bytes.capacity > KEPT_BYTES) buffer_deinit(&rows->answer.bytes);
     buffer_clear(&rows->answer.bytes);
     rows->answer.error.code = ERROR_OK;
