@@ -155,6 +155,9 @@ struct host_ports {
     void (*tables)(void *context, const struct sql_job *job);
     /* Reads rows from that file, once a job has opened it. Null if the machine reads none. */
     row_reader *look_up;
+    /* Returns the index after which the node keeps its entries for `inspect replay`, or UINT64_MAX.
+     * Their read records are kept too. May be null. */
+    raft_index (*history_base)(void *context);
     /* Measures the disk after all writes and jobs given so far, and completes with
      * host_disk_measured. One measurement is pending at most. Null means that the node has no
      * free-space threshold. */

@@ -41,6 +41,11 @@ static void snapshot(void *context, const struct host_snapshot_job *job)
     snapshot_thread_submit(((struct node *)context)->snapshot_thread, job);
 }
 
+static raft_index history_base(void *context)
+{
+    return snapshot_thread_history_base(((struct node *)context)->snapshot_thread);
+}
+
 static void disk_measured(void *context, uint64_t free_bytes, raft_index purged)
 {
     struct node *node = context;
@@ -156,6 +161,7 @@ struct host_ports ports_for_host(struct node *node)
         .snapshot = snapshot,
         .tables = sql_thread_submit,
         .look_up = sql_thread_look_up,
+        .history_base = history_base,
         .select = sql_thread_select,
         .cancel_select = sql_thread_cancel_select,
         .check_selects = check_selects,

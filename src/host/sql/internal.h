@@ -17,9 +17,9 @@ struct row_reads {
      * failure of the disk. */
     raft_index found_index;
     struct error error;
-    uint64_t retry_us;   /* a suspended entry is not repeated before this time */
-    raft_index recorded; /* the last entry with a read record */
-    raft_index snapshot; /* the newest snapshot that `unneeded` takes into account */
+    uint64_t retry_us;             /* a suspended entry is not repeated before this time */
+    raft_index recorded;           /* the last entry with a read record */
+    raft_index snapshot, previous; /* the two newest snapshots that `unneeded` takes into account */
     /* The records up to these indexes may be deleted, and are deleted by a write that has begun. */
     raft_index unneeded, expired;
 };

@@ -11,7 +11,7 @@
  * snapshot (divergence/repair.c).
  *
  * A node needs the records after its newest snapshot. It keeps those after the one before, so that
- * its file also suits nodes whose snapshot is somewhat older.
+ * its file also suits nodes whose snapshot is somewhat older, and those of its history.
  */
 #include "host/sql/internal.h"
 
@@ -88,8 +88,15 @@ static void find_unneeded(struct host *host)
 {
     struct row_reads *reads = &host->sql->reads;
     if (reads->snapshot != host->snapshots->index && !host->holds_offers) {
-        reads->unneeded = reads->snapshot;
+        reads->previous = reads->snapshot;
         reads->snapshot = host->snapshots->index;
+    }
+    if (reads->unneeded < reads->previous) {
+        const raft_index base = host->ports.history_base != NULL
+                                    ? host->ports.history_base(host->ports.context)
+                                    : UINT64_MAX;
+        if (base > reads->unneeded)
+            reads->unneeded = base < reads->previous ? base : reads->previous;
     }
     if (reads->unneeded < host->purging && host->purging <= reads->snapshot)
         reads->unneeded = host->purging;

@@ -2,7 +2,7 @@
  * The history that `inspect replay` needs: an older snapshot, called the base, and the log after
  * it. When Raft releases the log up to some index, the store deletes it only up to the last
  * snapshot at or before that index. Raft does not know about the extra entries. All of this runs on
- * the snapshot thread.
+ * the snapshot thread, but other threads may read the atomic fields.
  *
  * A purge (host/replica/purge.c) ends the history. When it is complete, the file `purged` in the
  * data folder gets its index, so that the next process does not repeat it.
@@ -16,11 +16,11 @@
 
 struct history {
     struct store_snapshots *snapshots;
-    const char *folder;  /* null: no history is kept */
-    raft_index released; /* Raft needs no entry up to here */
-    raft_index cut;      /* the history has no entry up to here */
-    uint64_t refusals;   /* the number of writes that a full disk had rejected at the last check */
-    bool has_space;      /* there is enough disk space for the history */
+    const char *folder;     /* null: no history is kept */
+    raft_index released;    /* Raft needs no entry up to here */
+    _Atomic raft_index cut; /* the history has no entry up to here */
+    uint64_t refusals; /* the number of writes that a full disk had rejected at the last check */
+    _Atomic bool has_space; /* there is enough disk space for the history */
 };
 
 /* Updates `has_space`. `refusals` counts all writes that a full disk has rejected. */

@@ -642,6 +642,11 @@ void snapshot_thread_report(struct snapshot_thread *thread)
     }
 }
 
+raft_index snapshot_thread_history_base(struct snapshot_thread *thread)
+{
+    return thread->history.has_space ? thread->history.cut : UINT64_MAX;
+}
+
 struct snapshot_thread_counters snapshot_thread_counters(struct snapshot_thread *thread)
 {
     uv_mutex_lock(&thread->mutex);

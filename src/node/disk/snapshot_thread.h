@@ -83,6 +83,9 @@ void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint
 void snapshot_thread_gather(struct snapshot_thread *thread);
 void snapshot_thread_report(struct snapshot_thread *thread);
 
+/* Returns the index of the history's base (retention.h), or UINT64_MAX if no history is kept. */
+raft_index snapshot_thread_history_base(struct snapshot_thread *thread);
+
 struct snapshot_thread_counters { /* since the start */
     uint64_t taken;               /* by this node */
     uint64_t installed;           /* received from a leader */
