@@ -5,6 +5,7 @@
  * described in lua/moonclave/observe/README.md.
  */
 #include "redis/machine/batch.h"
+#include "bindings/common/lookups.h"
 #include "bindings/common/machine.h"
 #include "bindings/modules.h"
 #include "script/bundle.h"
@@ -86,7 +87,7 @@ static int new_machine(lua_State *L)
     struct settings settings;
     lua_settop(L, 1);
     read_settings(L, 1, &settings);
-    struct machine_object *self = new_object(L, MACHINE, sizeof *self, 0);
+    struct machine_object *self = new_object(L, MACHINE, sizeof *self, 1);
     self->fsm = fsm_new(&settings, keep_line, &self->logged);
     fsm_machine(self->fsm, &self->machine);
     return 1;
@@ -116,7 +117,7 @@ static int machine_apply(lua_State *L)
 
 /* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies
  * the entry, but without a limit on the timers. Returns the timers, as a list of { command, code,
- * reply }. */
+ * reply }, or nothing if one of them cannot read a row. */
 static int machine_advance(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -133,6 +134,7 @@ static int machine_advance(lua_State *L)
         set_text(L, "code", error_name(code));
         set_data(L, "reply", buffer_slice(&reply));
         buffer_deinit(&reply);
+        if (code == ERROR_TIMEOUT) return 0;
         append_item(L);
     }
     return 1;
@@ -146,7 +148,7 @@ static int machine_try_timer(lua_State *L)
     struct buffer reply = {0};
     enum error_code code =
         fsm_try_timer(check_machine(L, 1)->fsm, &entry, check_slice(L, 3), &reply);
-    return reply.size > 0 ? push_reply(L, code, &reply) : 0;
+    return reply.size > 0 || code == ERROR_TIMEOUT ? push_reply(L, code, &reply) : 0;
 }
 
 /* machine:query(name, arguments, user, caller): code, reply, the reply's bytes */
@@ -259,6 +261,24 @@ static int machine_changes(lua_State *L)
     for (struct mp_reader reader = mp_reader_of(bytes); value_push_data(L, &reader);)
         append_item(L);
     return 1 + push_slice(L, bytes);
+}
+
+/* machine:reads(index): the read record of this entry (script/fsm/row_reads.c) */
+static int machine_reads(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    return push_slice(L, self->machine.reads(self->fsm, (uint64_t)luaL_checkinteger(L, 2)));
+}
+
+/* machine:follow_rows(read, index): the function `read` (common/lookups.h) has the rows as of this
+ * index. The machine keeps later changes in memory. */
+static int machine_follow_rows(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    const uint64_t index = (uint64_t)luaL_checkinteger(L, 3);
+    const struct row_file file = check_row_file(L, 2, index, index);
+    self->machine.follow_rows(self->fsm, &file);
+    return 0;
 }
 
 /* machine:check_select(statement): the result of sql_check_select for the app's SQL tables; or nil,
@@ -392,6 +412,8 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"sql", machine_sql},
         {"version", machine_version},
         {"changes", machine_changes},
+        {"reads", machine_reads},
+        {"follow_rows", machine_follow_rows},
         {"check_select", machine_check_select},
         {"logged", machine_logged},
         {"traceback", machine_traceback},

@@ -15,19 +15,24 @@
  *                                     { name, argument }, code, due, late_ms, timer }, logged =
  *                                     list of the lines of log(...), rows = list of the changes of
  *                                     SQL tables (host/sql/rows.h), schema = theirs before the
- *                                     entry, or nil }
- *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
+ *                                     entry, or nil, changes = `rows` as bytes, restored (as below)
+ * } replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
  *                                     logged, selects }.
- *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs.
- *                                          Needs an app.
+ *   replica:upgrade(bundle) -> from, to, changes
+ *       Switches to another app, and ignores later DEPLOYs. Needs an app.
+ *   replica:follow_rows(read, base)
+ *       Call it before each apply, query and upgrade. The function `read` (common/lookups.h) has
+ *       the rows as of the index `base`. The replica keeps later changes in memory.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *
- *   replica:advance(entries, last, before_ms, timed_after, folder) -> { index, time_ms, stopped,
- *   restored }
+ *   replica:advance(entries, last, before_ms, timed_after, folder, read) -> { index, time_ms,
+ *   stopped, restored }
  *       Applies consecutive entries up to the index `last`. Those after the index `timed_after`
  *       must also be before that replicated time. Writes their rows to the tables.db in the folder.
  *       `stopped`: an entry is beyond these limits. `restored`: the entry at `index` has restored a
- *       backup with SQL tables, whose rows are not in the log.
+ *       backup with SQL tables, whose rows are not in the log. The entries read from that
+ *       file. With the optional function `read` they ask that instead, and the file also gets
+ *       their read records.
  *   replica:schema() -> bytes
  *       Returns the schema of the SQL tables (host/sql/rows.h), or "".
  *   replica:write_rows(folder, changes)
@@ -43,6 +48,7 @@
 
 #include "base/format.h"
 #include "bindings/common/fields.h"
+#include "bindings/common/lookups.h"
 #include "bindings/modules.h"
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
@@ -58,7 +64,8 @@
 struct replica {
     struct host *host;
     struct fsm *fsm;
-    struct error error;
+    struct store_sql *tables; /* only during `advance` */
+    struct error error;       /* the first one */
     struct buffer fired, logged;
     struct buffer configuration; /* the newest configuration, which `advance` updates */
     raft_index configuration_index;
@@ -75,7 +82,8 @@ static uint64_t processor_us(void *context)
 
 static void on_fatal(void *context, const struct error *error)
 {
-    ((struct replica *)context)->error = *error;
+    struct replica *replica = context;
+    if (replica->error.code == ERROR_OK) replica->error = *error;
 }
 
 static void on_loaded(void *context, struct slice bundle, struct slice config)
@@ -115,7 +123,7 @@ static void ignore_job(void *context, const struct host_snapshot_job *job)
 
 static int new_replica(lua_State *L)
 {
-    struct replica *replica = new_object(L, REPLICA, sizeof *replica, 0);
+    struct replica *replica = new_object(L, REPLICA, sizeof *replica, 1);
     const struct host_options options = {.identity = {.id = "replay", .incarnation = 1},
                                          .address = ""};
     const struct host_ports ports = {.context = replica,
@@ -230,6 +238,20 @@ static void check_follows(struct host *host, const struct raft_entry *entry)
               entry->index, host->applied);
 }
 
+static int follow_rows(lua_State *L)
+{
+    const struct host *host = check_replica(L)->host;
+    const struct row_file file =
+        check_row_file(L, 2, host->applied, (uint64_t)luaL_checkinteger(L, 3));
+    host->machine.follow_rows(host->machine.context, &file);
+    return 0;
+}
+
+static bool has_restored_rows(const struct host *host)
+{
+    return host->system->restored_index == host->applied && host->has_sql;
+}
+
 static int apply(lua_State *L)
 {
     struct replica *replica = check_replica(L);
@@ -253,6 +275,8 @@ static int apply(lua_State *L)
     lua_insert(L, -2);
     lua_setfield(L, -2, "schema");
     buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
+    set_slice(L, "changes", buffer_slice(&rows));
+    set_boolean(L, "restored", has_restored_rows(host));
     set_list(L, "rows", &rows);
     set_list(L, "written", &written);
     set_list(L, "timers", &replica->fired);
@@ -295,17 +319,25 @@ static int upgrade(lua_State *L)
     struct error error = {0};
     if (!host->app_loaded) return 0;
     struct machine_entry entry = host->system->entry;
-    entry.may_drop = true; /* A replica has no rows to lose. */
+    entry.may_drop = true; /* A replica's rows are only a copy. */
     error.code =
         host->machine.upgrade(host->machine.context, &entry, check_slice(L, 2), &versions, &error);
     raise_if_failed(L, &error);
     replica->upgraded = true;
     lua_pushinteger(L, versions.from);
     lua_pushinteger(L, versions.to);
-    return 2;
+    return 2 + push_slice(L, host->machine.changes(replica->fsm, entry.index));
 }
 
 /* ---- making a backup of a later moment ---- */
+
+static void run_job(struct replica *replica, struct store_sql *tables, const struct sql_job *job)
+{
+    struct sql_report report;
+    if (replica->error.code != ERROR_OK) return;
+    store_sql_run(tables, job, &report);
+    replica->error = report.error;
+}
 
 /* The file is closed again, so that it has no WAL. */
 static void write_rows(struct replica *replica, const char *folder, struct slice rows)
@@ -314,11 +346,18 @@ static void write_rows(struct replica *replica, const char *folder, struct slice
     const struct sql_job write = {
         .kind = SQL_WRITE, .position = {applied.index, applied.state_hash}, .bytes = rows};
     struct store_sql *tables = store_sql_new(&(struct store_sql_options){.folder = folder});
-    struct sql_report report;
-    store_sql_run(tables, &(struct sql_job){.kind = SQL_OPEN}, &report);
-    if (report.error.code == ERROR_OK) store_sql_run(tables, &write, &report);
+    run_job(replica, tables, &(struct sql_job){.kind = SQL_OPEN});
+    run_job(replica, tables, &write);
     store_sql_free(tables);
-    replica->error = report.error;
+}
+
+static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    struct replica *replica = context;
+    if (store_sql_connection(replica->tables) == NULL)
+        run_job(replica, replica->tables, &(struct sql_job){.kind = SQL_OPEN});
+    store_sql_look_up(replica->tables, lookup, answer);
+    if (answer->error.code != ERROR_OK) on_fatal(replica, &answer->error);
 }
 
 static int advance(lua_State *L)
@@ -333,26 +372,33 @@ static int advance(lua_State *L)
     struct buffer rows = {0};
     struct raft_entry entry;
     bool stopped = false, restored = false;
+    const bool has_reader = !lua_isnoneornil(L, 7);
+    struct row_file file = has_reader ? check_row_file(L, 7, 0, host->applied)
+                                      : (struct row_file){look_up, replica, .base = host->applied};
+    replica->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
     for (size_t size; bytes.size > 0 && !restored; bytes = slice_from(bytes, size)) {
         if (raft_entry_decode(bytes, &entry, &size, &replica->error) != ERROR_OK) break;
         check_follows(host, &entry);
         stopped = entry.index > last || (entry.index > timed_after &&
                                          system_time_ms(host->system, entry.time_ms) >= before_ms);
+        file.applied = host->applied;
+        host->machine.follow_rows(replica->fsm, &file);
         if (!stopped && !host->dead) apply_whole(host, &entry);
         if (stopped || host->dead) break;
         buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
+        if (has_reader) records_append(host, &rows);
         buffer_clear(&replica->fired);
         buffer_clear(&replica->logged);
         while (host->staged->sweeps)
             restore_sweep(host);
-        restored = host->system->restored_index == entry.index && host->has_sql;
+        restored = has_restored_rows(host);
         if (entry.type != RAFT_CONFIGURATION) continue;
         buffer_clear(&replica->configuration);
         buffer_append_slice(&replica->configuration, entry.payload.bytes);
         replica->configuration_index = entry.index;
     }
-    if (replica->error.code == ERROR_OK && host->has_sql && !restored)
-        write_rows(replica, folder, buffer_slice(&rows));
+    store_sql_free(replica->tables);
+    if (host->has_sql && !restored) write_rows(replica, folder, buffer_slice(&rows));
     buffer_deinit(&rows);
     raise_if_failed(L, &replica->error);
     lua_createtable(L, 0, 4);
@@ -443,6 +489,7 @@ int luaopen_moonclave_replica(lua_State *L)
     static const luaL_Reg methods[] = {
         {"restore", restore},
         {"skip", skip},
+        {"follow_rows", follow_rows},
         {"apply", apply},
         {"query", query},
         {"upgrade", upgrade},

@@ -3,6 +3,7 @@
 local errors = require "moonclave.client.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object
+local printer = require "moonclave.cli.printer"
 
 local M = {}
 
@@ -17,6 +18,9 @@ function M.describe(schema)
     local columns, indexes = {}, {}
     for i, one in ipairs(declared.columns) do
       columns[i] = one.name .. " " .. one.type .. (one.optional and "?" or "")
+      if one.default ~= nil then
+        columns[i] = columns[i] .. " = " .. printer.line(one.default)
+      end
     end
     for i, index in ipairs(declared.indexes) do
       indexes[i] = table.concat(index, ", ")
@@ -61,9 +65,8 @@ function M.records(result)
   return rows, columns
 end
 
--- Runs a SELECT, and returns the results of M.records. `options` may have `consistency` and
--- `timeout`.
-function M.select(cluster, statement, arguments, options)
+-- Runs a SELECT, and returns { columns, rows }. `options` may have `consistency` and `timeout`.
+function M.run(cluster, statement, arguments, options)
   local result, err = cluster.client:query(
     "$sql",
     { sql = statement, arguments = arguments, columns = true },
@@ -75,7 +78,10 @@ function M.select(cluster, statement, arguments, options)
     }
   )
   if err then error(errors.of(err), 0) end
-  return M.records(result)
+  return result
 end
+
+-- Like M.run, but returns the results of M.records.
+function M.select(...) return M.records(M.run(...)) end
 
 return M

@@ -1,0 +1,120 @@
+-- Answers the lookups of a state machine (src/host/sql/lookup.h).
+--
+-- A `select` is a function(statement, arguments) that returns a list of rows, each as a list of its
+-- values. It raises { code, message }.
+local archive = require "moonclave.archive"
+local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
+local sql = require "moonclave.cli.sql"
+local storages = require "moonclave.cli.archive.storage"
+
+local KEY_INTEGER = 1
+local RECORDS_PAGE = 10000
+local RECORDS =
+  "SELECT _index, record FROM _reads WHERE _index > ? AND _index <= ? ORDER BY _index"
+
+local M = {}
+
+-- Returns a `select` on the tables.db in a temporary folder. No writer may have that file open.
+function M.in_folder(folder)
+  return function(statement, arguments)
+    storages.create(folder .. "/tables.db-wal"):close() -- A reader treats a missing WAL as damage.
+    local result, code, text =
+      archive.select(folder, { sql = statement, arguments = arguments, columns = true })
+    return result and result.rows or fail(code, "%s", text)
+  end
+end
+
+-- Returns a `select` on a running cluster. `options` are those of sql.select.
+function M.on_cluster(cluster, options)
+  return function(statement, arguments)
+    return sql.run(cluster, statement, arguments, options).rows
+  end
+end
+
+-- Returns the first rows of a statement, and whether more may follow. There are fewer than `limit`
+-- if the result would be too large.
+local function select_page(select, statement, arguments, limit)
+  local done, rows = pcall(select, statement .. " LIMIT " .. limit, arguments)
+  if done then return rows, #rows == limit end
+  if rows.code ~= "too_large" or limit == 1 then error(rows, 0) end
+  return select_page(select, statement, arguments, limit // 2)
+end
+
+-- Returns the name of the table that a lookup reads.
+function M.table_of(lookup) return (("z"):unpack(lookup.low)) end
+
+-- Returns the condition for a bound, and appends its values to `arguments`. The comparison is
+-- `above` if the bound ends with KEY_ABOVE, and otherwise `plain`.
+local function condition(key, bound, plain, above, arguments)
+  local count, _, at = 0, ("z"):unpack(bound)
+  while at < #bound do
+    local is_integer, value = bound:byte(at) == KEY_INTEGER
+    value, at = (is_integer and ">i8" or "z"):unpack(bound, at + 1)
+    count, arguments[#arguments + 1] =
+      count + 1, is_integer and value ~ math.mininteger or value
+  end
+  if count == 0 then return "1" end
+  return ('("%s") %s (%s)'):format(
+    table.concat(key, '", "', 1, count),
+    at == #bound and above or plain,
+    ("?"):rep(count, ", ")
+  )
+end
+
+-- Returns the rows that a lookup asks for, and whether more may follow. `schema` describes the
+-- tables that `select` reads. `filter` is nil, or a further condition in SQL.
+function M.find(select, schema, lookup, filter)
+  local name, columns, arguments = M.table_of(lookup), { "_index", "_number" }, {}
+  local key, direction = schema[name].key, lookup.reverse and '" DESC' or '"'
+  for i, column in ipairs(schema[name].columns) do
+    columns[2 + i] = column.name
+  end
+  local low = condition(key, lookup.low, ">=", ">", arguments)
+  local high = condition(key, lookup.high, "<", "<=", arguments)
+  local statement = ('SELECT "%s" FROM "%s" WHERE %s AND %s AND %s ORDER BY "%s'):format(
+    table.concat(columns, '", "'),
+    name,
+    low,
+    high,
+    filter or "1",
+    table.concat(key, direction .. ', "') .. direction
+  )
+  return select_page(select, statement, arguments, lookup.limit)
+end
+
+-- Converts the results of M.find to the answer for the machine.
+function M.with_rows(lookup, rows, has_more)
+  local pieces = {}
+  for i, row in ipairs(rows) do
+    pieces[i] = channel.pack(row)
+  end
+  return lookup.base, table.concat(pieces), has_more
+end
+
+-- Returns the answer that makes the next entry take its rows from this read record.
+function M.with_record(lookup, record) return lookup.applied + 1, record end
+
+-- Adds the read records of the entries after `index`, up to `last`, to a table by index.
+function M.fetch_records(select, index, last, records)
+  local limit = RECORDS_PAGE
+  repeat
+    local rows, has_more = select_page(select, RECORDS, { index, last }, limit)
+    for _, row in ipairs(rows) do
+      index, records[row[1]] = row[1], row[2]
+    end
+    limit = math.min(2 * #rows, RECORDS_PAGE)
+  until not has_more
+end
+
+-- Returns `read` as a function for a machine. An error cannot pass through the machine, so it is
+-- stored in owner.failure.
+function M.reader(owner, read)
+  return function(lookup)
+    local done, index, bytes, has_more = pcall(read, lookup)
+    if done then return index, bytes, has_more end
+    owner.failure = index
+  end
+end
+
+return M

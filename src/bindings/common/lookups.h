@@ -1,0 +1,19 @@
+/*
+ * Lets a Lua function answer the lookups of a state machine (host/sql/lookup.h).
+ *
+ *   read { applied, base, high, limit, low, reverse } -> index, bytes, has_more
+ *
+ * If it returns nothing or raises an error, the machine's call ends with TIMEOUT. It must not use
+ * that machine.
+ */
+#ifndef MOONCLAVE_BINDINGS_COMMON_LOOKUPS_H
+#define MOONCLAVE_BINDINGS_COMMON_LOOKUPS_H
+
+#include "bindings/common/fields.h"
+#include "host/sql/lookup.h"
+
+/* Returns a file that is read by the function at `at`. The object in argument 1 keeps that function
+ * alive in its first user value, until the next call. */
+struct row_file check_row_file(lua_State *L, int at, uint64_t applied, uint64_t base);
+
+#endif
