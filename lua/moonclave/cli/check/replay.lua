@@ -2,6 +2,7 @@
 -- second also answers queries, and the third is restored from its snapshot every few entries. All
 -- three must give the same replies and the same state, or the nodes of a cluster would differ too.
 local fsm = require "moonclave.fsm"
+local lookups = require "moonclave.cli.rows.lookups"
 local randoms = require "moonclave.sim.random"
 local tallies = require "moonclave.sim.tally"
 local values = require "moonclave.linearizable.values"
@@ -47,6 +48,7 @@ end
 
 local function apply(machine, entry, command)
   local timers = machine:advance(entry)
+  if not timers then return { code = "timeout" } end
   local code, reply, bytes =
     machine:apply(entry, command.name, command.arguments, sender(command.user))
   return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers }
@@ -62,6 +64,7 @@ end
 
 -- Says how two outcomes of an entry differ, or returns nil if they are equal.
 local function difference(a, b)
+  if b.code == "timeout" then return "it reads other rows" end
   if a.code ~= b.code or a.bytes ~= b.bytes then
     return ("it answers %s, but %s"):format(outcome(a), outcome(b))
   end
@@ -147,6 +150,11 @@ function M.run(app, entries, seed, results)
         failures,
         tally
     end
+    -- A snapshot has no rows. So they come from the read record, as on a node that has restarted.
+    moved:follow_rows(
+      function(lookup) return lookups.with_record(lookup, plain:reads(index)) end,
+      index - 1
+    )
     why = difference(first, apply(moved, entry, command))
     if why then
       return found(
