@@ -10,6 +10,7 @@ local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
+local lookups = require "moonclave.cli.rows.lookups"
 local reports = require "moonclave.cli.deploy.report"
 local scripts = require "moonclave.cli.deploy.scripts"
 local selects = require "moonclave.cli.check.selects"
@@ -90,7 +91,8 @@ local function dry_run(options, cluster, found)
   if is_same(found, about.app) then return end
   found.app, found.about = reader:system(), about
   local log = cluster:call "log/commands"
-  found.trial = trials.run(reader, about, found.bundle, log, options.drop_data)
+  local select = lookups.on_cluster(cluster, { timeout = options.timeout })
+  found.trial = trials.run(reader, about, found.bundle, log, options.drop_data, select)
   reports.complete(found)
   if not found.trial.refused then
     check_selects(found, found.trial.machine)
@@ -266,8 +268,8 @@ new version are named, and the deploy suspends them; that needs --force too, unl
   and without one the deploy is rejected: `moonclave help apps/roll-back-a-deploy`.
   api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
   refused unless you give --force: the file may need what only the nodes have.
-  SQL tables, optional columns and indexes may be added. A version that drops a table or a column, or keeps rows for
-  a shorter time, is refused unless you give --drop-data.
+  SQL tables, indexes, and columns that are optional or have a default may be added. A version that drops a table or a
+  column, or keeps rows for a shorter time, is refused unless you give --drop-data.
   So is a version that lacks the command of a pending timer, or rejects its arguments. --drop-data deletes those timers.
   If a node lacks the disk space to add an index or to drop a column, nothing is sent unless you give --force.
   Every node is asked whether it has the secrets of api.secrets. If one is missing, nothing is sent.

@@ -2,6 +2,7 @@
 -- that each timer still has a command that takes its arguments. Only running a timer shows whether
 -- that command also copes with them, and with the migrated state.
 local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
 
 local M = {}
 
@@ -66,13 +67,16 @@ function M.try(old, new, last, deadline)
     }
     -- A machine lacks a timer that an earlier timer has cancelled, or that migrate has set.
     local code, reply = new:try_timer(entry, timer.key)
-    local worked = (old:try_timer(entry, timer.key) or "ok") == "ok"
+    local old_code = old:try_timer(entry, timer.key) or "ok"
+    if code == "timeout" or old_code == "timeout" then
+      fail("timeout", "a timer cannot read a row")
+    end
     local one = commands[timer.command] or { name = timer.command, tried = 0, failed = 0 }
     commands[timer.command] = one
     if code then
       found.tried, one.tried = found.tried + 1, one.tried + 1
     end
-    if code and code ~= "ok" and worked then
+    if code and code ~= "ok" and old_code == "ok" then
       if one.failed == 0 then table.insert(found.failing, one) end
       one.failed, one.error = one.failed + 1, one.error or reply.message or reply.code
     end

@@ -7,6 +7,7 @@ local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local failures = require "moonclave.failures"
 local fsm = require "moonclave.fsm"
+local lookups = require "moonclave.cli.rows.lookups"
 local schema = require "moonclave.schema"
 local timers = require "moonclave.cli.deploy.timers"
 local workflows = require "moonclave.cli.deploy.workflows"
@@ -23,6 +24,11 @@ local function check(what, code, ...)
   end
   if code ~= "ok" then fail(code, "%s%s", what, (...)) end
   return ...
+end
+
+-- Raises an error if a call has no outcome, because it lacks memory or cannot read a row.
+local function check_outcome(code)
+  if code == "internal" or code == "timeout" then check("", code, "a row cannot be read") end
 end
 
 local function lines_of(text)
@@ -62,6 +68,20 @@ local function restored(app, settings, each)
   return machine, size
 end
 
+-- Returns a function that answers lookups with the cluster's present rows. It repeats its answers,
+-- so that both versions get the same rows for the same reads while clients write. `remote` has the
+-- `select`, and gets the `seconds` spent waiting and the `failure`.
+local function row_reader(remote, tables)
+  local answers = {}
+  return lookups.reader(remote, function(lookup)
+    local key, began = channel.pack(lookup), channel.clock()
+    answers[key] = answers[key]
+      or { lookups.with_rows(lookup, lookups.find(remote.select, tables, lookup)) }
+    remote.seconds = remote.seconds + channel.clock() - began
+    return table.unpack(answers[key])
+  end)
+end
+
 -- ---- commands ----
 
 -- Converts an unsigned 64-bit number, which arrives as a float if it is large.
@@ -75,7 +95,7 @@ local function apply_each(machine, log, last, note)
   local count = 0
   local function apply(entry, name, arguments, call, user, caller)
     local code, reply, bytes = machine:apply(entry, name, arguments, user, caller)
-    if code == "internal" then check("", code) end
+    check_outcome(code)
     local inner = call and code == "ok" and fsm.batch_replies(bytes)[1]
     if inner then
       code, reply = inner.code, inner.answer
@@ -167,38 +187,26 @@ local function is_rollback(trial)
   return trial.to < trial.from
 end
 
--- Deploys the running app again on a copy of `new`, which was loaded from `bundle` at `entry`.
+-- Deploys `bundle` and then the running app on `again`, which is a copy of `old`.
 -- Returns { changes } with the differences from the present state, or { refused }.
-local function roll_forward(app, settings, old, new, bundle, entry)
-  local again = restored(
-    { bundle = bundle, init = entry, last = entry },
-    settings,
-    function(take) return each_piece(new, take) end
-  )
+local function roll_forward(app, old, again, bundle, entry)
+  check("", again:upgrade(bundle, entry))
   local code, text = again:upgrade(app.bundle, entry)
-  if code == "internal" then check("", code) end
+  check_outcome(code)
   return code == "ok" and { changes = changes.between(old, again) } or { refused = text }
 end
 
 -- ---- the whole trial ----
 
--- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
--- commands in `log`. `may_drop` allows a version that drops data of SQL tables, or timers.
---
--- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
--- result also has `refused` and `traceback`. Otherwise it also has:
---   before, after              the names that each version serves
---   changes                    the differences between the states, as in changes.lua
---   bytes_before, bytes_after  the sizes of the states
---   commands                   the result of try_commands
---   timers                     the result of timers.try
---   unfit                      the result of workflows.unfit
---   sql                        the result of schema.compare
---   forward                    for a rollback, the result of roll_forward
---   machine                    the new version's machine
-function M.run(reader, about, bundle, log, may_drop)
+local function run(reader, about, bundle, log, may_drop, remote)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)
+  local read
+  local function copy_old()
+    local copy = restored(app, about.settings, function(take) return each_piece(old, take) end)
+    copy:follow_rows(read, about.index)
+    return copy
+  end
   -- If the old app does not load, the new app starts with its initial state.
   trial.had_app = not app.error
   if trial.had_app then
@@ -208,7 +216,9 @@ function M.run(reader, about, bundle, log, may_drop)
       function(take) return reader:state(take) end
     )
     reader:close()
-    new = restored(app, about.settings, function(take) return each_piece(old, take) end)
+    read = row_reader(remote, (old:sql() or {}).tables)
+    old:follow_rows(read, about.index)
+    new = copy_old()
     new:logged()
   end
   -- The real index, time and seed of the deploy's entry are not known yet.
@@ -228,8 +238,8 @@ function M.run(reader, about, bundle, log, may_drop)
     code, text = new:load(bundle, app.config, entry)
   end
   trial.took_ms, trial.logged =
-    math.floor((channel.clock() - began) * 1e6) / 1000, lines_of(new:logged())
-  if code == "internal" then check("", code) end
+    math.floor((channel.clock() - began - remote.seconds) * 1e6) / 1000, lines_of(new:logged())
+  check_outcome(code)
   if code ~= "ok" then
     local frames = new:traceback() -- It helps only if it has a line of the app.
     trial.refused, trial.traceback =
@@ -241,11 +251,41 @@ function M.run(reader, about, bundle, log, may_drop)
   trial.machine, trial.unfit = new, workflows.unfit(new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   if trial.had_app and is_rollback(trial) then
-    trial.forward = roll_forward(app, about.settings, old, new, bundle, entry)
+    trial.forward = roll_forward(app, old, copy_old(), bundle, entry)
   end
   trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial
+end
+
+-- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
+-- commands in `log`. `may_drop` allows a version that drops data of SQL tables, or timers. `select`
+-- reads the cluster's rows (../rows/lookups.lua).
+--
+-- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
+-- result also has `refused` and `traceback`. Otherwise it also has:
+--   before, after              the names that each version serves
+--   changes                    the differences between the states, as in changes.lua
+--   bytes_before, bytes_after  the sizes of the states
+--   commands                   the result of try_commands
+--   timers                     the result of timers.try
+--   unfit                      the result of workflows.unfit
+--   sql                        the result of schema.compare
+--   forward                    for a rollback, the result of roll_forward
+--   machine                    the new version's machine
+function M.run(reader, about, bundle, log, may_drop, select)
+  local remote = { select = select, seconds = 0 }
+  local done, result = pcall(run, reader, about, bundle, log, may_drop, remote)
+  local err = remote.failure
+  if err and err.code then
+    fail(
+      err.code,
+      "the dry run cannot read rows (%s): try again, or use --no-dry-run",
+      err.message
+    )
+  end
+  if not done then error(err or result, 0) end
+  return result
 end
 
 -- Returns a command that worked before and always fails with the new version, or nil. Commands that
