@@ -6,7 +6,7 @@
 -- written. An open file has these fields:
 --   index, hash  its position, or nil if that is unreadable
 --   unfinished   true if it has a part of the write after that position
---   tables       by name: { root, index_root, columns, types, key_count }
+--   tables       by name: { root, index_root, columns, types, defaults, key_count }
 local archive = require "moonclave.archive"
 
 local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 32, 100
@@ -122,7 +122,7 @@ local function read_varint(bytes, at)
   return value << 8 | bytes:byte(at + 8), at + 9
 end
 
--- Returns the values of a record as a list, with nil for NULL.
+-- Returns the values of a record as a list, with nil for NULL, and their number in `n`.
 local function decode_record(bytes)
   local head_bytes, type_at = read_varint(bytes, 1)
   local values, count, at = {}, 0, head_bytes + 1
@@ -139,6 +139,7 @@ local function decode_record(bytes)
       values[count], at = NUMBER_FORMATS[serial_type]:unpack(bytes, at)
     end
   end
+  values.n = count
   return values
 end
 
@@ -182,8 +183,12 @@ local function visit(self, number, child, cell)
 end
 
 -- Calls take(record) for each record of a b-tree in order, and take(nil) where some are unreadable.
+-- If the b-tree has rowids, that is the second argument.
 local function walk(self, root, take)
-  local function cell(...) take(read_record(self, ...)) end
+  local function cell(page, at, has_rowid)
+    local rowid = has_rowid and read_varint(page, (select(2, read_varint(page, at))))
+    take(read_record(self, page, at, has_rowid), rowid)
+  end
   local function descend(number)
     if not visit(self, number, descend, cell) then take(nil) end
   end
@@ -217,10 +222,11 @@ end
 
 -- ---- rows: tables of values by column, with `_index` and `_number` ----
 
-local function row_of(columns, record)
+-- A record lacks the columns that were added after it was written.
+local function row_of(columns, record, defaults)
   local row = {}
   for i, column in ipairs(columns) do
-    row[column] = record[i]
+    row[column] = i > record.n and defaults and defaults[column] or record[i]
   end
   return row
 end
@@ -230,7 +236,11 @@ end
 function M:rows(name, take)
   local layout = self.tables[name]
   if not layout then return take(nil) end
-  walk(self, layout.root, function(record) take(record and row_of(layout.columns, record)) end)
+  walk(
+    self,
+    layout.root,
+    function(record) take(record and row_of(layout.columns, record, layout.defaults)) end
+  )
 end
 
 -- Like `rows`, but reads the table's index on `_index` and `_number`, which is on other pages than
@@ -249,19 +259,47 @@ function M:orphans(name, take)
   local accounted = layout and accounted_pages(self)
   local function cell(...)
     local record = read_record(self, ...)
-    if record then take(row_of(layout.columns, record)) end
+    if record then take(row_of(layout.columns, record, layout.defaults)) end
   end
   for number = 1, accounted and (">I4"):unpack(read_page(self, 1), 29) or 0 do
     if not accounted[number] then visit(self, number, ignore, cell) end
   end
 end
 
+-- Adds the intact read records (src/script/fsm/row_reads.c) to a table by log index.
+function M:records(records)
+  if not self.tables._reads then return end
+  walk(self, self.tables._reads.root, function(record, index)
+    if record then records[index] = record[2] end
+  end)
+end
+
 -- ---- opening ----
+
+local function byte_of(digits) return string.char(tonumber(digits, 16)) end
+
+-- Returns a statement without the defaults of its columns, and those by name.
+local function take_defaults(statement)
+  local defaults = {}
+  while true do
+    local column, from, at = statement:match '"([%l%d_]+)" %u+() DEFAULT ()'
+    if not column then return statement, defaults end
+    local literal = statement:match("^%-?%d+", at) or statement:match("^x?%b''", at) or ""
+    while statement:find("^'", at + #literal) do
+      literal = literal .. statement:match("^%b''", at + #literal)
+    end
+    defaults[column] = tonumber(literal)
+      or literal:find "^x" and literal:sub(3, -2):gsub("..", byte_of)
+      or literal:sub(2, -2):gsub("''", "'")
+    statement = statement:sub(1, from - 1) .. statement:sub(at + #literal)
+  end
+end
 
 -- The columns of the key come first, in the statement and in each record (src/store/sql/changes.c).
 local function layout_of(root, statement)
-  local columns, key = statement:match "^.-%((.*)PRIMARY KEY %((.-)%)"
-  local layout = { root = root, columns = {}, types = {} }
+  local plain, defaults = take_defaults(statement)
+  local columns, key = plain:match "^.-%((.*)PRIMARY KEY %((.-)%)"
+  local layout = { root = root, columns = {}, types = {}, defaults = defaults }
   for column, type in (columns or ""):gmatch '([%l_][%l%d_]*)"? (%u+)' do
     layout.columns[#layout.columns + 1], layout.types[column] = column, type
   end

@@ -2,8 +2,12 @@
 --
 -- The log is replayed from the oldest state that it continues, into an empty file. When the replay
 -- reaches the position of an old file, and the hashes of the state are equal, the readable rows of
--- that file are added. Commands never read rows, so their changes are right whatever is missing. At
--- each index, the new file therefore has a subset of the true rows, and never a wrong one.
+-- that file are added. An entry gets the rows that it reads from its read record in an old file, so
+-- its changes are right whatever is missing. At each index, the new file therefore has a subset of
+-- the true rows, and never a wrong one.
+--
+-- An entry without a record reads the new file. If it may miss a row there, the replay must begin
+-- at a later state. If there is none, the entry runs without that row, and counts as uncertain.
 --
 -- A table's index on `_index` and `_number` names the rows on its damaged pages. These two numbers
 -- identify the write that made a row, so a row with the same key and numbers is the same row. It is
@@ -12,9 +16,10 @@
 -- like any row. The placeholders that remain at the end are exactly the lost rows.
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.salvage.database"
+local lookups = require "moonclave.cli.rows.lookups"
 local printer = require "moonclave.cli.printer"
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/host/sql/rows.h
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_RECORD = 0, 1, 2, 5 -- src/host/sql/rows.h
 local BATCH_BYTES = 8 << 20
 local COMPARED_MAX = 10000 -- rows of each table
 
@@ -24,6 +29,7 @@ local M = {}
 
 local function encode(value)
   if value == nil then return "\xc0" end
+  if type(value) == "boolean" then return channel.pack(value) end
   if type(value) == "string" then return (">Bs4"):pack(0xc6, value) end
   if math.type(value) == "float" then return (">Bd"):pack(0xcb, value) end
   return (">Bi8"):pack(0xd3, value)
@@ -44,7 +50,9 @@ end
 local function put(job, name, declared, row)
   local elements = { channel.pack(name), encode(row._index), encode(row._number) }
   for i, column in ipairs(declared.columns) do
-    elements[3 + i] = encode(row[column.name])
+    local value = row[column.name]
+    if value == nil and row._number > 0 then value = column.default end -- The file may be older.
+    elements[3 + i] = encode(value)
   end
   change(job, ROWS_PUT, elements)
 end
@@ -60,13 +68,25 @@ end
 local function schema_of(job) return channel.unpack(job.replica:schema())[1] or {} end
 
 -- Begins an empty file, in which any row of the present tables may be missing.
+-- It keeps the read records so far, because the node replays these entries too.
 local function begin(job)
-  os.remove(job.path)
+  do
+    local old <close> = job.incomplete and databases.open(job.path)
+    if old then old:records(job.records) end
+  end
+  for _, ending in ipairs { "", "-wal", "-shm" } do
+    os.remove(job.path .. ending)
+  end
   job.incomplete, job.outdated = {}, {}
   for name in pairs(schema_of(job)) do
     job.incomplete[name] = true
   end
   if next(job.incomplete) then change(job, ROWS_SCHEMA, { job.replica:schema() }) end
+  for index, record in pairs(job.records) do
+    if index <= job.index then
+      change(job, ROWS_RECORD, { channel.pack "_reads", encode(index), encode(record) })
+    end
+  end
   flush(job)
 end
 
@@ -186,6 +206,34 @@ local function begin_after_restore(job, plan)
   add_outdated(job, plan.outdated)
 end
 
+-- ---- entries that read rows ----
+
+-- Returns true if the new file may lack rows that a lookup should have found.
+local function may_miss(job, lookup, rows)
+  local name = lookups.table_of(lookup)
+  for _, row in ipairs(rows) do
+    if row[2] < 0 then return true end
+  end
+  local has_found_key = lookup.limit == 1 and rows[1] and not job.outdated[name]
+  return job.incomplete[name] and not has_found_key
+end
+
+-- Returns a function that answers lookups until the new file changes.
+local function new_reader(job, plan)
+  local select, schema = lookups.in_folder(job.scratch), schema_of(job)
+  return lookups.reader(job, function(lookup)
+    local index = lookup.applied + 1
+    -- After an uncertain entry, the others may no longer make the recorded reads.
+    local record = not plan.uncertain and job.records[index]
+    if record then return lookups.with_record(lookup, record) end
+    local rows, has_more = lookups.find(select, schema, lookup)
+    if not may_miss(job, lookup, rows) then return lookups.with_rows(lookup, rows, has_more) end
+    if plan.sources:reach(index) == plan.reach then error { needs_base = index } end
+    plan.uncertain = plan.uncertain or { index = index, table = lookups.table_of(lookup) }
+    return lookups.with_rows(lookup, lookups.find(select, schema, lookup, "_number > 0"))
+  end)
+end
+
 -- ---- backups of other clusters ----
 
 -- Returns true if two open databases have rows from the same writes. Unrelated clusters may also
@@ -242,11 +290,15 @@ end
 --   old_files              open databases with `name` that the log does not continue, newest first.
 --                          Those of `files` that precede a restore are inserted
 --   outdated               the set of the tables that begin with the rows of an old file
+--   records                the read records of the old files, by index
 --   note(text)             is called for a file that cannot be used
 -- Returns the replica at that index, and for each table { name, rows, lost, incomplete, outdated },
 -- sorted by name. `lost` is a list of keys, and `incomplete` means that further rows may be
 -- missing. `outdated` is nil, or the name of the old file.
+-- Sets plan.uncertain to { index, table } of the first uncertain entry, or to nil. Raises
+-- { needs_base } if the replay must begin at that index or later.
 function M.build(plan, scratch)
+  plan.uncertain = nil
   local job = {
     replica = plan.sources:load(plan.base),
     old_files = plan.old_files,
@@ -255,23 +307,39 @@ function M.build(plan, scratch)
     batch = {},
     batch_bytes = 0,
     added = {},
+    index = plan.base.index,
+    records = {},
   }
-  local index = plan.base.index
+  for index, record in pairs(plan.records) do
+    job.records[index] = record
+  end
   local function replay(to)
-    plan.sources:replay(
+    local done, err = pcall(
+      plan.sources.replay,
+      plan.sources,
       job.replica,
-      index,
+      job.index,
       to,
       scratch,
-      function() begin_after_restore(job, plan) end
+      function(index)
+        job.index = index
+        begin_after_restore(job, plan)
+      end,
+      function() return new_reader(job, plan) end
     )
-    index = to
+    if not done then error(job.failure or err, 0) end
+    job.index = to
   end
   begin(job)
   add_outdated(job, plan.outdated)
   for _, file in ipairs(plan.files) do
     replay(file.at)
-    if file.hash and file.hash ~= job.replica:hash() then
+    local differs = file.hash and file.hash ~= job.replica:hash()
+    if differs and plan.uncertain then -- The file has the true rows, and the replay has not.
+      table.move(job.added, 1, #job.added, #job.old_files + 1, job.old_files)
+      begin(job)
+      add_file(job, file)
+    elseif differs then
       plan.note(file.name .. " is not used: its rows are not those that the log leads to")
     else
       add_file(job, file)

@@ -149,14 +149,15 @@ local function run_with(self, index)
 end
 
 -- Returns the highest index that the logs lead to from any state, and the oldest such state.
-function M:reach()
+-- States before the index `first` are not used.
+function M:reach(first)
   local highest, oldest = -1, nil
   for _, base in ipairs(self.bases) do
     local index = base.index
     while run_with(self, index + 1) do
       index = run_with(self, index + 1).last
     end
-    if index > highest then
+    if index > highest and base.index >= first then
       highest, oldest = index, base
     end
   end
@@ -178,8 +179,9 @@ function M:load(base)
 end
 
 -- Applies the entries after the index `from`, up to `to`, and writes their rows to the tables.db in
--- the folder `scratch`. Calls restored() after each entry that has replaced the rows by a backup's.
-function M:replay(replica, from, to, scratch, restored)
+-- the folder `scratch`. Calls restored(index) after each entry that has replaced the rows by a
+-- backup's. new_reader() returns the function that answers the lookups of the next entries.
+function M:replay(replica, from, to, scratch, restored, new_reader)
   while from < to do
     local run, batch, size = run_with(self, from + 1), {}, 0
     do
@@ -192,8 +194,8 @@ function M:replay(replica, from, to, scratch, restored)
     if not batch[1] then
       fail("unavailable", "%s has changed meanwhile: try again", run.path)
     end
-    local moment = replica:advance(table.concat(batch), LAST, LAST, LAST, scratch)
-    if moment.restored then restored() end
+    local moment = replica:advance(table.concat(batch), LAST, LAST, LAST, scratch, new_reader())
+    if moment.restored then restored(moment.index) end
     from = moment.index
   end
 end

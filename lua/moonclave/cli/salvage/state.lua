@@ -4,6 +4,7 @@
 local channel = require "moonclave.channel"
 local clusters = require "moonclave.cli.cluster"
 local history = require "moonclave.cli.history"
+local lookups = require "moonclave.cli.rows.lookups"
 local replicas = require "moonclave.replica"
 local writer = require "moonclave.cli.archive.writer"
 
@@ -71,11 +72,26 @@ return function(node, consistency, timeout, scratch)
   for _, bytes in ipairs(entries) do
     if history.is_skip(bytes) then replica:skip(bytes) end
   end
+  local rows = {}
+  local read = lookups.reader(
+    rows,
+    function(lookup)
+      clusters.fail(
+        "unavailable",
+        "entry %d reads rows, which this node lacks: use another node, or stop this one and run "
+          .. "`%s repair salvage DATA --output FILE`",
+        lookup.applied + 1,
+        arg[0]
+      )
+    end
+  )
   while index < past.index + #entries do -- `advance` stops after the restore of a backup.
     os.remove(scratch .. "/tables.db")
     local schema, rest = replica:schema(), table.concat(entries, "", index - past.index + 1)
     if schema ~= "" then replica:write_rows(scratch, ROWS_SCHEMA .. schema) end
-    index = replica:advance(rest, LAST, LAST, LAST, scratch).index
+    local done, moment = pcall(replica.advance, replica, rest, LAST, LAST, LAST, scratch, read)
+    if not done then error(rows.failure or moment, 0) end
+    index = moment.index
   end
   local path = scratch .. "/backup"
   writer.write(path, replica, tonumber(status.cluster, 16))

@@ -57,15 +57,17 @@ local function place_foreign(plan, source, own_files)
   )
 end
 
-local function make_plan(sources, notes)
-  local plan = { sources = sources, files = {}, old_files = {}, outdated = {} }
+-- The replay begins at the index `first`, or later.
+local function make_plan(sources, notes, first)
+  local plan = { sources = sources, files = {}, old_files = {}, outdated = {}, records = {} }
   function plan.note(text) notes[text] = true end
-  plan.reach, plan.base = sources:reach()
+  plan.reach, plan.base = sources:reach(first)
   local opened = {}
   for _, source in ipairs(sources.files) do
     local file, why = databases.open(source.path)
     if file then
       opened[#opened + 1] = file
+      file:records(plan.records)
       place_file(plan, file, source.name)
     else
       plan.note(("%s is not used: %s"):format(source.name, why))
@@ -100,11 +102,11 @@ end
 
 -- ---- the report ----
 
-local function has_loss(tables)
+local function has_loss(plan, tables)
   for _, result in ipairs(tables) do
     if result.lost[1] or result.incomplete then return true end
   end
-  return false
+  return plan.uncertain ~= nil
 end
 
 local function describe_table(plan, result, add)
@@ -129,7 +131,20 @@ end
 local function describe(plan, tables, notes)
   local lines, last = {}, 0
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
-  add("state: intact up to entry %d", plan.reach)
+  local uncertain = plan.uncertain
+  add("state: intact up to entry %d", uncertain and uncertain.index - 1 or plan.reach)
+  if uncertain then
+    add(
+      "  entry %d reads rows of %s that may be lost, and runs without them",
+      uncertain.index,
+      uncertain.table
+    )
+    add(
+      "  entries %d to %d may therefore have other results than their clients got",
+      uncertain.index,
+      plan.reach
+    )
+  end
   for _, about in ipairs(plan.sources.folders) do
     last = math.max(last, about.last_index, about.committed)
     if about.damaged then
@@ -265,7 +280,7 @@ end
 
 local function replace_tables(plan, tables, options, terminal, scratch)
   local path, absent = plan.sources.folders[1].folder, absent_members(plan.sources)
-  if has_loss(tables) and absent[1] and not options.force then
+  if has_loss(plan, tables) and absent[1] and not options.force then
     fail(
       "conflict",
       "nothing was changed: %s may have the lost rows. Stop each, and give its folder, or a copy, "
@@ -273,7 +288,7 @@ local function replace_tables(plan, tables, options, terminal, scratch)
       table.concat(absent, ", ")
     )
   end
-  if has_loss(tables) and absent[1] then
+  if has_loss(plan, tables) and absent[1] then
     check_running(plan.sources)
     terminal:print(
       (
@@ -282,7 +297,9 @@ local function replace_tables(plan, tables, options, terminal, scratch)
       ):format(table.concat(absent, ", "))
     )
   end
-  if has_loss(tables) then terminal:confirm "the cluster continues without the lost rows" end
+  if has_loss(plan, tables) then
+    terminal:confirm "the cluster continues without the lost rows"
+  end
   local prefix = install(path, scratch)
   return {
     ("%s has new SQL tables. Start this node and the others, which fetch a copy from it"):format(
@@ -313,14 +330,42 @@ local function build(plan, options, scratch)
   return replica, tables
 end
 
+-- Returns the plan and the results of `build`, for the oldest state from the index `first` on whose
+-- entries can get the rows that they read.
+local function salvage(sources, notes, options, scratch, first)
+  local plan, about = make_plan(sources, notes, first), sources.folders[1]
+  if first > 0 and not options.output and plan.base.index > about.snapshot_index then
+    fail(
+      "conflict",
+      "%s: the rows that its entry %d has read are lost: salvage the folder with the newest "
+        .. "snapshot, or write a backup with --output",
+      about.folder,
+      first
+    )
+  end
+  local index = options.output and plan.reach or index_in_folder(plan, about)
+  plan.index = index
+  local done, replica, tables = pcall(build, plan, options, scratch)
+  if not done and replica.needs_base then
+    return salvage(sources, notes, options, scratch, replica.needs_base)
+  end
+  if not done then error(replica, 0) end
+  if index < plan.reach and has_loss(plan, tables) then
+    plan.note(
+      ("the node applies the entries after %d itself, without the lost rows"):format(index)
+    )
+  end
+  return plan, replica, tables
+end
+
 return {
   summary = "save what is left when no node has intact data",
   usage = "DATA [--from DATA|BACKUP,...] [--output FILE] [flags]",
   help = [[
 Use this if the SQL tables are damaged on every node. DATA is the data folder of a stopped node. It gets new tables with
 every row that is still on an intact page, in the log, or in one of the folders and backups of --from. The state stays as
-it is. Before anything changes, the command names the rows that are lost, and asks. The old files are kept. Run it on
-one node only: the others then fetch a copy.
+it is, unless a command must run again without a lost row. Before anything changes, the command names what is lost, and
+asks. The old files are kept. Run it on one node only: the others then fetch a copy.
 
 With --output, no folder is changed. The command writes a backup of the newest state that the intact snapshots and
 entries lead to. That also works if the log is damaged, so that no node starts on DATA.
@@ -360,23 +405,27 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
     end
     if not options.output then check_folder(options[1]) end
     local scratch <close> = make_scratch(options)
-    local plan = make_plan(sources_of.read(terminal, paths, scratch.path), notes)
-    if plan.reach == 0 then
+    local sources = sources_of.read(terminal, paths, scratch.path)
+    if sources:reach(0) == 0 then
       fail(
         "corrupt",
         "%s has no intact state: give other folders, or a backup, with --from",
         options[1]
       )
     end
-    plan.index = options.output and plan.reach or index_in_folder(plan, plan.sources.folders[1])
     local draft = scratch.path .. "/tables.db"
     program.protect_output(draft, draft .. "-wal", draft .. "-shm", scratch.path)
-    local replica, tables = build(plan, options, scratch.path)
+    local plan, replica, tables = salvage(sources, notes, options, scratch.path, 0)
     terminal:print(describe(plan, tables, notes))
     local lines = options.output
         and write_backup(plan, replica, tables, options.output, scratch.path)
       or replace_tables(plan, tables, options, terminal, scratch.path)
-    return { index = plan.index, notes = printer.sorted_keys(notes), tables = tables },
+    return {
+      index = plan.index,
+      notes = printer.sorted_keys(notes),
+      tables = tables,
+      uncertain = plan.uncertain,
+    },
       table.concat(lines, "\n")
   end,
 }
