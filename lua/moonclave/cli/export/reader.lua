@@ -171,7 +171,7 @@ function M.check_columns(line, tables)
   for _, column in ipairs(declared.columns) do
     local value, wanted, fits = line.row[column.name], table.unpack(TYPES[column.type])
     local is_missing = value == nil or value == channel.null
-    if not (is_missing and column.optional or fits(value)) then
+    if not (is_missing and (column.optional or column.default ~= nil) or fits(value)) then
       refuse(
         "%s.%s must be %s, but it is %s",
         line.table,
