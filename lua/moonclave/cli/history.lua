@@ -6,7 +6,8 @@
 -- `state_hash` at `last`.
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
-local replicas = require "moonclave.replica"
+local lookups = require "moonclave.cli.rows.lookups"
+local replayers = require "moonclave.cli.rows.replayer"
 
 local HEAD = "<i8i8c16s4i8" -- index, last, state_hash, the base's meta, the size of its data
 local ENTRY_HEAD, SKIP = 72, 7
@@ -55,6 +56,23 @@ function M.fetch(node)
   return M.decode(table.concat(pieces))
 end
 
+-- Fetches the read records of the entries from the same node, before it deletes them. Sets the
+-- field `later`, for rows/replayer.lua. A failure matters only if a missing record is needed.
+function M:fetch_records(node)
+  local select, records = lookups.on_cluster(node, { consistency = "stale" }), {}
+  local done, err = pcall(function()
+    if node:call("status").tables == "lacking" then return end -- A SELECT would wait.
+    lookups.fetch_records(select, self.index, self.last, records)
+  end)
+  if not done and not err.code then error(err, 0) end
+  self.later = {}
+  function self.later.record(index)
+    if done or records[index] then return records[index] end
+    fail(err.code, "the rows that entry %d has read cannot be fetched: %s", index, err.message)
+  end
+  return self
+end
+
 -- Iterates over the entries: index, bytes.
 function M:each()
   local at, index = self.log_at, self.index
@@ -88,10 +106,10 @@ function M:range(last)
 end
 
 -- Returns the state after the entry `wanted`, as Lua tables. The first call replays all entries, to
--- compare the result with the node's.
+-- compare the result with the node's. Call M:fetch_records first.
 function M:state(wanted)
-  local replica, _, meta, pieces = replicas.new(), self:snapshot()
-  if meta then replica:restore(meta, pieces) end
+  local replica <close>, _, meta, pieces = replayers.new(self.later), self:snapshot()
+  replica:restore { index = self.index, meta = meta, pieces = pieces }
   for _, bytes in self:each() do
     if M.is_skip(bytes) then replica:skip(bytes) end
   end

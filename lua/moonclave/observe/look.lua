@@ -15,6 +15,10 @@ local process = require "moonclave.process"
 local M = {}
 
 local LIMIT_S = 10
+local NO_ROWS = "this replay has only the rows that the command itself reads: "
+  .. "print its variables, or debug an archive, or a data folder with an earlier --backup"
+
+M.is_inspecting = false -- true in the child process
 
 -- This function is dumped and runs in the state machine, with its globals. So it must have no other
 -- upvalues. It returns { names, values } or { problem }. A table becomes { keys, values, more } or
@@ -137,9 +141,10 @@ end
 -- Returns the answer's bytes, or nil and the reason. The child process is always ended, even after
 -- an error.
 local function run_in_child(request)
-  local child = process.start(
-    function(send) send(core.pack(fsm.inside(string.dump(inside), request))) end
-  )
+  local child = process.start(function(send)
+    M.is_inspecting = true
+    send(core.pack(fsm.inside(string.dump(inside), request) or { problem = NO_ROWS }))
+  end)
   local _ <close> = setmetatable({}, { __close = function() child:kill() end })
   local deadline = channel.clock() + LIMIT_S
   while channel.clock() < deadline do

@@ -177,7 +177,7 @@ static int run_inside(lua_State *L)
     return 0;
 }
 
-/* inside(code, argument) -> value */
+/* inside(code, argument) -> value, or nothing if the code reads a row that is not available */
 static int inside(lua_State *L)
 {
     struct fsm *fsm = fsm_observer ? fsm_observer->fsm : NULL;
@@ -188,6 +188,7 @@ static int inside(lua_State *L)
     lua_sethook(fsm->L, NULL, 0, 0);
     fsm->budget.steps_left = INT64_MAX;
     fsm->budget.stop = BUDGET_RUNS;
+    fsm->rows.record.is_replayed = false; /* The record has only the entry's own reads. */
     lua_pushcfunction(fsm->L, run_inside);
     lua_pushlightuserdata(fsm->L, &message);
     const int status = lua_pcall(fsm->L, 1, 0, 0);
@@ -195,6 +196,7 @@ static int inside(lua_State *L)
     if (status != LUA_OK || !value_push_data(L, &reader))
         lua_pushstring(L, lua_tostring(fsm->L, -1));
     buffer_deinit(&message);
+    if (fsm->budget.stop == BUDGET_INTERRUPTED) return 0;
     return status == LUA_OK ? 1 : lua_error(L);
 }
 

@@ -164,7 +164,7 @@ local function state_at(session, index)
     or index < math.max(past.index, 1)
     or index > past.last
   then
-    past = history.fetch(node)
+    past = history.fetch(node):fetch_records(node)
   end
   local first = math.max(past.index, 1)
   if index < first or index > past.last then

@@ -13,7 +13,7 @@ local mirror = require "moonclave.cli.shell.mirror"
 local printer = require "moonclave.cli.printer"
 local profiles = require "moonclave.observe.profile"
 local readers = require "moonclave.cli.archive.reader"
-local replicas = require "moonclave.replica"
+local replayers = require "moonclave.cli.rows.replayer"
 local tty = require "moonclave.tty"
 
 local SHOWN = 20 -- how many changes of one entry are shown without --all
@@ -70,7 +70,14 @@ local function read_query(text)
   return body
 end
 
--- ---- the state to start from: { name, index, meta, pieces } ----
+-- ---- the state to start from: { name, index, meta, pieces, copy } ----
+
+-- Returns a function that calls write(bytes) with each piece of a backup's SQL tables.
+local function tables_of(path)
+  return function(write)
+    local _ <close> = backups.read({ wait_text = function() end }, path, write, true)
+  end
+end
 
 local function read_backup(path, first, last)
   local reader <close>, pieces, about = readers.new(), {}, nil
@@ -79,7 +86,7 @@ local function read_backup(path, first, last)
     if bytes then
       result, code, text = reader:feed(bytes)
     else
-      result, code, text = reader:finish(true) -- A replay needs no rows.
+      result, code, text = reader:finish(true) -- Read records may replace the rows.
     end
     if not bytes then
       about = result
@@ -105,6 +112,7 @@ local function read_backup(path, first, last)
     index = about.index,
     meta = reader:origin().meta,
     pieces = pieces,
+    copy = about.tables and path ~= "-" and reader:has_rows() and tables_of(path) or nil,
   }
 end
 
@@ -147,12 +155,14 @@ local function find_base(folder, about, options)
   return { name = "the snapshot", index = index, meta = meta, pieces = pieces, more = more }
 end
 
--- Returns the history in a backup, and the backup's index and state hash. A query needs no entries,
--- so with `for_query` the history is nil if the backup has none.
-local function read_history(path, for_query)
+-- Returns the history in a backup, and the backup's index and state hash. The history is nil for
+-- a query that needs no entries.
+local function read_history(path, options)
+  local for_query = options.query
   local reader <close>, about =
     backups.read({ wait_text = function() end }, path, nil, for_query)
-  if for_query and not reader.history then return nil, about end
+  local is_at_tables = about.tables and (options.to or about.index) == about.index
+  if for_query and (not reader.history or is_at_tables) then return nil, about end
   local bytes = reader.history
     or fail(
       "usage",
@@ -175,10 +185,11 @@ local function open_history(options, cluster)
   end
   local past, about
   if cluster then
-    past = history.fetch(backups.one_node(cluster))
+    local node = backups.one_node(cluster)
+    past = history.fetch(node):fetch_records(node)
     about = { index = past.last, state_hash = past.state_hash, name = "state" }
   else
-    past, about = read_history(options[1], options.query)
+    past, about = read_history(options[1], options)
   end
   if not past then
     return { entries = function() end },
@@ -205,6 +216,15 @@ local function read_archived(kept, file)
     function(data) pieces[#pieces + 1] = data ~= "" and data or nil end
   )
   base.name, base.pieces, base.skips = "the snapshot", pieces, kept:skips_after(base.index)
+  function base.copy(write)
+    local again <close> = readers.new(true)
+    kept:read_snapshot(
+      { wait_text = function() end },
+      file,
+      again,
+      function(_, rows) write(rows) end
+    )
+  end
   return base
 end
 
@@ -555,7 +575,7 @@ function Run:ask(index)
   if outcome.selects then
     fail(
       "bad_request",
-      "--query: this query is a SELECT, and a replay has no SQL tables: ask a running node, "
+      "--query: this query is a SELECT, which a replay does not run: ask a running node, "
         .. "or run its statement with `moonclave sql --backup`"
     )
   end
@@ -575,7 +595,6 @@ function Run:cross_gap(kept, index, problem)
   if not (later and self.key) or self.next then fail("corrupt", "%s", problem) end
   self.missed = self.missed + later.index - index + 1
   self:note("entries %d to %d cannot be searched: %s", index, later.index, problem)
-  self.real = replicas.new()
   return read_archived(kept, later)
 end
 
@@ -597,7 +616,8 @@ function Run:apply(source, base, snapshot)
     end, false, true)
   end
   for _, replica in ipairs { self.real, self.next } do
-    if base.meta then replica:restore(base.meta, base.pieces) end
+    replica:restore(base)
+    if self.debugger then replica:prepare() end
     for _, bytes in ipairs(skips) do
       replica:skip(bytes)
     end
@@ -679,8 +699,6 @@ local function replay(options, cluster)
     missed = 0, -- entries in the gaps of an archive
     key = options.key and parse_key(options.key),
     bundle = options.app and read_app(options.app),
-    real = replicas.new(),
-    next = options.app and replicas.new(),
     query = options.query and read_query(options.query),
     debugger = options.debug and debuggers.new(),
     profile = (options.profile or options.flame or options.folded) and profiles.new(),
@@ -702,6 +720,13 @@ local function replay(options, cluster)
   else
     source, about, base = open_history(options, cluster)
   end
+  local later = cluster and source.later
+    or kept and {}
+    or folder and { path = about.folder .. "/tables.db" }
+    or { copy = tables_of(options[1]) }
+  local real <close> = replayers.new(later)
+  local other <close> = options.app and replayers.new(later)
+  run.real, run.next = real, other
   local snapshot = about.snapshot or { index = 0 }
   run.from, run.to, range = find_range(base, about.last_entry, options)
   run.committed, run.listener =
