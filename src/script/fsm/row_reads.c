@@ -17,6 +17,8 @@
 #include "script/values.h"
 #include "state/readers.h"
 
+#include <math.h>
+
 #define HEAD_BYTES       8
 #define RECORD_BYTES_MAX (256u << 20) /* far below SQLite's limit for a value */
 #define KEPT_BYTES       65536        /* A larger record is freed when the next one begins. */
@@ -249,6 +251,10 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
         struct mp_item value;
         struct slice bytes, name = rows_read_field(L, reader, &value, &bytes);
         if (value.type == MP_NIL) continue;
+        /* An infinity is an open end, as for ctx.sql.delete. */
+        if (value.type == MP_FLOAT && isinf(value.number) &&
+            slice_is(name, value.number < 0 ? "from" : "to"))
+            continue;
         if (slice_is(name, "from") || slice_is(name, "to"))
             append_checked(L, slice_is(name, "from") ? &rows->low : &rows->high, scan->table, count,
                            value);

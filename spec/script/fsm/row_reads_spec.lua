@@ -1,0 +1,216 @@
+-- ctx.sql.get, update and range, and the defaults of columns. These machines have no file, so all
+-- rows are among the unwritten changes.
+local fsm = require "native.machine"
+local problems = require "support.problems"
+
+local SOURCE = [[
+local fsm = require "moonclave.app" { version = %d }
+fsm.sql = { tables = { t = { key = { "owner", "n" }, columns = {
+  owner = "string", n = "integer", value = "integer", memo = "string?", %s } } } }
+local function run(state, code, ctx)
+  local head = "local state, sql, KEY, A = ... "
+  return assert(load(head .. code))(state, ctx.sql, { owner = "a", n = 1 }, { owner = "a" })
+end
+fsm.commands.run, fsm.queries.ask = run, run
+fsm.use("m", {
+  sql = { tables = { t = { key = { "n" }, columns = { n = "integer", memo = "string?" } } } },
+  commands = { run = run }, queries = { ask = run },
+})
+function fsm.init(_, ctx)
+  for _, owner in ipairs { "ab", "a" } do
+    for _, n in ipairs { 300, -1, 1 } do ctx.sql.put("t", { owner = owner, n = n, value = 5 }) end
+  end
+  return {}
+end
+function fsm.migrate(state, _, ctx)
+  state.migrated = ctx.sql.get("t", { owner = "a", n = 1 })
+  return state
+end
+return fsm]]
+
+local function app(column, version)
+  return fsm.bundle { ["fsm.lua"] = SOURCE:format(version or 1, column or "") }
+end
+
+describe("ctx.sql", function()
+  local machine, index
+
+  local function apply(code, name)
+    index = index + 1
+    return machine:apply({ index = index }, name or "run", code)
+  end
+  local function result(outcome, reply)
+    assert.equal("ok", outcome, type(reply) == "table" and reply.message or nil)
+    return reply
+  end
+  local function run(code, name) return result(apply(code, name)) end
+  local function get() return result(machine:query("ask", "return sql.get('t', KEY)")) end
+  local function deploy(column)
+    index = index + 1
+    return machine:upgrade(app(column, index), { index = index })
+  end
+
+  before_each(function()
+    machine, index = fsm.new(), 1
+    assert.same({ "ok" }, { machine:load(app(), {}, { index = 1, time = 0 }) })
+  end)
+
+  it("get returns a copy of the row, or nil", function()
+    run "sql.get('t', KEY).value = 6"
+    assert.same({ owner = "a", n = 1, value = 5, _index = 1, _number = 6 }, get())
+    assert.is_true(run "return sql.get('t', { owner = 'a', n = 2 }) == nil")
+    assert.is_true(run "sql.delete('t', KEY) return sql.get('t', KEY) == nil")
+  end)
+
+  it("put and update accept a row that was read, and give it a new _index", function()
+    run "sql.put('t', sql.get('t', KEY)) sql.update('t', KEY, sql.get('t', KEY))"
+    assert.same({ owner = "a", n = 1, value = 5, _index = 2, _number = 2 }, get())
+  end)
+
+  it("update keeps the other columns, and clears a column that is null", function()
+    run "sql.update('t', KEY, { memo = 'x' }) sql.update('t', KEY, { value = 6 })"
+    assert.same({ 6, "x" }, { get().value, get().memo })
+    run "sql.update('t', KEY, { memo = null })"
+    assert.same({ 6 }, { get().value, get().memo })
+  end)
+
+  for arguments, expected in pairs {
+    ["'all'"] = "a-1 a1 a300 ab-1 ab1 ab300",
+    ["A"] = "a-1 a1 a300",
+    ["A, { from = 1, to = 300 }"] = "a1 a300",
+    ["A, { from = -math.huge, to = math.huge }"] = "a-1 a1 a300",
+    ["A, { from = 2, to = 1 }"] = "",
+    ["A, { limit = 0 }"] = "",
+    ["A, { reverse = true, limit = 2 }"] = "a300 a1",
+    ["A, { after = 1 }"] = "a300",
+    ["A, { after = null }"] = "a-1 a1 a300",
+    ["A, { after = -5, from = 1 }"] = "a1 a300",
+    ["A, { after = KEY, reverse = true }"] = "a-1",
+    ["{ owner = 'ab' }, { after = KEY }"] = "ab-1 ab1 ab300",
+    ["'all', { after = sql.get('t', KEY), limit = 2 }"] = "a300 ab-1",
+    ["'all', { after = 'a' }"] = "ab-1 ab1 ab300",
+    ["'all', { to = 'a', reverse = true }"] = "a300 a1 a-1",
+  } do
+    it(("range(%s) returns the rows [%s]"):format(arguments, expected), function()
+      local code = "local keys = {} for row in sql.range('t', %s) do "
+        .. "keys[#keys + 1] = row.owner .. row.n end return table.concat(keys, ' ')"
+      assert.equal(expected, run(code:format(arguments)))
+    end)
+  end
+
+  it(
+    "range sees the writes of its own loop",
+    function()
+      assert.same(
+        { -1, 2, 300 },
+        run [[
+      local seen = {}
+      for row in sql.range('t', A) do
+        seen[#seen + 1] = row.n
+        sql.delete('t', KEY)
+        sql.put('t', { owner = 'a', n = 2, value = 0 })
+      end
+      return seen]]
+      )
+    end
+  )
+
+  for call, message in pairs {
+    ["get('u', KEY)"] = "fsm.sql.tables has no table 'u'",
+    ["get('t', 1)"] = "table expected",
+    ["get('t', A)"] = "t.n is missing",
+    ["get('t', { owner = 'a', n = '1' })"] = "t.n must be an integer, but it is a string",
+    ["get('t', { owner = 'a', m = 1 })"] = "t has no column 'm'",
+    ["get('t', { owner = 'a', n = 1, value = 5 })"] = "rows are found by their key",
+    ["update('t', KEY)"] = "table expected",
+    ["update('t', { owner = 'z', n = 1 }, {})"] = "t has no row with this key",
+    ["update('t', KEY, { n = 2 })"] = "an update cannot change the key",
+    ["update('t', KEY, { memo = 'x', other = 1 })"] = "t has no column 'other'",
+    ["update('t', KEY, { memo = 'x', value = null })"] = "t.value must be an integer",
+    ["range('t', {})"] = 't.owner is missing: to read the whole table, pass "all"',
+    ["range('t', { n = 1 })"] = "t.owner is missing",
+    ["range('t', KEY)"] = "a whole key is one row",
+    ["range('t', A, { limit = -1 })"] = "the option `limit` is not valid",
+    ["range('t', A, { offset = 1 })"] = "the option `offset` is not valid",
+    ["range('t', A, { from = 'x' })"] = "t.n must be an integer",
+    ["range('t', A, { from = math.huge })"] = "t.n must be an integer",
+    ["range('t', A, { after = {} })"] = "t.n must be an integer",
+    ["range('t', 'all', { after = A })"] = "t.n must be an integer, but it is missing",
+  } do
+    it(call .. " raises an error and changes nothing, even if it is caught", function()
+      local hash, row = machine:hash(), get()
+      local outcome, reply =
+        apply("state.x = 1 sql.update('t', KEY, { value = 6 }) sql." .. call)
+      assert.same({ "command_failed", {} }, { outcome, (machine:changes(index)) })
+      assert.matches(message, reply.message, 1, true)
+      run("pcall(function() sql." .. call .. " end)")
+      assert.same({ {}, hash, row }, { machine:changes(index), machine:hash(), get() })
+    end)
+  end
+
+  it("update fails in a query", function()
+    local _, reply = machine:query("ask", "sql.update('t', KEY, {})")
+    assert.matches("a query cannot write rows", reply.message)
+  end)
+
+  it("reads a module's own tables in its commands and queries", function()
+    run("sql.put('t', { n = 1 }) sql.update('t', { n = 1 }, { memo = 'own' })", "m.run")
+    assert.equal("own", run("return sql.get('t', { n = 1 }).memo", "m.run"))
+    assert.equal("own", result(machine:query("m.ask", "return sql.range('t', 'all')().memo")))
+    assert.equal("own", run "return sql.get('m_t', { n = 1 }).memo")
+  end)
+
+  it("cannot read in a health function", function()
+    local c <close> = problems.start [[
+      fsm.sql = { tables = { t = { key = { "n" }, columns = { n = "integer" } } } }
+      function fsm.commands.nothing() end
+      function fsm.health(_, ctx) ctx.sql.get("t", { n = 1 }) end]]
+    local _, problem = problems.of(c)
+    assert.matches("a health function cannot read rows", problem.detail)
+  end)
+
+  for kind, default in pairs {
+    boolean = false,
+    bytes = "\0\255",
+    integer = math.mininteger,
+    number = 2,
+    string = "it's",
+  } do
+    it(
+      "gives the default of a new " .. kind .. " column to old rows and missing values",
+      function()
+        assert.equal("ok", (deploy(("x = { type = %q, default = %q }"):format(kind, default))))
+        assert.same({ default, default }, { get().x, run "return state.migrated.x" })
+        run "sql.put('t', { owner = 'a', n = 1, value = 0 })"
+        assert.equal(default, get().x)
+      end
+    )
+  end
+
+  it(
+    "keeps the values of old rows when a default changes, until they are set to null",
+    function()
+      assert.equal("ok", (deploy 'x = { type = "integer", default = 1 }'))
+      assert.equal("ok", (deploy 'x = { type = "integer", default = 2 }'))
+      assert.equal(1, get().x)
+      run "sql.update('t', KEY, { x = null })"
+      assert.equal(2, get().x)
+    end
+  )
+
+  for column, message in pairs {
+    ['x = { type = "integer", default = "1" }'] = 'x.default must fit the type "integer"',
+    ['x = { type = "number", default = 0.5 }'] = "Numbers must be whole",
+    ['x = { type = "string", default = ("x"):rep(1025) }'] = "at most 1024 bytes",
+    ['x = { type = "string?", default = "" }'] = "cannot have a ?",
+    ['x = { type = "integer", initial = 1 }'] = "has no option `initial`",
+    ['x = { type = "integer" }'] = "or give it a default",
+    ['n = { type = "integer", default = 1 }'] = "the column `n` cannot have a default",
+  } do
+    it("keeps its tables if a deploy declares " .. column, function()
+      local hash, row = machine:hash(), get()
+      assert.matches(message, select(2, deploy(column)), 1, true)
+      assert.same({ hash, row }, { machine:hash(), get() })
+    end)
+  end
+end)
