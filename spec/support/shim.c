@@ -3,7 +3,7 @@
  * disk, and jumps of the wall clock.
  *
  * MOONCLAVE_SHIM names a file that is read before each affected call, so the faults can change
- * while the node runs. The file has up to six numbers:
+ * while the node runs. The file has up to eight numbers:
  *
  *   1. 1 if writes to the node's database fail with ENOSPC, and 2 if they fail with EDQUOT
  *   2. the duration of a sync of the database, in milliseconds
@@ -11,6 +11,8 @@
  *   4. 1 if writes with O_DIRECT fail with EINVAL
  *   5. the free space to report in MiB, or 0 for the real figure
  *   6. how writes of batches to the journal fail (enum batch_fault)
+ *   7. the duration of a read from tables.db or its WAL, in milliseconds
+ *   8. the duration of a write to those files
  *
  * MOONCLAVE_SHIM_HOSTS overrides name resolution. It is either "name=address,address", with any
  * number of addresses, or the path of a folder with one file per name that holds its address.
@@ -32,7 +34,7 @@ enum batch_fault { NO_FAULT, NO_SPACE, SHORT_WRITE, IO_ERROR, SYNC_WITHOUT_SPACE
 
 struct orders {
     int full, no_direct, batch_fault;
-    long sync_ms, clock_ms, free_mib;
+    long sync_ms, clock_ms, free_mib, tables_ms[2];
 };
 
 static struct orders read_orders(void)
@@ -45,22 +47,28 @@ static struct orders read_orders(void)
     ssize_t size = read(file, text, sizeof text - 1);
     close(file);
     text[size > 0 ? size : 0] = 0;
-    sscanf(text, "%d %ld %ld %d %ld %d", &orders.full, &orders.sync_ms, &orders.clock_ms,
-           &orders.no_direct, &orders.free_mib, &orders.batch_fault);
+    sscanf(text, "%d %ld %ld %d %ld %d %ld %ld", &orders.full, &orders.sync_ms, &orders.clock_ms,
+           &orders.no_direct, &orders.free_mib, &orders.batch_fault, &orders.tables_ms[0],
+           &orders.tables_ms[1]);
     return orders;
 }
 
-/* Returns true for the log's database and its WAL, the journal, and snapshots. Sockets and the
- * node's text log are not affected by faults. */
-static int is_database(int file)
+static int path_has(int file, const char *part)
 {
     char link[64], path[512];
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     ssize_t size = readlink(link, path, sizeof path - 1);
     if (size <= 0) return 0;
     path[size] = 0;
-    return strstr(path, "/moonclave.db") != NULL || strstr(path, "/journal-") != NULL ||
-           strstr(path, "/snapshot-") != NULL;
+    return strstr(path, part) != NULL;
+}
+
+/* Returns true for the log's database and its WAL, the journal, and snapshots. Sockets and the
+ * node's text log are not affected by faults. */
+static int is_database(int file)
+{
+    return path_has(file, "/moonclave.db") || path_has(file, "/journal-") ||
+           path_has(file, "/snapshot-");
 }
 
 static int write_fails(int file)
@@ -84,10 +92,28 @@ static void stall(int file)
     errno = kept;
 }
 
+static void stall_tables(int file, int writes)
+{
+    int kept = errno;
+    for (long ms = 0; path_has(file, "/tables.db") && ms < read_orders().tables_ms[writes];
+         ms += 10)
+        nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL);
+    errno = kept;
+}
+
+ssize_t pread64(int file, void *data, size_t size, off64_t offset)
+{
+    static ssize_t (*next)(int, void *, size_t, off64_t);
+    if (!next) next = (ssize_t(*)(int, void *, size_t, off64_t))dlsym(RTLD_NEXT, "pread64");
+    stall_tables(file, 0);
+    return next(file, data, size, offset);
+}
+
 ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset)
 {
     static ssize_t (*next)(int, const void *, size_t, off64_t);
     if (!next) next = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
+    stall_tables(file, 1);
     if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
     return write_fails(file) ? -1 : next(file, data, size, offset);
 }

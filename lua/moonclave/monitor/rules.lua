@@ -232,6 +232,12 @@ return {
         .. "space, or enlarge the disk. It deletes its outdated or damaged file by itself, but "
         .. "only when two other members have the rows: start any that are down"):format(
         s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB)
+    elseif s.tables_wait == "snapshot" then
+      return "applies nothing until the leader has sent a snapshot, because its SQL tables are too "
+        .. "new for its state. If there is no leader, start the members that are down"
+    elseif s.tables_wait == "disk" then
+      return "applies nothing, because a read from tables.db does not return: check the disk, and "
+        .. "stop the node if it is the leader"
     elseif s.tables == "lacking" then
       return "lacks rows of the SQL tables, and waits for a member to send a copy. If none does, "
         .. "start the members that are down. If no member has the rows, keep all files, and see "
@@ -242,6 +248,10 @@ return {
     end
     return s.tables == "full"
       and "has no disk space for the rows of the SQL tables: free some space"
+  end },
+  { "tables", "node", "degrades", function(s)
+    return when(s.tables_wait == "writer", "has suspended entry %d, which reads rows, until the "
+      .. "earlier rows are written: commands and queries wait meanwhile", s.applied_index + 1)
   end },
   { "tables", "node", "note", function(s)
     return s.tables == "delayed" and not s.tables_copy

@@ -22,6 +22,11 @@ struct row_reads {
     raft_index snapshot, previous; /* the two newest snapshots that `unneeded` takes into account */
     /* The records up to these indexes may be deleted, and are deleted by a write that has begun. */
     raft_index unneeded, expired;
+    /* Counts the beginnings and ends of lookups, so it is odd during one. The event loop has seen
+     * the value `seen` since seen_us. */
+    atomic_uint progress;
+    unsigned seen;
+    uint64_t seen_us;
 };
 
 struct sql {
@@ -131,6 +136,8 @@ void records_expire(struct row_reads *reads, struct buffer *changes);
 /* Handles the failures of lookups, and resumes a suspended call. Returns true if there is more
  * work. */
 bool row_reads_poll(struct host *host);
+/* Returns what a read is waiting for: "snapshot", "disk", "copy" or "writer"; or null. */
+const char *row_reads_wait(const struct host *host);
 
 /* ---- selects.c ---- */
 /* If the request is a SELECT, in any state, shortens its deadline to a second and returns true. */

@@ -29,10 +29,12 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
 {
     const struct host *host = context;
     struct row_reads *reads = &host->sql->reads;
+    reads->progress++;
     if (atomic_load(&reads->allowed))
         host->ports.look_up(host->ports.context, lookup, answer);
     else
         answer->error.code = ERROR_UNAVAILABLE;
+    reads->progress++;
     const enum error_code code = answer->error.code;
     reads->found_index = code == ERROR_OK ? answer->index : 0;
     if (code != ERROR_OK && code != ERROR_TIMEOUT && code != ERROR_UNAVAILABLE)
@@ -102,9 +104,22 @@ static void find_unneeded(struct host *host)
         reads->unneeded = host->purging;
 }
 
+const char *row_reads_wait(const struct host *host)
+{
+    const struct row_reads *reads = &host->sql->reads;
+    if (host->lacks_record) return "snapshot";
+    if (reads->seen % 2 == 1 && host->now_us >= reads->seen_us + timeouts_us(host, 1))
+        return "disk";
+    if (!host->background.is_suspended) return NULL;
+    return host->lacks_rows ? "copy" : "writer";
+}
+
 bool row_reads_poll(struct host *host)
 {
     struct row_reads *reads = &host->sql->reads;
+    const unsigned progress = reads->progress;
+    if (progress != reads->seen) reads->seen_us = host->now_us;
+    reads->seen = progress;
     find_unneeded(host);
     if (machine_busy(host) && !host->background.is_suspended) return false;
     if (reads->error.code == ERROR_CORRUPT)

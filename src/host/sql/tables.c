@@ -654,4 +654,6 @@ void sql_write_status(const struct host *host, struct mp_map *status)
                 tables->frozen.size > 0 ? "copy"
                 : tables->wal.is_held   ? "program"
                                         : "select");
+    const char *wait = row_reads_wait(host);
+    if (wait != NULL) mp_put_text(status, "tables_wait", wait);
 }

@@ -96,7 +96,13 @@ local function add_warnings(lines, status)
   )
   warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
   warn(
-    status.tables == "lacking",
+    status.tables_wait,
+    " cannot read a row, and applies nothing while it waits for the %s (`%s health`)",
+    status.tables_wait,
+    arg[0]
+  )
+  warn(
+    status.tables == "lacking" and not status.tables_wait,
     " lacks rows of the SQL tables, and applies nothing without a copy (`%s health`)",
     arg[0]
   )

@@ -1,0 +1,331 @@
+-- Commands and queries that read rows, on real nodes. Each counter is both in a row and in the
+-- state, so the app itself notices a read that is stale, or that comes from the future.
+local cluster = require "support.cluster"
+local json = require "moonclave.json"
+local resp = require "support.resp"
+local shim = require "support.shim"
+local streams = require "support.streams"
+
+local FSM = [[
+local fsm = { commands = {}, queries = {}, version = 1 }
+fsm.sql = { tables = { counters = {
+  columns = { id = "integer", value = "integer", text = "string?" }, key = { "id" },
+} } }
+fsm.arguments = { add = { id = "integer" }, get = { id = "integer" } }
+function fsm.init(_, ctx)
+  for id = 1, 300 do
+    ctx.sql.put("counters", { id = id, value = 0, text = ("row %d;"):format(id):rep(40) })
+  end
+  return { values = {}, wrong = 0 }
+end
+function fsm.commands.add(state, key, ctx)
+  local value = ctx.sql.get("counters", key).value
+  if value ~= (state.values[key.id] or 0) then state.wrong = state.wrong + 1 end
+  state.values[key.id] = value + 1
+  ctx.sql.update("counters", key, { value = value + 1 })
+  return value + 1
+end
+function fsm.commands.delete(state, key, ctx)
+  state.values[key.id] = nil
+  ctx.sql.delete("counters", key)
+end
+function fsm.commands.write_megabyte(_, _, ctx)
+  ctx.sql.put("counters", { id = 0, value = 0, text = ("x"):rep(1024):rep(1024) })
+end
+function fsm.queries.get(_, key, ctx) return ctx.sql.get("counters", key) end
+function fsm.queries.last(_, _, ctx) return ctx.sql.range("counters", "all", { reverse = true })() end
+function fsm.queries.wrong(state, _, ctx)
+  local wrong = state.wrong
+  for row in ctx.sql.range("counters", "all") do
+    if row.value ~= (state.values[row.id] or 0) then wrong = wrong + 1 end
+  end
+  return wrong
+end
+return fsm
+]]
+local STALLED_MS = 600000
+
+describe("reads of rows", function()
+  local c, leader, follower
+  local requests = 0
+
+  local function post(name, path, body)
+    requests = requests + 1
+    local options = { headers = { ["idempotency-key"] = "key" .. requests } }
+    return json.decode(cluster.eventually(path, function()
+      local answer = c:http(name, "POST", "/v1/" .. path, body or "{}", options)
+      return answer and answer.status == 200 and answer.body,
+        (answer and answer.body or "") .. c:log(name)
+    end))
+  end
+  local function add(id) return post(leader, "command/add", json.encode { id = id }) end
+  local function status(name) return json.decode(c:status(name) or "{}") end
+  local function file(name) return c.nodes[name].data .. "/tables.db" end
+  local function run(verb, ...)
+    local code, text = cluster.moonclave(verb, "--addr", c:address(leader), ...)
+    assert.equal(0, code, text)
+  end
+  local function logged(name, text) return select(2, c:log(name):gsub(text, "")) end
+
+  -- Waits until each node has applied all entries, and has written their rows.
+  local function expect_agreement()
+    assert.equal(0, post(leader, "query/wrong"))
+    local index = status(c:leader()).commit_index
+    for _, name in ipairs(c.names) do
+      cluster.eventually(name .. " catches up", function()
+        local now = status(name)
+        return now.ready and now.applied_index >= index, c:log(name)
+      end)
+      post(name, "sql?consistency=stale", '{"sql":"SELECT max(id) FROM counters"}')
+      assert.equal(0, post(name, "query/wrong?consistency=stale"))
+      assert.is_nil(status(name).tables_wait)
+      assert.equal(0, logged(name, "diverge") + logged(name, "rows are not those"), c:log(name))
+    end
+  end
+  local function snapshot(names)
+    add(1)
+    expect_agreement()
+    for _, name in ipairs(names) do
+      post(name, "snapshot")
+    end
+  end
+  -- A write empties SQLite's cache, and the next entry makes the machine forget its loaded rows.
+  local function empty_caches()
+    for _ = 1, 2 do
+      add(1)
+      post(leader, "sql", '{"sql":"SELECT max(id) FROM counters"}')
+    end
+  end
+  local function under_load(body)
+    cluster.with_clients(2, function(id, going)
+      while going() do
+        c:http(leader, "POST", "/v1/command/add", json.encode { id = id })
+        cluster.sleep(5)
+      end
+    end, body)
+  end
+  local function expect_wait(name, cause, advice)
+    for verb, wanted in pairs { status = "waits for the " .. cause, health = advice } do
+      cluster.eventually(wanted, function()
+        local _, text = cluster.moonclave(verb, "--addr", c:address(name))
+        return text:find(wanted), text .. c:log(name)
+      end)
+    end
+  end
+
+  lazy_setup(function()
+    cluster.run(function()
+      c = cluster.new {
+        wrap = shim.wrap,
+        redis = true,
+        flags = { "--trailing-entries=2", "--heartbeat-ms=40" },
+      }
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, FSM)
+      c:start()
+    end)
+  end)
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+  end)
+  before_each(function()
+    cluster.run(function()
+      for _, name in ipairs(c.names) do
+        shim.set(c, name, {})
+      end
+      leader = c:leader()
+      follower = c:others(leader)[1]
+    end)
+  end)
+
+  cluster.it("are replayed without a copy after all nodes are killed", function()
+    snapshot(c.names)
+    assert.same({ 1, 2, 3 }, { add(10), add(10), add(10) })
+    under_load(function()
+      expect_agreement() -- Each file is now ahead of its snapshot.
+      c:kill(table.unpack(c.names))
+    end)
+    c:start()
+    assert.equal(4, add(10))
+    expect_agreement()
+    for _, name in ipairs(c.names) do
+      assert.equal(0, logged(name, "has a copy of the SQL") + logged(name, "newer snapshot"))
+    end
+  end)
+
+  cluster.it("make a live query run again only when its row changes", function()
+    local function runs()
+      return tonumber(
+        c:http(leader, "GET", "/metrics").body:match "\nmoonclave_live_runs_total (%d+)"
+      )
+    end
+    local stream <close> = streams.open(c, leader, "/v1/query/get?id=20&live")
+    local other <close> = streams.open(c, leader, "/v1/query/get?id=21&live")
+    stream:sees '"value":0'
+    other:sees '"value":0'
+    local before = runs()
+    other:sees('"value":' .. add(21))
+    stream:sees('"value":' .. add(20))
+    post(leader, "command/delete", '{"id":20}')
+    stream:sees "data: null"
+    assert.equal(before + 3, runs())
+    local range <close> = streams.open(c, follower, "/v1/query/last?live")
+    range:sees '"id":300'
+    post(leader, "command/delete", '{"id":300}')
+    range:sees '"id":299'
+  end)
+
+  cluster.it(
+    "see the earlier commands of a Redis batch, also on a slow disk and in a replay",
+    function()
+      local client <close> = assert(resp.connect(c.redis_port, c.nodes[leader].redis_host))
+      local term = status(leader).term
+      shim.set(c, leader, { sql_read_ms = 30, sql_write_ms = 30 })
+      client:write(("add id 30\r\nadd id 999\r\nadd id 230\r\nget id 180\r\n"):rep(10))
+      for value = 1, 10 do
+        assert.equal(value, (client:receive()))
+        assert.matches("^%-", (select(2, client:receive())))
+        assert.equal(value, (client:receive()))
+        assert.matches("row 180;", (select(2, client:receive())))
+      end
+      assert.equal(term, status(leader).term)
+      shim.set(c, leader, {})
+      expect_agreement()
+      c:kill(leader)
+      c:start(leader)
+      expect_agreement()
+      assert.equal(0, logged(leader, "newer snapshot"))
+    end
+  )
+
+  cluster.it("cause no election while the leader's file is stalled", function()
+    local term = status(leader).term
+    empty_caches()
+    shim.set(c, leader, { sql_read_ms = STALLED_MS, sql_write_ms = STALLED_MS })
+    cluster.all {
+      function() assert.equal(1, add(140)) end,
+      function()
+        expect_wait(leader, "disk", "a read from tables.db does not return")
+        cluster.sleep(1200) -- The stall has then lasted more than two election timeouts.
+        shim.set(c, leader, {})
+      end,
+    }
+    expect_agreement()
+    assert.equal(term, status(follower).term)
+  end)
+
+  cluster.it("go on while an index is built, until too many rows are unwritten", function()
+    local path = c.folder .. "/next.lua"
+    local more =
+      ', rank = { type = "integer", default = 7 } }, indexes = { { "value" } }, key ='
+    cluster.write_file(path, (FSM:gsub(" }, key =", more)))
+    shim.set(c, leader, { sql_write_ms = STALLED_MS })
+    run("deploy", path, "--yes", "--force", "--no-dry-run")
+    assert.same({ 1, 2 }, { add(50), add(50) })
+    assert.equal(7, post(leader, "query/get", '{"id":250}').rank)
+    for _ = 1, 33 do
+      post(leader, "command/write_megabyte")
+    end
+    post(leader, "command/delete", '{"id":0}')
+    cluster.all {
+      function() assert.equal(3, add(50)) end,
+      function()
+        expect_wait(leader, "writer", "has suspended entry %d+")
+        shim.set(c, leader, {})
+      end,
+    }
+    expect_agreement()
+    assert.equal(7, post(leader, "query/get", '{"id":251}').rank)
+  end)
+
+  cluster.it("leave no copy of a deleted row after a purge", function()
+    local function has_row(name)
+      return cluster.execute("grep", { "-rqa", "row 60;", c.nodes[name].data }) == 0
+    end
+    add(60)
+    post(leader, "command/delete", '{"id":60}')
+    expect_agreement()
+    local statement =
+      "SELECT count(*) > 0 FROM _reads WHERE instr(record, CAST('row 60;' AS BLOB))"
+    assert.same(
+      { 0, "1\n" },
+      { cluster.execute("sqlite3", { "-readonly", file(leader), statement }) }
+    )
+    run "purge"
+    assert.same({ false, false, false }, { has_row "n1", has_row "n2", has_row "n3" })
+  end)
+
+  for kind, id in pairs { command = 170, query = 190 } do
+    cluster.it("make a node fetch a copy if a " .. kind .. " meets a damaged page", function()
+      expect_agreement()
+      cluster.execute("sqlite3", { file(leader), "PRAGMA wal_checkpoint" })
+      empty_caches()
+      local copies = logged(leader, "has a copy of the SQL")
+      local handle = assert(io.open(file(leader), "r+b"))
+      handle:seek("set", (assert(handle:read("a"):find("row " .. id .. ";"))))
+      handle:write("!"):close()
+      if kind == "command" then assert.equal(1, add(id)) end
+      assert.equal(
+        ("row %d;"):format(id):rep(40),
+        post(leader, "query/get", json.encode { id = id }).text
+      )
+      expect_agreement()
+      assert.equal(copies + 1, logged(leader, "has a copy of the SQL"))
+    end)
+  end
+
+  cluster.it("wait for the leader's snapshot if a copy lacks their records", function()
+    snapshot(c.names)
+    add(80)
+    local kept = "SELECT count(*) FROM _reads WHERE _index <= " .. status(leader).applied_index
+    for _, name in ipairs(c:others(follower)) do
+      cluster.eventually(name .. " deletes the record", function()
+        snapshot(c:others(follower))
+        return select(2, cluster.execute("sqlite3", { "-readonly", file(name), kept })) == "0\n"
+      end)
+    end
+    c:kill(follower)
+    assert(os.remove(file(follower)))
+    shim.set(c, leader, { sql_read_ms = STALLED_MS })
+    shim.set(c, c:others(leader)[2], { sql_read_ms = STALLED_MS })
+    c:launch(follower)
+    cluster.eventually("it waits for a copy", function()
+      local now = status(follower)
+      return now.tables == "lacking" and now.commit_index == now.last_index, c:log(follower)
+    end)
+    shim.set(c, follower, { sync_ms = STALLED_MS }) -- It cannot store the snapshot yet.
+    for _, name in ipairs(c:others(follower)) do
+      shim.set(c, name, {})
+    end
+    expect_wait(follower, "snapshot", "until the leader has sent a snapshot")
+    shim.set(c, follower, {})
+    assert.equal(2, add(80))
+    expect_agreement()
+  end)
+
+  cluster.it(
+    "see the rows of a backup if all nodes are killed just after its restore",
+    function()
+      local path = c.folder .. "/backup"
+      add(90)
+      under_load(function()
+        run("backup", path)
+        assert.equal(2, add(90))
+        run("restore", path, "--yes")
+        c:kill(table.unpack(c.names))
+      end)
+      c:start()
+      assert.equal(2, add(90))
+      expect_agreement()
+    end
+  )
+
+  cluster.it("agree on a member that joins under load", function()
+    snapshot(c.names)
+    under_load(function()
+      c:join("n4", leader)
+      cluster.eventually("n4 is ready", function() return c:ready "n4", c:log "n4" end)
+    end)
+    expect_agreement()
+  end)
+end)
