@@ -8,6 +8,7 @@ local shell = require "support.shell"
 local APPS = {
   ["counter.lua"] = { read = "get", write = "add" },
   bank = { read = "balance, statement", write = "open, transfer" },
+  billing = { read = "invoices, usage", write = "record" },
   kv = {
     read = "GET /inspect, GET /kv, GET /kv/:key, get, list",
     write = "DELETE /delete, DELETE /kv/:key, POST /kv/:key/append, POST /kv/:key/cas, "

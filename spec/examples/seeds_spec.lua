@@ -84,6 +84,7 @@ describe("under the simulator's faults", function()
   for _, app in ipairs {
     "locks",
     "bank",
+    "billing",
     "chat",
     "leaderboard",
     "queue",
@@ -93,7 +94,7 @@ describe("under the simulator's faults", function()
     "redis",
   } do
     it(app .. " passes `sim` and `check`", function()
-      sim.check("examples/" .. app, { seeds = app == "redis" and 2 or 5 })
+      sim.check("examples/" .. app, { seeds = ({ billing = 1, redis = 2 })[app] or 5 })
       local code, findings = shell.moonclave { "check", "examples/" .. app, "--entries=500" }
       assert.equal(0, code, findings)
     end)
