@@ -32,7 +32,7 @@ describe("the commands of", function()
     function()
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
-        assert.equal(7, someone:follow "lua/moonclave/guide/sql.md")
+        assert.equal(10, someone:follow "lua/moonclave/guide/sql.md")
       end)
     end
   )
@@ -50,6 +50,7 @@ describe("the commands of", function()
   for _, name in ipairs {
     "locks",
     "bank",
+    "billing",
     "leaderboard",
     "queue",
     "orders",

@@ -276,8 +276,8 @@ end
 
 -- ---- lines ----
 
--- Returns the module that owns the table of a line, or nil. The SQL tables of a module are not
--- counted, because commands never read rows.
+-- Returns the module that owns the table of a line, or nil. The SQL tables of a module are
+-- imported like those of the app.
 local function module_of(self, line)
   return line.path and self.modules[line.path[1]] and line.path[1]
 end
