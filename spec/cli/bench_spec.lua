@@ -154,7 +154,7 @@ describe("the benchmarks #extra", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("tables", folder, "--rows=5000000 --without=postgres"))
       assert.matches("\n| rows +| 1,000 ", text)
-      assert.equal(6, select(2, text:gsub("| [yesno]+ +|\n", "\n")), text)
+      assert.equal(9, select(2, text:gsub("| [yesno]+ +|\n", "\n")), text)
     end)
   end)
 

@@ -185,8 +185,9 @@ struct host {
     bool has_sql;    /* the app has or has had SQL tables, as of the applied entry */
     bool sql_full;   /* the last write to their file has found the disk full */
     bool lacks_rows; /* nothing is applied until a copy of that file has arrived */
-    bool
-        lacks_record; /* nor until a newer snapshot has arrived (sql/reads.c); implies lacks_rows */
+    /* The file is ahead, and lacks a read record, so a newer snapshot is needed (sql/reads.c). This
+     * also sets lacks_rows. */
+    bool lacks_record;
     bool holds_offers;    /* a follower is fetching that file for the snapshot that it is offered */
     uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
 
