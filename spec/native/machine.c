@@ -5,6 +5,7 @@
 #include "bindings/common/machine.h"
 
 #include "script/bundle.h"
+#include "store/sql/tables.h"
 
 /* check(bundle, config, settings): code, text */
 static int check(lua_State *L)
@@ -195,6 +196,58 @@ static int machine_stage_end(lua_State *L)
     return 0;
 }
 
+/* ---- reading rows, as a host arranges it ---- */
+
+#define FIND_FILE "native.machine.find_file"
+
+static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    lua_State *L = context;
+    lua_getfield(L, LUA_REGISTRYINDEX, FIND_FILE);
+    lua_pushboolean(L, lookup->may_block);
+    lua_call(L, 1, 1);
+    struct store_sql **file = luaL_testudata(L, -1, "native.sql_file");
+    if (file)
+        store_sql_look_up(*file, lookup, answer);
+    else
+        answer->error.code = ERROR_TIMEOUT;
+    lua_pop(L, 1);
+}
+
+/* machine:follow_file(applied, base, find_file). Each lookup calls find_file(is_in_background),
+ * which returns a writer of native.sql_file, or nil for a timeout. All machines share the function
+ * that was given last. */
+static int machine_follow_file(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    const struct row_file file = {.read = look_up,
+                                  .context = L,
+                                  .applied = (uint64_t)luaL_checkinteger(L, 2),
+                                  .base = (uint64_t)luaL_checkinteger(L, 3)};
+    lua_settop(L, 4);
+    lua_setfield(L, LUA_REGISTRYINDEX, FIND_FILE);
+    self->machine.follow_rows(self->fsm, &file);
+    return 0;
+}
+
+/* machine:batch(index): the bytes that a host writes for this entry: its changes and read record */
+static int machine_batch(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    const uint64_t index = (uint64_t)luaL_checkinteger(L, 2);
+    const struct slice record = self->machine.reads(self->fsm, index);
+    struct buffer out = {0};
+    buffer_append_slice(&out, self->machine.changes(self->fsm, index));
+    if (record.size > 0) {
+        mp_write_array(&out, 4);
+        mp_write_u64(&out, ROWS_RECORD);
+        mp_write_text(&out, ROWS_RECORDS);
+        mp_write_u64(&out, index);
+        mp_write_string(&out, record);
+    }
+    return push_buffer(L, &out);
+}
+
 __attribute__((visibility("default"))) int luaopen_native_machine(lua_State *L);
 
 int luaopen_native_machine(lua_State *L)
@@ -207,6 +260,8 @@ int luaopen_native_machine(lua_State *L)
         {"has", machine_has},
         {"fail_allocation", machine_fail_allocation},
         {"set_run_limits", machine_set_run_limits},
+        {"follow_file", machine_follow_file},
+        {"batch", machine_batch},
         {"stage_begin", machine_stage_begin},
         {"stage_feed", machine_stage_feed},
         {"stage_take", machine_stage_take},

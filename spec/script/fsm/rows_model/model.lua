@@ -1,0 +1,164 @@
+-- Returns a new model of ctx.sql. Each table is a list of rows in the order of their keys.
+local NULL = {}
+
+local function compare(columns, a, b)
+  for i = 1, #columns do
+    local x, y = a[columns[i]], b[columns[i]]
+    if x ~= y then return x < y and -1 or 1 end
+  end
+  return 0
+end
+
+-- Returns a test of whether a row has the prefix, and its next column is within the range. Also
+-- returns that column.
+local function selector(columns, prefix, range)
+  local fixed = {}
+  for i, column in ipairs(columns) do
+    fixed[i] = prefix[column] and column
+  end
+  local column = columns[#fixed + 1]
+  local from, to = range.from ~= -math.huge and range.from, range.to ~= math.huge and range.to
+  local function selects(row)
+    return compare(fixed, row, prefix) == 0
+      and not (from and row[column] < from)
+      and not (to and row[column] > to)
+  end
+  return selects, column
+end
+
+local function stored(name, value) return name == "number" and value and value + 0.0 or value end
+
+return function()
+  local sql, tables, undo, puts, entry = {}, {}, {}, 0, nil
+  local model = { sql = sql, null = NULL, schema = {} }
+
+  -- Returns the position of the first row that is not below the key, and the row with that key.
+  local function find(name, key)
+    local rows, columns = tables[name], model.schema[name].key
+    local low, high = 1, #rows + 1
+    while low < high do
+      local middle = (low + high) // 2
+      if compare(columns, rows[middle], key) < 0 then
+        low = middle + 1
+      else
+        high = middle
+      end
+    end
+    return low, rows[low] and compare(columns, rows[low], key) == 0 and rows[low] or nil
+  end
+
+  local function remove(rows, at)
+    local row = table.remove(rows, at)
+    undo[#undo + 1] = function() table.insert(rows, at, row) end
+  end
+
+  local function remove_all(rows, selects)
+    for at = #rows, 1, -1 do
+      if selects(rows[at]) then remove(rows, at) end
+    end
+  end
+
+  function sql.get(name, key) return (select(2, find(name, key))) end
+
+  function sql.put(name, values, only_if_absent)
+    puts = puts + 1
+    local rows, row = tables[name], { _index = entry.index, _number = puts, time = entry.time }
+    for column, declared in pairs(model.schema[name].columns) do
+      local value = values[column]
+      if value == nil or value == NULL then value = declared.default end
+      row[column] = stored(column, value)
+    end
+    local at, old = find(name, row)
+    if old and only_if_absent then return end
+    if old then remove(rows, at) end
+    table.insert(rows, at, row)
+    undo[#undo + 1] = function() table.remove(rows, at) end
+  end
+
+  function sql.update(name, key, values)
+    local row = setmetatable({}, { __index = sql.get(name, key) or error "no such row" })
+    for column, value in pairs(values) do
+      row[column] = value
+    end
+    sql.put(name, row)
+  end
+
+  function sql.delete(name, key, ranges)
+    local _, range = next(ranges or {})
+    remove_all(
+      tables[name],
+      selector(model.schema[name].key, key, range ~= "all" and range or {})
+    )
+  end
+
+  function sql.range(name, prefix, options)
+    local selects, column =
+      selector(model.schema[name].key, prefix == "all" and {} or prefix, options)
+    local left, step = options.limit or math.huge, options.reverse and -1 or 1
+    local last = type(options.after) == "table" and options.after
+    local skipped = not last and options.after and { [column] = options.after }
+    return function()
+      local rows = tables[name]
+      local at = options.reverse and #rows or 1
+      if last then
+        local position, same = find(name, last)
+        at = (options.reverse or same) and position + step or position
+      end
+      while left > 0 and rows[at] do
+        last, at = rows[at], at + step
+        if selects(last) and (not skipped or compare({ column }, last, skipped) == step) then
+          left = left - 1
+          return last
+        end
+      end
+    end
+  end
+
+  function model.savepoint(f, _, ...)
+    local length, before = #undo, { puts, tables, model.schema }
+    local returned, result = pcall(f, ...)
+    if returned then return true, result end
+    if not result:find "planned failure" then error(result, 0) end
+    while #undo > length do
+      table.remove(undo)()
+    end
+    puts, tables, model.schema = table.unpack(before)
+    return false
+  end
+
+  function model.begin(next_entry)
+    entry, puts, undo = next_entry, 0, {}
+  end
+
+  ---Rows expire at multiples of 100 ms.
+  function model.expire()
+    for name, declared in pairs(entry.time % 100 == 0 and model.schema or {}) do
+      if declared.keep_ms then
+        remove_all(
+          tables[name],
+          function(row) return row.time + declared.keep_ms <= entry.time end
+        )
+      end
+    end
+  end
+
+  function model.declare(schema)
+    local converted = {}
+    for name, declared in pairs(schema) do
+      converted[name] = {}
+      for i, old in ipairs(tables[name] or {}) do
+        local row = { _index = old._index, _number = old._number, time = old.time }
+        for column, options in pairs(declared.columns) do
+          row[column] = old[column]
+          if not model.schema[name].columns[column] then
+            row[column] = stored(column, options.default)
+          end
+        end
+        converted[name][i] = row
+      end
+    end
+    tables, model.schema = converted, schema
+  end
+
+  return model
+end
