@@ -54,6 +54,8 @@ struct read_record {
     uint64_t index;
     struct buffer bytes;
     size_t kept_size; /* The bytes from this offset on belong to the running call. */
+    size_t hashed;    /* `history` covers the changes up to this offset. */
+    uint64_t history;
     bool is_replayed; /* fsm_rows.answer has the file's record of this entry. */
 };
 

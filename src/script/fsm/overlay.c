@@ -293,6 +293,7 @@ void rows_truncate(struct fsm_rows *rows, size_t size)
 {
     struct overlay *overlay = &rows->overlay;
     rows->changes.size = size;
+    if (rows->record.hashed > size) rows->record.hashed = size;
     if (overlay->indexed > size) overlay->indexed = size;
     while (overlay->versions.size > 0 && LAST(overlay->versions, version).at >= size) {
         const struct version version = LAST(overlay->versions, version);

@@ -6,7 +6,9 @@
  * entries that are applied, and has rows from their future. So the results of an entry's reads are
  * recorded, and are written to the file together with its changes. A replayed entry makes the same
  * reads in the same order, and gets its rows from that record. For each read, the record has 4
- * bytes of a hash of the bounds, the size of the row in 4 bytes, and the row.
+ * bytes of a hash, the size of the row in 4 bytes, and the row. The hash covers the bounds and all
+ * earlier changes of rows, because a file that is ahead may belong to another history, which the
+ * host can tell only when the state has reached it (host/sql/tables.c).
  *
  * A call that cannot get a row now is interrupted, like one that is too long for the event loop. It
  * has no outcome, and the host repeats it (host/core/background.c).
@@ -55,14 +57,29 @@ static struct slice replay(lua_State *L, uint32_t hash)
     return slice_of(stored->data + at + HEAD_BYTES, get_u32(stored->data + at + 4));
 }
 
+/* Returns a hash of all changes of rows so far, including those of the open transaction. */
+static uint64_t hash_history(struct fsm *fsm)
+{
+    struct fsm_rows *rows = &fsm->rows;
+    struct read_record *record = &rows->record;
+    if (record->bytes.size == record->kept_size) { /* This is the call's first read. */
+        const struct state_table *root = state_system_root(fsm->state);
+        record->history =
+            root ? (uint64_t)state_get(root, state_key_integer(PART_ROWS_HASH)).integer : 0;
+        record->hashed = rows->committed_size;
+    }
+    const struct slice added = buffer_from(&rows->changes, record->hashed);
+    record->history = hash_seeded(added.data, added.size,
+                                  record->history + record->hashed - rows->committed_size);
+    record->hashed = rows->changes.size;
+    return record->history;
+}
+
 static struct slice read_for_entry(lua_State *L, struct iterator *scan)
 {
     struct fsm *fsm = fsm_of(L);
     struct fsm_rows *rows = &fsm->rows;
     struct read_record *record = &rows->record;
-    const uint32_t hash =
-        (uint32_t)hash_seeded(rows->low.data, rows->low.size,
-                              hash_seeded(rows->high.data, rows->high.size, scan->reverse));
     struct slice row;
     uint8_t head[HEAD_BYTES];
     if (record->index != fsm->entry.index) {
@@ -73,6 +90,9 @@ static struct slice read_for_entry(lua_State *L, struct iterator *scan)
     if (record->bytes.size > RECORD_BYTES_MAX)
         sandbox_raise(L,
                       "a command may read at most 256 MiB of rows: read them in several commands");
+    const uint64_t seed = hash_history(fsm) + scan->reverse;
+    const uint32_t hash = (uint32_t)hash_seeded(
+        rows->low.data, rows->low.size, hash_seeded(rows->high.data, rows->high.size, seed));
     if (record->is_replayed || !overlay_find(L, scan->table, scan->reverse, &scan->page, &row))
         row = replay(L, hash);
     put_u32(head, hash);
