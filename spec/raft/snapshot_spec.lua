@@ -83,6 +83,16 @@ describe("taking a snapshot", function()
     end
   end)
 
+  it("counts as applied, because the host may have fetched it", function()
+    local c = leader(1)
+    c.a:propose "x"
+    c.a:persist()
+    c:ack("c", "a", 3)
+    assert.equal(2, c.a:status().applied_index)
+    c.a:take_snapshot()
+    assert.equal(3, c.a:status().applied_index)
+  end)
+
   it("that is not newer than the last one is ignored", function()
     local c = leader(9)
     local meta = c.a.disk.snapshot.meta

@@ -96,6 +96,8 @@ enum error_code raft_snapshot_taken(struct raft *raft, const struct raft_event *
     if (newest && meta->index <= newest->index) return ERROR_OK;
     assert(meta->index > 0 && meta->index <= raft->emitted.applied);
     assert(meta->term == raft_log_term_at(&raft->log, meta->index));
+    /* The host may have fetched this snapshot instead of applying its entries. */
+    raft->applied_index = raft_max(raft->applied_index, meta->index);
     raft_log_snapshot(&raft->log, meta);
     raft_snapshots_add(raft, meta);
     raft->snapshots.keep_from = event->keep_from;
