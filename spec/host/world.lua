@@ -125,6 +125,10 @@ local function machine_of(node)
     end,
     apply = function(entry, body)
       if body:match "^long" and postponed() then return "", "timeout" end
+      if node.lacks_record and body == "read" then
+        node.host:look_up()
+        return "", "timeout"
+      end
       local other = node.on_apply and node.on_apply(entry, body)
       machine.commands[#machine.commands + 1] = { entry = entry, body = body }
       machine.hash_value = machine.hash_value * 31 + #body + entry.index

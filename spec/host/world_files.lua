@@ -112,12 +112,17 @@ end
 -- ---- the file of the SQL tables: disk.tables. It can be copied, but no command changes it ----
 
 -- Returns the bytes of a file that has these rows, and has reached this index of the log.
-function M.tables_file(index, rows) return string.pack("<i8", index) .. rows end
+function M.tables_file(index, rows, hash) return string.pack("<i8i8", index, hash or 0) .. rows end
 
 -- Carries out a job of src/host/sql/jobs.h, and returns its report.
 function M.carry_out_tables(disk, job)
   assert(job.kind ~= "restore", "this job is not modelled")
-  if job.kind == "discard" then
+  if job.kind == "write" and disk.tables:sub(17) == "damaged" then
+    return { corrupt = true }
+  elseif job.kind == "write" then
+    assert(job.index >= string.unpack("<i8", disk.tables), "the file's position goes back")
+    disk.tables = M.tables_file(job.index, disk.tables:sub(17), job.hash)
+  elseif job.kind == "discard" then
     disk.tables, disk.tables_aside = M.tables_file(0, ""), disk.tables
   elseif job.kind == "delete" and job.aside then
     disk.tables_aside = nil
@@ -129,6 +134,7 @@ function M.carry_out_tables(disk, job)
   local file = job.kind == "check" and disk.tables_incoming or disk.tables
   return {
     index = string.unpack("<i8", file),
+    hash = string.unpack("<i8", file, 9),
     size = #file,
     bytes = file:sub(job.offset + 1, job.offset + job.size),
   }

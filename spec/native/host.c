@@ -252,6 +252,15 @@ static int end_background(lua_State *L)
     return finish(world, 0);
 }
 
+/* host:look_up(): makes a lookup in the SQL tables, as the machine does for a read */
+static int look_up(lua_State *L)
+{
+    const struct world *world = luaL_checkudata(L, 1, HOST_TYPE);
+    world->file.read(world->file.context, &(struct row_lookup){.applied = world->file.applied},
+                     &(struct row_answer){0});
+    return 0;
+}
+
 /* host:interrupted(): does the host want the call in the background to end? */
 static int interrupted(lua_State *L)
 {
@@ -331,7 +340,7 @@ static int snapshot_done(lua_State *L)
     return finish(world, 0);
 }
 
-/* host:sql_done(job.handle, {index=, size=, bytes=}): the job has succeeded. */
+/* host:sql_done(job.handle, {index=, hash=, size=, bytes=, corrupt=}): the job has ended. */
 static int sql_done(lua_State *L)
 {
     struct world *world = check_world(L);
@@ -340,9 +349,12 @@ static int sql_done(lua_State *L)
     luaL_argcheck(L, handle.size == sizeof job, 2, "not the handle of a job");
     memcpy(&job, handle.data, sizeof job);
     struct sql_report report = {.position.index = field_u64(L, 3, "index"),
+                                .position.hash = field_u64(L, 3, "hash"),
                                 .size = field_u64(L, 3, "size"),
                                 .file_bytes = field_u64(L, 3, "size")};
     buffer_append_slice(&report.bytes, field_slice(L, 3, "bytes"));
+    lua_getfield(L, 3, "corrupt");
+    if (lua_toboolean(L, -1)) error_set(&report.error, ERROR_CORRUPT, "a page is damaged");
     host_sql_done(world->host, &job, &report);
     buffer_deinit(&report.bytes);
     return finish(world, 0);
@@ -760,6 +772,7 @@ int luaopen_native_host(lua_State *L)
         {"start", start},
         {"iterate", iterate},
         {"timer", timer},
+        {"look_up", look_up},
         {"background_done", end_background},
         {"interrupted", interrupted},
         {"stop", stop},

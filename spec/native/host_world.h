@@ -24,6 +24,7 @@ struct world {
     void (*run)(void *job); /* the last call that was given to the background */
     void *job;
     const atomic_bool *interrupt; /* of that call */
+    struct row_file file;         /* as the host has last described it to the machine */
 };
 
 /* Raises the first error of a port or of the machine, if there was one. Otherwise returns
@@ -231,6 +232,8 @@ static inline void port_tables(void *context, const struct sql_job *job)
     set_text(L, "kind", kinds[job->kind]);
     set_boolean(L, "aside", job->file == SQL_ASIDE);
     set_boolean(L, "of_backup", job->file == SQL_OF_BACKUP);
+    set_u64(L, "index", job->position.index);
+    set_u64(L, "hash", job->position.hash);
     set_u64(L, "offset", job->offset);
     set_u64(L, "size", job->size);
     set_slice(L, "bytes", job->bytes);
@@ -635,6 +638,20 @@ static inline bool machine_stage_sweep(void *context)
     return more;
 }
 
+/* Every lookup finds that the file is ahead of the state, and has no read record. */
+static inline void port_look_up(void *context, const struct row_lookup *lookup,
+                                struct row_answer *answer)
+{
+    (void)context;
+    answer->index = lookup->applied + 1;
+}
+
+static inline size_t machine_follow_rows(void *context, const struct row_file *file)
+{
+    ((struct world *)context)->file = *file;
+    return 0;
+}
+
 static const struct host_ports world_ports = {
     .now_us = port_now_us,
     .wall_ms = port_wall_ms,
@@ -643,6 +660,7 @@ static const struct host_ports world_ports = {
     .log_read = port_log_read,
     .snapshot = port_snapshot,
     .tables = port_tables,
+    .look_up = port_look_up,
     .measure_disk = port_measure_disk,
     .send = port_send,
     .forward = port_forward,
@@ -675,6 +693,7 @@ static const struct machine world_machine = {
     .hash = machine_hash,
     .encode = machine_encode,
     .bytes = machine_bytes,
+    .follow_rows = machine_follow_rows,
     .pending = machine_pending,
     .snapshot_begin = machine_snapshot_begin,
     .snapshot_step = machine_snapshot_step,

@@ -14,7 +14,8 @@
  * begins again.
  *
  * A node that cannot replay an entry (sql/reads.c) replaces its state in the same way, but without
- * applying entries or comparing the states.
+ * applying entries or comparing the states. It first fetches the rows up to that snapshot, which
+ * allows its log to be deleted.
  */
 #include "host/divergence/internal.h"
 
@@ -162,8 +163,13 @@ bool repair_poll(struct host *host)
     if (waits && repair->stage != REPAIR_FETCHING) return false;
     if (repair->stage == REPAIR_REACHING && host->lacks_record &&
         host->committed >= repair->apply_limit) {
-        snapshot_open_ahead(host, &repair->meta);
-        advance(host, REPAIR_FETCHING);
+        repair->moved_us = host->now_us;
+        if (sql_fetch_up_to(host, repair->apply_limit)) {
+            snapshot_open_ahead(host, &repair->meta);
+            advance(host, REPAIR_FETCHING);
+        }
+        /* The leader's log must not grow while this node has no space for a copy. */
+        if (host_sql(host).needed_bytes > 0) return false;
     }
     if (repair->stage == REPAIR_REACHING && host->applied == repair->apply_limit) {
         snapshot_open(host);

@@ -123,6 +123,13 @@ bool copies_admit(struct host *host, const struct raft_message *message)
     return false;
 }
 
+bool sql_fetch_up_to(struct host *host, raft_index index)
+{
+    host->sql->fetch.offered = index;
+    host->sql->fetch.offered_us = host->now_us;
+    return host->sql->synced >= index;
+}
+
 /* Returns the lowest index of a copy that this node could use, or 0 if it needs none. */
 static raft_index needed(const struct host *host)
 {
@@ -130,7 +137,8 @@ static raft_index needed(const struct host *host)
     const struct fetch *fetch = &tables->fetch;
     raft_index own = host->applied + half_applied(host);
     if (own < tables->base) own = tables->base;
-    bool offered = fetch->offered > tables->synced && fetch->offered > host->committed &&
+    bool offered = fetch->offered > tables->synced &&
+                   (fetch->offered > host->committed || host->lacks_record) &&
                    host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);
     if (!tables->open || tables->restores) return 0;
     return offered ? fetch->offered : tables->file.index < tables->base ? own : 0;

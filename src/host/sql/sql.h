@@ -53,6 +53,9 @@ bool sql_let_propose(const struct host *host);
 /* Returns true if the file durably has the entries up to `index`, or if this node needs no file.
  * Otherwise it schedules a sync. */
 bool sql_sync(struct host *host, raft_index index);
+/* For a node that lacks a read record: returns true if its file is synced up to this index.
+ * Otherwise a copy is fetched, as long as the calls go on. */
+bool sql_fetch_up_to(struct host *host, raft_index index);
 /* Returns true if no file of the SQL tables has a row that was deleted before host->purging.
  * Otherwise it starts the work, unless a copy or a queue is still in use: call it again later. */
 bool sql_purge(struct host *host);

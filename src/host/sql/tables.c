@@ -466,6 +466,8 @@ static void opened(struct host *host, const struct sql_job *job, const struct sq
     tables->synced = tables->discards ? 0 : report->position.index;
     tables->generation++;
     tables->reads.expired = 0;
+    /* A failed batch that only deletes read records would take a copy back to its own position. */
+    if (tables->first == 0) buffer_clear(&tables->batch);
     bool has_pending = tables->first != 0 && tables->file.index >= tables->first;
     if (job->kind != SQL_OPEN || tables->file.index != tables->base) tables->verified = false;
     if (has_pending) forget_pending(tables, host->applied);
