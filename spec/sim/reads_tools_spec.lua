@@ -23,6 +23,6 @@ describe("an app that reads rows", function()
     c:crash "n1"
     c:restart "n1"
     assert.equal(2, c:propose("add", key))
-    assert.same({ 15, 15 }, c:query("sums", key))
+    assert.same(15, c:query("sum", key))
   end)
 end)

@@ -35,6 +35,10 @@
     X(sql_flipped) X(sql_flips_found) X(sql_copies_flipped) \
     X(sql_queued) /* more rows than would hold up commands */ \
     X(sql_lost)   /* on all members */ \
+    X(sql_lookups) X(sql_lookups_delayed) X(sql_lookups_damaged) \
+    X(sql_lookups_overtaken) /* by a write that was not reported yet */ \
+    X(sql_replayed)          /* a lookup has returned a read record */ \
+    X(sql_record_lacking)    /* steps of a node that waits for a snapshot instead */ \
     /* divergence.c, poison.c and copies.c */ \
     X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) \
     X(divergences_chosen) \

@@ -312,6 +312,8 @@ void rows_changed(struct sim_node *node, raft_index index, struct slice changes)
 void rows_job_begins(struct sim_node *node, const struct sql_job *job);
 void rows_written(struct sim_node *node, const struct sql_job *job,
                   const struct sql_report *report);
+row_reader rows_look_up; /* host_ports.look_up */
+void rows_check_reply(struct sim_node *node, struct slice reply);
 void rows_offered(struct sim_node *node);
 void rows_selected(struct sim_node *node, raft_index applied);
 void rows_free(struct sim *sim);

@@ -119,6 +119,7 @@ static void wrap_ports(const struct sim *sim, struct host_ports *ports)
     ports->bootstrap = port_bootstrap;
     ports->snapshot = port_snapshot;
     ports->select = port_select;
+    ports->look_up = rows_look_up;
     ports->send = port_send;
     ports->reply = port_reply;
     ports->role = port_role;

@@ -127,6 +127,31 @@ static void put_cell(struct mp_map *cells, struct slice name, struct mp_reader *
         mp_write_raw(cells->out, value);
 }
 
+/* Gives a row the defaults of the columns that a new schema has added. */
+static void add_defaults(struct model_row *row, struct slice table)
+{
+    struct buffer all = {0};
+    struct mp_map cells = mp_map_begin(&all);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&row->cells));
+    struct slice column, name, value;
+    char text[ROWS_NAME_MAX];
+    mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &name))
+        put_cell(&cells, name, &reader);
+    mp_get_array(table, "columns", &reader);
+    while (mp_skip(&reader, &column) && mp_get_string(column, "name", &name)) {
+        slice_to_text(name, text, sizeof text);
+        if (mp_map_get(buffer_slice(&row->cells), text, &value) ||
+            !mp_map_get(column, "default", &value))
+            continue;
+        struct mp_reader initial = mp_reader_of(value);
+        put_cell(&cells, name, &initial);
+    }
+    buffer_deinit(&row->cells);
+    row->cells = all;
+    seal(row, table);
+}
+
 static void put(struct sim_rows *model, const char *name, struct mp_reader values)
 {
     struct model_row row = {0};
@@ -187,7 +212,7 @@ static void follow(struct sim_rows *model, struct slice change)
             (strcmp(row->table, name) == 0 && is_deleted(row, table, kind, reader)))
             remove_row(model, at);
         else if (kind == ROWS_SCHEMA)
-            seal(row, table);
+            add_defaults(row, table);
     }
 }
 
@@ -437,6 +462,7 @@ void rows_offered(struct sim_node *node)
     struct sim_sql *tables = &node->disk.tables;
     struct sim *sim = node->sim;
     if (sim->options.manual) return;
+    if (node->host->lacks_record) COUNT(sim, sql_record_lacking);
     /* A repair does not sync the file, because its rows are wrong. */
     if (machine_is_wrong(node) || host_divergence(node->host)->consistency == HOST_DIVERGED)
         node->disk.extra->sql_harmed = true;
@@ -457,6 +483,46 @@ void rows_selected(struct sim_node *node, raft_index applied)
     if (reached < applied && hash_after(sim, reached) != hash_after(sim, applied))
         violate(sim, node, "rows_fresh",
                 "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied, reached);
+}
+
+/* ---- the reads of commands and queries ---- */
+
+/* A lookup may be too slow for the event loop, find the file locked, or meet a flipped bit. */
+void rows_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+{
+    struct sim_node *node = context;
+    struct sim *sim = node->sim;
+    sqlite3 *db = store_sql_connection(node->disk.tables.store);
+    COUNT(sim, sql_lookups);
+    if (sim->phase == PHASE_SAFETY && !sim->options.manual && chance(sim, STREAM_SQL, 10)) {
+        COUNT(sim, sql_lookups_delayed);
+        answer->error.code = lookup->may_block ? ERROR_UNAVAILABLE : ERROR_TIMEOUT;
+        return;
+    }
+    if (db != NULL && node->disk.extra->sql_flipped && chance(sim, STREAM_SQL, 100) &&
+        may_damage(node)) {
+        flip_own(node);
+        sqlite3_db_release_memory(db);
+    }
+    node_ports.look_up(context, lookup, answer);
+    if (answer->error.code == ERROR_CORRUPT) {
+        COUNT(sim, sql_lookups_damaged);
+        if (!node->disk.extra->sql_harmed)
+            violate(sim, node, "rows_sound", "a lookup finds damage without a cause: %s",
+                    answer->error.text);
+    }
+    if (answer->error.code != ERROR_OK || answer->index <= lookup->base) return;
+    if (answer->index <= lookup->applied) COUNT(sim, sql_lookups_overtaken);
+    if (answer->bytes.size > 0) COUNT(sim, sql_replayed);
+}
+
+/* A query cannot record a wrong read in the state. So the apps of the specs reply with this text,
+ * which is then noticed at any consistency level, and even if the reply is lost. */
+void rows_check_reply(struct sim_node *node, struct slice reply)
+{
+    static const char text[] = "the rows differ from the state";
+    if (reply.size > 0 && memmem(reply.data, reply.size, text, sizeof text - 1))
+        violate(node->sim, node, "rows_read", "a query finds that %s", text);
 }
 
 /* ---- lost files ---- */

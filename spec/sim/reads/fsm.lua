@@ -37,7 +37,10 @@ function fsm.commands.add(state, key, ctx)
   else
     ctx.sql.put("counters", { owner = key.owner, id = key.id, value = 1 })
   end
-  if key.id == 1 then ctx.after(30, "add", { owner = key.owner, id = 3 }) end
+  if key.id == 1 then -- Both timers fire in one entry.
+    ctx.after(30, "add", { owner = key.owner, id = 3 })
+    ctx.after(30, "add", { owner = key.owner, id = 4 })
+  end
   if key.id == 2 then error { code = "rejected" } end
   return row and row.value
 end
@@ -50,6 +53,26 @@ function fsm.commands.erase(state, a, ctx)
   expect(state, sums(state, a, ctx))
 end
 
-function fsm.queries.sums(state, a, ctx) return { sums(state, a, ctx) } end
+-- spec/native/sim/rows.c looks for this text in the replies to queries.
+local function checked(found, wanted)
+  return found == wanted and (found or 0) or "the rows differ from the state"
+end
+
+function fsm.queries.sum(state, a, ctx) return checked(sums(state, a, ctx)) end
+
+function fsm.queries.counter(state, key, ctx)
+  local row = ctx.sql.get("counters", key)
+  return checked(row and row.value, state.owners[key.owner][key.id])
+end
+
+-- This query does not read the state, so only a change of rows can update it when it is live.
+function fsm.queries.rows(_, a, ctx)
+  if a.id then return { ctx.sql.get("counters", a) } end
+  local rows = {}
+  for row in ctx.sql.range("counters", a.owner and { owner = a.owner } or "all", a.options) do
+    rows[#rows + 1] = row
+  end
+  return rows
+end
 
 return fsm

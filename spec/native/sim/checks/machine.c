@@ -145,7 +145,9 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
     if (!machine->loaded)
         violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
+    const size_t before = reply->size;
     enum error_code code = machine_checker.query(machine, body, reply);
+    rows_check_reply(machine->node, buffer_from(reply, before));
     if (code != ERROR_TIMEOUT && machine->node->extra->machine.run_limits.interrupt)
         COUNT(machine->node->sim, long_queries);
     return code;
@@ -275,6 +277,18 @@ static struct slice checked_changes(void *context, uint64_t index)
     return changes;
 }
 
+static struct slice checked_reads(void *context, uint64_t index)
+{
+    check_alone(context, "the read record is read");
+    return machine_checker.reads(context, index);
+}
+
+static size_t checked_follow_rows(void *context, const struct row_file *file)
+{
+    check_alone(context, "written changes are forgotten");
+    return machine_checker.follow_rows(context, file);
+}
+
 /* The machine of registers.c has no size, timers or SQL tables. */
 void machine_check(const struct sim_machine *machine, struct machine *table)
 {
@@ -299,4 +313,6 @@ void machine_check(const struct sim_machine *machine, struct machine *table)
     table->find_select = machine->fsm ? machine_checker.find_select : NULL;
     table->pending = machine->fsm ? checked_pending : NULL;
     table->changes = machine->fsm ? checked_changes : NULL;
+    table->reads = machine->fsm ? checked_reads : NULL;
+    table->follow_rows = machine->fsm ? checked_follow_rows : NULL;
 }

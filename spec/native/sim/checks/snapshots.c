@@ -8,6 +8,7 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
+#include "host/core/core.h"
 
 #include <inttypes.h>
 
@@ -15,8 +16,11 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
 {
     struct sim *sim = node->sim;
     raft_index applied = host_applied(node->host).index;
-    if (meta->index == 0 || meta->index != applied ||
-        meta->index <= node->disk.snapshots.meta.index) {
+    /* A node that cannot replay an entry stores the leader's snapshot of a committed index. */
+    const bool fits = node->host->lacks_record
+                          ? meta->index > applied && meta->index <= host_committed(node->host)
+                          : meta->index == applied;
+    if (meta->index == 0 || !fits || meta->index <= node->disk.snapshots.meta.index) {
         violate(sim, node, "snapshot_applied",
                 "takes a snapshot at %" PRIu64 ", has applied %" PRIu64 " and has one at %" PRIu64,
                 meta->index, applied, node->disk.snapshots.meta.index);

@@ -1,0 +1,33 @@
+-- Each register is also a row. The row may be missing, because a backup may lack its rows.
+local fsm = { version = 1, commands = {}, queries = {} }
+
+fsm.sql = {
+  tables = { registers = { columns = { key = "integer", count = "integer" }, key = { "key" } } },
+}
+
+function fsm.init() return { registers = {}, version = 0 } end
+
+local function count_of(state, key, ctx)
+  local row = ctx.sql.get("registers", { key = key }) or state.registers["key" .. key]
+  return row and row.count or 0, row and row._index
+end
+
+function fsm.commands.append(state, command, ctx)
+  local count, written = count_of(state, command.key, ctx)
+  state.registers["key" .. command.key] =
+    { count = count + 1, last = command.value, previous = written }
+  state.version = ctx.index
+  ctx.sql.put("registers", { key = command.key, count = count + 1 })
+  return { count = count + 1, index = ctx.index }
+end
+
+function fsm.queries.get(state, query, ctx)
+  local register = state.registers["key" .. query.key]
+  return {
+    count = count_of(state, query.key, ctx),
+    last = register and register.last or 0,
+    version = state.version,
+  }
+end
+
+return fsm
