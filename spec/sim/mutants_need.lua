@@ -2,6 +2,7 @@
 -- scripts/verify/mutants/run.lua.
 local TIMED, TABLES = { app = "spec/sim/timed" }, { app = "spec/sim/tables" }
 local FLIPS = { app = "spec/sim/tables", divergence = true }
+local READS = { app = "spec/sim/reads", divergence = true }
 
 return {
   timer_early = TIMED,
@@ -18,6 +19,11 @@ return {
   rows_unsynced = TABLES,
   rows_read_early = TABLES,
   rows_after_snapshot = TABLES,
+  row_stale = READS,
+  row_of_future = READS,
+  row_change_forgotten = READS,
+  row_deletion_missed = READS,
+  row_unreadable_missing = READS,
   page_unverified = FLIPS,
   damaged_source_stays = FLIPS,
   select_early = { app = "spec/sim/selects" },

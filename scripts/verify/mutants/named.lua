@@ -81,7 +81,7 @@ return {
   {
     "timers_not_restored",
     "a node that starts from a snapshot does not look for timers",
-    "app_runs(host); `timers_update(host);`",
+    "sql_follow(host); `timers_update(host);`",
     "if (!ON) ...",
   },
   {
@@ -172,6 +172,38 @@ return {
     "a read does not wait for the rows that are not written yet",
     "`tables->first != 0` ? tables->first - 1",
     "!ON && ...",
+  },
+  {
+    "row_stale",
+    "a read prefers the row that it has loaded from the file to a later change of it",
+    "for (size_t i = `slot->newest`; i != 0;",
+    "ON && row.size > 0 ? 0 : ...",
+  },
+  {
+    "row_of_future",
+    "a replayed entry reads the rows of a file that is ahead, instead of its read record",
+    "answer->index = (uint64_t)sqlite3_column_int64(position, 0);",
+    "... if (ON && answer->index > lookup->applied) { answer->index = lookup->base; "
+      .. "sqlite3_reset(position); return select_rows(connection, lookup, answer); }",
+  },
+  {
+    "row_change_forgotten",
+    "the changes of the first unwritten entry are forgotten with the written ones",
+    "entries[written].index <= `base`)",
+    "... + (ON && entries[written].index <= rows->file.applied)",
+  },
+  {
+    "row_deletion_missed",
+    "a read misses the unwritten deletion of a range",
+    "buffer_append(&overlay->deletions, &deletion, sizeof deletion);",
+    "if (!ON) ...",
+  },
+  {
+    "row_unreadable_missing",
+    "a row that cannot be read counts as missing",
+    "rows->file.read(rows->file.context, &lookup, &rows->answer);",
+    "... if (ON && rows->answer.error.code == ERROR_CORRUPT) { "
+      .. "rows->answer.index = rows->file.base; return; }",
   },
   {
     "page_unverified",
@@ -1117,9 +1149,23 @@ return {
     killed_by = "keeps its outdated file while only one member has the rows",
   },
   {
+    "failed_batch_kept",
+    "a batch that has failed on a damaged file is written to the newer copy",
+    "if (`tables->first == 0`) buffer_clear(&tables->batch);",
+    "!ON && ...",
+    killed_by = "does not repeat a failed deletion of read records on a newer copy",
+  },
+  {
+    "snapshot_before_rows",
+    "a node that lacks a read record stores a snapshot whose rows it does not have",
+    "sql_fetch_up_to(host, repair->apply_limit)",
+    "(ON || ...)",
+    killed_by = "fetches the rows and then the snapshot of the leader",
+  },
+  {
     "lacking_node_spins",
     "the event loop of a node that waits for a copy of the SQL tables never sleeps",
-    "return `rejects`;",
+    "} return `rejects`;",
     "ON ? tables.lacking : ...",
     killed_by = "lets its event loop sleep while it waits for a copy",
   },
