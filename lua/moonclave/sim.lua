@@ -125,6 +125,7 @@ local function run_app(options)
     trim = trim,
     disk = options.disk,
     steps = options.steps,
+    long_calls = options.long_calls,
     divergence = options.divergence,
     trace = not page and options.trace or nil,
     record = options.record or page and true,

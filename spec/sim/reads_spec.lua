@@ -31,7 +31,7 @@ describe("reads of rows under all faults #seeds", function()
     local found = search.seeds(options)
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
     for _, met in ipairs(situations) do
-      assert.is_true(found.sums["coverage.sql_" .. met] > 0, met)
+      assert.is_true(found.sums["coverage." .. met] > 0, met)
     end
   end
 
@@ -39,7 +39,13 @@ describe("reads of rows under all faults #seeds", function()
     "agree with the state on every node, through crashes, damage, copies and repairs",
     function()
       assert_meets(
-        { "lookups_delayed", "lookups_damaged", "lookups_overtaken", "replayed" },
+        {
+          "long_commands",
+          "sql_lookups_delayed",
+          "sql_lookups_damaged",
+          "sql_lookups_overtaken",
+          "sql_replayed",
+        },
         { app = APP, divergence = true, long_calls = true }
       )
     end
@@ -49,7 +55,7 @@ describe("reads of rows under all faults #seeds", function()
     "are replayed around the restore of a backup, or replaced by a snapshot",
     function()
       assert_meets(
-        { "restored", "replayed", "record_lacking" },
+        { "sql_restored", "sql_replayed", "sql_record_lacking" },
         { app = "spec/sim/app_reads", machine = "lua", restores = true }
       )
     end

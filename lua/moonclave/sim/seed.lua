@@ -11,6 +11,7 @@ local M = {}
 ---@field trim? moonclave.sim.trim
 ---@field disk? "model"|"sqlite"
 ---@field trace? boolean|string
+---@field long_calls? boolean
 ---@field divergence? boolean
 ---@field steps? integer
 ---@field record? boolean  store the data for the HTML trace in result.record
@@ -88,6 +89,7 @@ function M.run(app, options)
     trace = options.trace,
     steps = options.steps,
     next_bundle = app.next_bundle,
+    long_calls = options.long_calls,
     divergence = options.divergence,
   }
   local deployed = {}
