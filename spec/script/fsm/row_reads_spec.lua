@@ -1,5 +1,6 @@
--- ctx.sql.get, update and range, and the defaults of columns. These machines have no file, so all
--- rows are among the unwritten changes.
+-- ctx.sql.get, update and range, and the defaults of columns. Most of these machines have no
+-- file, so all their rows are among the unwritten changes.
+local channel = require "moonclave.channel"
 local fsm = require "native.machine"
 local problems = require "support.problems"
 
@@ -145,6 +146,42 @@ describe("ctx.sql", function()
       assert.matches(message, reply.message, 1, true)
       run("pcall(function() sql." .. call .. " end)")
       assert.same({ {}, hash, row }, { machine:changes(index), machine:hash(), get() })
+    end)
+  end
+
+  for _, reverse in ipairs { false, true } do
+    describe(reverse and "a reverse range over a file" or "a range over a file", function()
+      local ROWS = 500
+      local loaded
+      -- Returns the key of the row at this position of the range.
+      local function nth(position) return reverse and ROWS + 1 - position or position end
+      local function with_first(code, ...)
+        local head =
+          "local function first() return sql.range('m_t', 'all', { reverse = %s })().n end "
+        return head:format(reverse) .. code:format(...)
+      end
+
+      before_each(function()
+        loaded = 0
+        machine:follow_rows(function(lookup)
+          local rows = {}
+          for position = 1, ROWS do
+            local key = (">zBi8"):pack("m_t", 1, nth(position) ~ math.mininteger)
+            if key >= lookup.low and key < lookup.high then
+              rows[#rows + 1] = channel.pack { 1, position, "memo", nth(position) }
+            end
+            if #rows == lookup.limit then break end
+          end
+          loaded = loaded + #rows
+          return lookup.base, table.concat(rows), #rows == lookup.limit
+        end, index)
+      end)
+
+      it("skips a deleted range, but finds a row that was put there later", function()
+        run "sql.delete('m_t', {}, { n = 'all' }) sql.put('m_t', { n = 250 })"
+        assert.equal(250, run(with_first "return first()"))
+        assert.is_true(loaded <= 16, loaded)
+      end)
     end)
   end
 

@@ -41,7 +41,7 @@ struct overlay {
     size_t first, indexed; /* the offsets of the first change that is unwritten, and not indexed */
     struct buffer entries, schemas;
     struct state_table *index; /* maps keys to slots; null: it must be built */
-    uint64_t generation;       /* counts how often it was built */
+    uint64_t generation;       /* counts how often it was built or rolled back */
     uint64_t tables;           /* the set of the tables that it covers (sql_bit) */
     struct buffer slots, versions, deletions;
     struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */

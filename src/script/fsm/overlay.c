@@ -112,6 +112,11 @@ void key_of_row(struct buffer *key, const struct sql_table *table, struct slice 
         key_append(key, values[table->key[i]]);
 }
 
+static bool is_between(struct slice key, struct slice low, struct slice high)
+{
+    return slice_compare(key, low) >= 0 && slice_compare(key, high) < 0;
+}
+
 /* ---- the changes ---- */
 
 static struct change change_at(const struct fsm_rows *rows, size_t at)
@@ -294,7 +299,10 @@ void rows_truncate(struct fsm_rows *rows, size_t size)
     struct overlay *overlay = &rows->overlay;
     rows->changes.size = size;
     if (rows->record.hashed > size) rows->record.hashed = size;
-    if (overlay->indexed > size) overlay->indexed = size;
+    if (overlay->indexed > size) { /* Rows that scans have skipped may exist again. */
+        overlay->indexed = size;
+        overlay->generation++;
+    }
     while (overlay->versions.size > 0 && LAST(overlay->versions, version).at >= size) {
         const struct version version = LAST(overlay->versions, version);
         slot_at(overlay, version.slot)->newest = version.previous;
@@ -414,8 +422,7 @@ static bool is_removed(lua_State *L, struct slice key, struct slice row, size_t 
     for (size_t i = 0; i < COUNT(overlay->deletions, deletion); i++) {
         const struct deletion *deletion = &ITEMS(overlay->deletions, deletion)[i];
         if (deletion->at >= from && deletion->at < to && index <= deletion->index_max &&
-            slice_compare(key, bytes_of(overlay, deletion->low)) >= 0 &&
-            slice_compare(key, bytes_of(overlay, deletion->high)) < 0)
+            is_between(key, bytes_of(overlay, deletion->low), bytes_of(overlay, deletion->high)))
             return true;
     }
     return was_dropped(fsm, slice_text((const char *)key.data), from, to);
@@ -471,13 +478,23 @@ static size_t known_slot(const struct fsm_rows *rows)
 static void look_up(lua_State *L, bool reverse, uint32_t limit)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
-    const struct row_lookup lookup = {rows->file.base,
-                                      rows->file.applied,
-                                      buffer_slice(&rows->low),
-                                      buffer_slice(&rows->high),
-                                      reverse,
-                                      limit,
-                                      !fsm_in_foreground(fsm_of(L))};
+    struct row_lookup lookup = {rows->file.base,
+                                rows->file.applied,
+                                buffer_slice(&rows->low),
+                                buffer_slice(&rows->high),
+                                reverse,
+                                limit,
+                                !fsm_in_foreground(fsm_of(L))};
+    /* The page begins after a range whose rows in the file are all deleted. */
+    const struct overlay *overlay = &rows->overlay;
+    struct slice *start = reverse ? &lookup.high : &lookup.low;
+    for (size_t i = 0; limit > 1 && i < COUNT(overlay->deletions, deletion); i++) {
+        const struct deletion *deletion = &ITEMS(overlay->deletions, deletion)[i];
+        const struct slice low = bytes_of(overlay, deletion->low),
+                           high = bytes_of(overlay, deletion->high);
+        if (deletion->index_max == UINT64_MAX && is_between(*start, low, high))
+            *start = reverse ? low : high;
+    }
     if (rows->file.read == NULL)
         sandbox_raise(L, "the rows of the SQL tables are not available here");
     budget_expect(L, LOOKUP_STEPS); /* This also checks the time. */
