@@ -177,6 +177,23 @@ describe("ctx.sql", function()
         end, index)
       end)
 
+      local TAKE = "for _ = 1, 100 do sql.delete('m_t', { n = first() }) end "
+
+      it("does not load the rows again that were taken from a queue", function()
+        run(with_first(TAKE))
+        assert.equal(nth(201), run(with_first(TAKE .. "return first()")))
+        assert.is_true(loaded <= 201 * 16, loaded)
+      end)
+
+      it("finds rows that return to a queue by a rollback or a put", function()
+        assert.equal("command_failed", (apply(with_first(TAKE .. "error 'no'"))))
+        assert.equal(nth(1), run(with_first "return first()"))
+        assert.equal(
+          nth(7),
+          run(with_first(TAKE .. "sql.put('m_t', { n = %d }) return first()", nth(7)))
+        )
+      end)
+
       it("skips a deleted range, but finds a row that was put there later", function()
         run "sql.delete('m_t', {}, { n = 'all' }) sql.put('m_t', { n = 250 })"
         assert.equal(250, run(with_first "return first()"))

@@ -46,6 +46,7 @@ struct overlay {
     struct buffer slots, versions, deletions;
     struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
     size_t loaded_bytes;
+    struct buffer gap[2]; /* a low and a high bound with no row between them; empty: unknown */
     struct buffer key, converted; /* temporary */
 };
 

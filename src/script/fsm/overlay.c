@@ -12,6 +12,9 @@
  * loaded. Deleted ranges, expiries and new schemas are in lists, and are applied to a row when it
  * is read.
  *
+ * A queue's first row is read and deleted again and again. So the last run of deleted rows that a
+ * scan has passed is remembered as the gap, and a scan from the same bound begins after it.
+ *
  * The contents of the index differ between nodes. So nothing here charges steps or allocates in
  * Lua.
  */
@@ -74,10 +77,15 @@ struct change {
 
 /* ---- keys ---- */
 
-void key_begin(struct buffer *key, const struct sql_table *table)
+void key_set(struct buffer *key, struct slice bytes)
 {
     buffer_clear(key);
-    buffer_append_slice(key, table->name);
+    buffer_append_slice(key, bytes);
+}
+
+void key_begin(struct buffer *key, const struct sql_table *table)
+{
+    key_set(key, table->name);
     buffer_append_byte(key, 0);
 }
 
@@ -219,6 +227,12 @@ static struct slice bytes_of(const struct overlay *overlay, struct span span)
     return slice_of(span.size > 0 ? overlay->bytes.data + span.offset : NULL, span.size);
 }
 
+static void forget_gap(struct overlay *overlay)
+{
+    buffer_deinit(&overlay->gap[0]);
+    buffer_deinit(&overlay->gap[1]);
+}
+
 static void clear_index(struct overlay *overlay)
 {
     if (overlay->index != NULL) state_discard(overlay->index);
@@ -258,6 +272,10 @@ static void index_change(struct fsm *fsm, size_t at, struct change change)
     struct overlay *overlay = &fsm->rows.overlay;
     struct mp_item bounds[2] = {{.type = MP_NIL}, {.type = MP_NIL}};
     if (key_of_change(fsm, at, change, bounds)) {
+        if (change.kind != ROWS_DELETE &&
+            is_between(buffer_slice(&overlay->key), buffer_slice(&overlay->gap[0]),
+                       buffer_slice(&overlay->gap[1])))
+            forget_gap(overlay);
         const size_t number = make_slot(fsm);
         const struct version version = {change.kind, at, number, slot_at(overlay, number)->newest,
                                         0};
@@ -297,6 +315,7 @@ static void update_index(lua_State *L, const struct sql_table *table)
 void rows_truncate(struct fsm_rows *rows, size_t size)
 {
     struct overlay *overlay = &rows->overlay;
+    if (size < rows->changes.size) forget_gap(overlay);
     rows->changes.size = size;
     if (rows->record.hashed > size) rows->record.hashed = size;
     if (overlay->indexed > size) { /* Rows that scans have skipped may exist again. */
@@ -329,6 +348,7 @@ static void move_base(struct fsm_rows *rows, uint64_t base)
     while (written < count && entries[written].index <= base)
         written++;
     rows->file.base = base;
+    forget_gap(overlay);
     overlay->first = written < count ? entries[written].at : rows->committed_size;
     buffer_consume(&overlay->entries, written * sizeof *entries);
     while (overlay->schemas.size > 0 && ITEMS(overlay->schemas, old_schema)->at < overlay->first) {
@@ -363,6 +383,7 @@ void rows_deinit(struct fsm_rows *rows)
 {
     struct overlay *overlay = &rows->overlay;
     rows_truncate(rows, 0);
+    forget_gap(overlay);
     clear_index(overlay);
     struct buffer *buffers[] = {&rows->changes,     &rows->record.bytes, &rows->low,
                                 &rows->high,        &rows->row,          &rows->answer.bytes,
@@ -527,9 +548,9 @@ static void load_page(struct fsm *fsm, struct slice name, struct row_page *page)
     page->generation = overlay->generation;
 }
 
-/* Walks the index up to the end of the page. Returns false if the page has ended without a row,
- * and then moves the bounds past it. */
-static bool scan_page(lua_State *L, struct slice name, bool reverse, struct row_page *page,
+/* Reads the next slot of the index. If it has no row, moves the bounds and the gap past it, and
+ * returns false. */
+static bool scan_slot(lua_State *L, struct slice name, bool reverse, struct row_page *page,
                       struct slice *row)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
@@ -541,17 +562,19 @@ static bool scan_page(lua_State *L, struct slice name, bool reverse, struct row_
     *row = (struct slice){0};
     state_scan(&cursor, rows->overlay.index,
                &(struct state_range){&low, &high, .reverse = reverse});
-    while (row->size == 0 && state_scan_next(&cursor, &key, &slot)) {
+    while (state_scan_next(&cursor, &key, &slot)) {
         if (slice_equal(key.string, high.string)) continue;
         budget_expect(L, CHANGE_STEPS);
         *row = resolve(L, name, key.string, (size_t)slot.integer);
-        if ((size_t)slot.integer != page->last) continue;
-        struct buffer *bound = reverse ? &rows->high : &rows->low;
-        buffer_clear(bound);
-        buffer_append_slice(bound, key.string);
+        if ((size_t)slot.integer == page->last) page->generation = 0;
+        if (row->size > 0) break;
+        struct buffer *bound = reverse ? &rows->high : &rows->low, *gap = rows->overlay.gap;
+        if (!slice_equal(buffer_slice(bound), buffer_slice(&gap[!reverse])))
+            key_set(&gap[reverse], buffer_slice(bound));
+        key_set(bound, key.string);
         if (!reverse) buffer_append_byte(bound, KEY_ABOVE);
-        page->generation = 0;
-        return row->size > 0;
+        key_set(&gap[!reverse], buffer_slice(bound));
+        return false;
     }
     return true;
 }
@@ -569,9 +592,13 @@ bool overlay_find(lua_State *L, const struct sql_table *table, bool reverse, str
             *row = resolve(L, table->name, buffer_slice(&rows->low), known);
             return true;
         }
+        struct buffer *start = reverse ? &rows->high : &rows->low;
+        if (page->size > 1 && page->generation == 0 &&
+            slice_equal(buffer_slice(start), buffer_slice(&overlay->gap[reverse])))
+            key_set(start, buffer_slice(&overlay->gap[!reverse]));
         /* The file has no rows of a table that the unwritten changes have created. */
         if (page->generation == overlay->generation || was_dropped(fsm, table->name, 0, SIZE_MAX)) {
-            if (scan_page(L, table->name, reverse, page, row)) return true;
+            if (scan_slot(L, table->name, reverse, page, row)) return true;
         } else if (overlay->loaded_bytes > LOADED_BYTES + rows->changes.size) {
             clear_index(overlay);
         } else {

@@ -171,12 +171,6 @@ static void write_key(lua_State *L, struct buffer *key, const struct sql_table *
         append_checked(L, key, table, i, values[table->key[i]]);
 }
 
-static void set_bytes(struct buffer *buffer, struct slice bytes)
-{
-    buffer_clear(buffer);
-    buffer_append_slice(buffer, bytes);
-}
-
 /* Reads the key or its first columns into `values`, and sets both bounds to them. Returns their
  * number. */
 static uint32_t read_prefix(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
@@ -186,7 +180,7 @@ static uint32_t read_prefix(lua_State *L, const struct sql_table *table, struct 
     rows_read_columns(L, table, reader, values, false);
     const uint32_t count = rows_check_key(L, table, values, is_range);
     write_key(L, &rows->low, table, values, count);
-    set_bytes(&rows->high, buffer_slice(&rows->low));
+    key_set(&rows->high, buffer_slice(&rows->low));
     depend_on_prefix(fsm_of(L), table);
     return count;
 }
@@ -245,8 +239,8 @@ static int next_row(lua_State *L)
     struct fsm_rows *rows = &fsm_of(L)->rows;
     struct iterator *scan = lua_touserdata(L, lua_upvalueindex(ITERATOR));
     if (scan->left == 0) return 0;
-    set_bytes(&rows->low, value_text(L, lua_upvalueindex(LOW)));
-    set_bytes(&rows->high, value_text(L, lua_upvalueindex(HIGH)));
+    key_set(&rows->low, value_text(L, lua_upvalueindex(LOW)));
+    key_set(&rows->high, value_text(L, lua_upvalueindex(HIGH)));
     budget_charge_bytes(L, rows->low.size + rows->high.size);
     /* The page is kept only if the bounds move with it, which a spent budget may prevent. */
     struct iterator next = *scan;

@@ -72,8 +72,9 @@ struct row_page {
     size_t last;         /* the slot of the page's last row; 0: the file has no further rows */
 };
 
-/* These three make keys and bounds (host/sql/lookup.h). key_begin and key_of_row replace the
+/* These make keys and bounds (host/sql/lookup.h). All but key_append replace the
  * contents of the buffer. */
+void key_set(struct buffer *key, struct slice bytes);
 void key_begin(struct buffer *key, const struct sql_table *table);
 void key_append(struct buffer *key, struct mp_item value);
 void key_of_row(struct buffer *key, const struct sql_table *table, struct slice row);
