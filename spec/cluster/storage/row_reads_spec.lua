@@ -329,3 +329,53 @@ describe("reads of rows", function()
     expect_agreement()
   end)
 end)
+
+describe("a range after a value in the middle of the key", function()
+  local c
+  after_each(function()
+    cluster.run(function() c:close() end)
+  end)
+
+  cluster.it("does not read the rows that have this value", function()
+    c = cluster.new { nodes = 1 }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(
+      c.app,
+      [[
+local fsm = { commands = { nothing = function() end }, queries = {} }
+fsm.sql = { tables = { t = { key = { "a", "b", "c", "d" },
+  columns = { a = "string", b = "integer", c = "string", d = "integer", text = "string" } } } }
+function fsm.init(_, ctx)
+  for b, count in ipairs { 20, 6000, 20 } do
+    for i = 0, count do
+      ctx.sql.put("t", { a = "a", b = b, c = "", d = math.mininteger + i, text = ("x"):rep(800) })
+    end
+  end
+  return {}
+end
+function fsm.queries.next(_, options, ctx) return ctx.sql.range("t", { a = "a" }, options)().b end
+return fsm]]
+    )
+    c:start()
+    local function post(path, body)
+      return cluster.eventually(path, function()
+        local answer = c:http("n1", "POST", "/v1/" .. path, json.encode(body))
+        return answer and answer.status == 200 and answer.body
+      end)
+    end
+    local function bytes_read()
+      return cluster.read_file("/proc/" .. c.nodes.n1.process.pid .. "/io"):match "rchar: (%d+)"
+        + 0
+    end
+    post("sql", { sql = "SELECT max(a) FROM t" })
+    post("command/nothing", {})
+    for reverse, expected in pairs { [false] = 3, [true] = 1 } do
+      -- The node also reads its file to verify it, so one attempt may count too much.
+      cluster.eventually("the range reads few pages", function()
+        local before = bytes_read()
+        assert.equal(expected, tonumber((post("query/next", { after = 2, reverse = reverse }))))
+        return bytes_read() - before < 500000
+      end)
+    end
+  end)
+end)

@@ -422,15 +422,26 @@ static struct slice read_bound(struct slice key, struct bound *bound)
     return name;
 }
 
+/* For a comparison of row values with < or >, SQLite visits all rows that equal the bound. So such
+ * a bound is extended to the whole key, with the lowest value of each column, or with a blob, which
+ * is above all integers and strings. */
 static void append_bound(struct buffer *sql, struct slice table, unsigned count,
                          const char *comparison)
 {
-    if (count == 0) return;
+    const unsigned width = comparison[1] == '=' ? count : UINT_MAX;
+    struct mp_reader key = list(table, "key");
+    struct slice name;
+    if (width == 0) return;
     buffer_append_text(sql, " AND (");
-    append_key(sql, table, count, "");
-    buffer_append_format(sql, ") %s (?", comparison);
-    for (unsigned i = 1; i < count; i++)
-        buffer_append_text(sql, ", ?");
+    append_key(sql, table, width, "");
+    buffer_append_format(sql, ") %s (", comparison);
+    for (unsigned i = 0; i < width && mp_read_string(&key, &name); i++) {
+        const char *lowest = slice_is(field(find_column(table, name), "type"), "string")
+                                 ? "''"
+                                 : "-9223372036854775808";
+        if (i > 0) buffer_append_text(sql, ", ");
+        buffer_append_text(sql, i < count ? "?" : *comparison == '>' ? "x''" : lowest);
+    }
     buffer_append_text(sql, ")");
 }
 

@@ -45,8 +45,9 @@ end
 function M.table_of(lookup) return (("z"):unpack(lookup.low)) end
 
 -- Returns the condition for a bound, and appends its values to `arguments`. The comparison is
--- `above` if the bound ends with KEY_ABOVE, and otherwise `plain`.
-local function condition(key, bound, plain, above, arguments)
+-- `above` if the bound ends with KEY_ABOVE, and otherwise `plain`. A strict bound is extended to the
+-- whole key, so that SQLite seeks past it (append_bound in src/store/sql/changes.c).
+local function condition(declared, bound, plain, above, arguments)
   local count, _, at = 0, ("z"):unpack(bound)
   while at < #bound do
     local is_integer, value = bound:byte(at) == KEY_INTEGER
@@ -54,12 +55,17 @@ local function condition(key, bound, plain, above, arguments)
     count, arguments[#arguments + 1] =
       count + 1, is_integer and value ~ math.mininteger or value
   end
-  if count == 0 then return "1" end
-  return ('("%s") %s (%s)'):format(
-    table.concat(key, '", "', 1, count),
-    at == #bound and above or plain,
-    ("?"):rep(count, ", ")
-  )
+  local key, comparison = declared.key, at == #bound and above or plain
+  if count == 0 then return comparison:find "=" and "1" or "0" end
+  local values, lowest = ("?"):rep(count, ", "), {}
+  for _, column in ipairs(declared.columns) do
+    lowest[column.name] = column.type == "string" and "''" or math.mininteger
+  end
+  while count < #key and not comparison:find "=" do
+    count = count + 1
+    values = values .. ", " .. (comparison == ">" and "x''" or lowest[key[count]])
+  end
+  return ('("%s") %s (%s)'):format(table.concat(key, '", "', 1, count), comparison, values)
 end
 
 -- Returns the rows that a lookup asks for, and whether more may follow. `schema` describes the
@@ -70,8 +76,8 @@ function M.find(select, schema, lookup, filter)
   for i, column in ipairs(schema[name].columns) do
     columns[2 + i] = column.name
   end
-  local low = condition(key, lookup.low, ">=", ">", arguments)
-  local high = condition(key, lookup.high, "<", "<=", arguments)
+  local low = condition(schema[name], lookup.low, ">=", ">", arguments)
+  local high = condition(schema[name], lookup.high, "<", "<=", arguments)
   local statement = ('SELECT "%s" FROM "%s" WHERE %s AND %s AND %s ORDER BY "%s'):format(
     table.concat(columns, '", "'),
     name,
