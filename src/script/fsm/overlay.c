@@ -35,6 +35,9 @@
 #define ITEMS(buffer, type) ((struct type *)(void *)(buffer).data)
 #define COUNT(buffer, type) ((buffer).size / sizeof(struct type))
 #define LAST(buffer, type)  (ITEMS(buffer, type)[COUNT(buffer, type) - 1])
+#define FOR_EACH(item, buffer, type) \
+    for (struct type *item = ITEMS(buffer, type); \
+         (buffer).size > 0 && item <= &LAST(buffer, type); item++)
 
 /* In these structs, `at` is an offset in the changes. Slots and versions are numbered from 1. */
 struct entry {
@@ -145,8 +148,7 @@ static struct change change_at(const struct fsm_rows *rows, size_t at)
 static const struct sql_table *table_before(const struct fsm *fsm, struct slice name, size_t at)
 {
     const struct overlay *overlay = &fsm->rows.overlay;
-    for (size_t i = 0; i < COUNT(overlay->schemas, old_schema); i++) {
-        const struct old_schema *schema = &ITEMS(overlay->schemas, old_schema)[i];
+    FOR_EACH (schema, overlay->schemas, old_schema) {
         if (schema->at >= at) return rows_find_table(&schema->tables, name);
     }
     return rows_find_table(&fsm->tables, name);
@@ -366,10 +368,10 @@ size_t overlay_follow(void *context, const struct row_file *file)
     rows->file = (struct row_file){file->read, file->context, file->applied, rows->file.base};
     rows->index = 0;
     if (overlay->first == 0) return rows->changes.size;
-    for (size_t i = 0; i < COUNT(overlay->entries, entry); i++)
-        ITEMS(overlay->entries, entry)[i].at -= overlay->first;
-    for (size_t i = 0; i < COUNT(overlay->schemas, old_schema); i++)
-        ITEMS(overlay->schemas, old_schema)[i].at -= overlay->first;
+    FOR_EACH (entry, overlay->entries, entry)
+        entry->at -= overlay->first;
+    FOR_EACH (schema, overlay->schemas, old_schema)
+        schema->at -= overlay->first;
     struct buffer kept = {0};
     buffer_append_slice(&kept, buffer_from(&rows->changes, overlay->first));
     buffer_deinit(&rows->changes);
@@ -422,8 +424,7 @@ static struct slice convert(struct overlay *overlay, struct slice row, const str
 static bool was_dropped(const struct fsm *fsm, struct slice name, size_t from, size_t to)
 {
     const struct overlay *overlay = &fsm->rows.overlay;
-    for (size_t i = 0; i < COUNT(overlay->schemas, old_schema); i++) {
-        const struct old_schema *schema = &ITEMS(overlay->schemas, old_schema)[i];
+    FOR_EACH (schema, overlay->schemas, old_schema) {
         if (schema->at >= from && schema->at < to && !rows_find_table(&schema->tables, name))
             return true;
     }
@@ -440,8 +441,7 @@ static bool is_removed(lua_State *L, struct slice key, struct slice row, size_t 
     uint64_t index;
     if (!mp_read_u64(&reader, &index)) return true;
     budget_expect(L, COUNT(overlay->deletions, deletion));
-    for (size_t i = 0; i < COUNT(overlay->deletions, deletion); i++) {
-        const struct deletion *deletion = &ITEMS(overlay->deletions, deletion)[i];
+    FOR_EACH (deletion, overlay->deletions, deletion) {
         if (deletion->at >= from && deletion->at < to && index <= deletion->index_max &&
             is_between(key, bytes_of(overlay, deletion->low), bytes_of(overlay, deletion->high)))
             return true;
@@ -472,8 +472,8 @@ static struct slice resolve(lua_State *L, struct slice name, struct slice key, s
                                            : change_at(&fsm->rows, written_at).values;
     }
     if (is_removed(L, key, row, written_at, SIZE_MAX)) return (struct slice){0};
-    for (size_t i = 0; i < COUNT(overlay->schemas, old_schema); i++) {
-        const size_t at = ITEMS(overlay->schemas, old_schema)[i].at;
+    FOR_EACH (schema, overlay->schemas, old_schema) {
+        const size_t at = schema->at;
         if (at >= written_at)
             row =
                 convert(overlay, row, table_before(fsm, name, at), table_before(fsm, name, at + 1));
@@ -509,8 +509,7 @@ static void look_up(lua_State *L, bool reverse, uint32_t limit)
     /* The page begins after a range whose rows in the file are all deleted. */
     const struct overlay *overlay = &rows->overlay;
     struct slice *start = reverse ? &lookup.high : &lookup.low;
-    for (size_t i = 0; limit > 1 && i < COUNT(overlay->deletions, deletion); i++) {
-        const struct deletion *deletion = &ITEMS(overlay->deletions, deletion)[i];
+    FOR_EACH (deletion, overlay->deletions, deletion) {
         const struct slice low = bytes_of(overlay, deletion->low),
                            high = bytes_of(overlay, deletion->high);
         if (deletion->index_max == UINT64_MAX && is_between(*start, low, high))
