@@ -336,6 +336,7 @@ describe("a range after a value in the middle of the key", function()
     cluster.run(function() c:close() end)
   end)
 
+  -- See findings/sqlite-row-value-visits-equal-rows.sh.
   cluster.it("does not read the rows that have this value", function()
     c = cluster.new { nodes = 1 }
     c.app = c.folder .. "/fsm.lua"
