@@ -41,6 +41,7 @@ function fsm.queries.wrong(state, _, ctx)
   end
   return wrong
 end
+fsm.commands.read_all = fsm.queries.wrong
 return fsm
 ]]
 local STALLED_MS = 600000
@@ -113,17 +114,17 @@ describe("reads of rows", function()
     end
   end
 
+  local function new_cluster(flags)
+    if c then c:close() end
+    c = cluster.new { wrap = shim.wrap, redis = true, flags = flags }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, FSM)
+    c:start()
+    leader = c:leader()
+  end
+
   lazy_setup(function()
-    cluster.run(function()
-      c = cluster.new {
-        wrap = shim.wrap,
-        redis = true,
-        flags = { "--trailing-entries=2", "--heartbeat-ms=40" },
-      }
-      c.app = c.folder .. "/fsm.lua"
-      cluster.write_file(c.app, FSM)
-      c:start()
-    end)
+    cluster.run(function() new_cluster { "--trailing-entries=2", "--heartbeat-ms=40" } end)
   end)
   lazy_teardown(function()
     cluster.run(function() c:close() end)
@@ -327,6 +328,21 @@ describe("reads of rows", function()
       cluster.eventually("n4 is ready", function() return c:ready "n4", c:log "n4" end)
     end)
     expect_agreement()
+  end)
+
+  cluster.it("do not keep the large records of small entries beyond trailing_bytes", function()
+    new_cluster { "--trailing-bytes=65536" }
+    for _ = 1, 8 do
+      post(leader, "command/read_all")
+      post(leader, "snapshot")
+    end
+    local statement = "SELECT count(*) <= 4 FROM _reads WHERE length(record) > 65536"
+    for _ = 1, 50 do -- Each write may delete records.
+      empty_caches()
+      local _, text = cluster.execute("sqlite3", { "-readonly", file(leader), statement })
+      if text == "1\n" then return end
+    end
+    error "the old records are still there"
   end)
 end)
 

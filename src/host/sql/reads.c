@@ -60,7 +60,8 @@ static void begin_change(struct buffer *out, enum rows_change kind, raft_index i
     mp_write_u64(out, index);
 }
 
-/* Records count as bytes of the log, because a snapshot frees both. */
+/* Records count as bytes of the log, because they are kept as long as their entries. So
+ * snapshot_log_bytes and trailing_bytes limit them, however small the entries are. */
 void records_append(struct host *host, struct buffer *changes)
 {
     const struct machine *machine = &host->machine;
@@ -71,6 +72,7 @@ void records_append(struct host *host, struct buffer *changes)
     mp_write_string_head(changes, (uint32_t)record.size, false);
     buffer_append_slice(changes, record);
     host->snapshots->log_bytes += record.size;
+    host->snapshots->bytes += record.size;
     host->sql->reads.recorded = host->applied;
 }
 
