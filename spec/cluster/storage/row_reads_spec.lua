@@ -19,6 +19,7 @@ function fsm.init(_, ctx)
   return { values = {}, wrong = 0 }
 end
 function fsm.commands.add(state, key, ctx)
+  if key.id == 50 and state.values[50] == 2 then log("tries the third addition") end
   local value = ctx.sql.get("counters", key).value
   if value ~= (state.values[key.id] or 0) then state.wrong = state.wrong + 1 end
   state.values[key.id] = value + 1
@@ -232,7 +233,10 @@ describe("reads of rows", function()
       function() assert.equal(3, add(50)) end,
       function()
         expect_wait(leader, "writer", "has suspended entry %d+")
+        cluster.sleep(200) -- five heartbeats
+        local attempts = logged(leader, "tries the third addition")
         shim.set(c, leader, {})
+        assert.is_true(attempts <= 2, attempts .. " attempts")
       end,
     }
     expect_agreement()

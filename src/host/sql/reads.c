@@ -140,9 +140,10 @@ bool row_reads_poll(struct host *host)
         snapshot_abandon(host);
         return true;
     }
-    if (applying_long(host) && (host->now_us < reads->retry_us || !atomic_load(&reads->allowed)))
-        return false;
-    reads->retry_us = retry_at(host);
+    const bool is_due = host->now_us >= reads->retry_us || atomic_load(&host->background.interrupt);
+    if (applying_long(host) && (!is_due || !atomic_load(&reads->allowed))) return false;
+    /* A write may take minutes. When it ends, sql_reported allows the next attempt. */
+    reads->retry_us = host->sql->busy ? UINT64_MAX : retry_at(host);
     background_resume(host);
     return true;
 }

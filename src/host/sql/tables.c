@@ -417,7 +417,8 @@ uint64_t sql_wakes_us(const struct host *host)
         at_us = sooner(at_us, tables->next_write_us);
     if (host_runs(host) && tables->fetch.again_us > host->now_us)
         at_us = sooner(at_us, tables->fetch.again_us);
-    if (host->background.is_suspended && tables->reads.retry_us > host->now_us)
+    if (host->background.is_suspended && tables->reads.retry_us > host->now_us &&
+        tables->reads.retry_us != UINT64_MAX)
         at_us = sooner(at_us, tables->reads.retry_us);
     if (tables->long_us > host->now_us) at_us = sooner(at_us, tables->long_us);
     return tables->frozen.until_us > host->now_us ? sooner(at_us, tables->frozen.until_us) : at_us;
