@@ -236,8 +236,7 @@ return {
       return "applies nothing until the leader has sent a snapshot, because its SQL tables are too "
         .. "new for its state. If there is no leader, start the members that are down"
     elseif s.tables_wait == "disk" then
-      return "applies nothing, because a read from tables.db does not return: check the disk, and "
-        .. "stop the node if it is the leader"
+      return "applies nothing, because a read from tables.db does not return: check the disk"
     elseif s.tables == "lacking" then
       return "lacks rows of the SQL tables, and waits for a member to send a copy. If none does, "
         .. "start the members that are down. If no member has the rows, keep all files, and see "

@@ -348,6 +348,21 @@ describe("reads of rows", function()
     end
     error "the old records are still there"
   end)
+
+  cluster.it("make a leader transfer leadership if its file stays stalled", function()
+    new_cluster { "--heartbeat-ms=20", "--election-timeout-ms=120" }
+    local stalled = leader
+    empty_caches()
+    shim.set(c, stalled, { sql_read_ms = STALLED_MS })
+    leader = c:others(stalled)[1]
+    assert.equal(1, add(140))
+    cluster.eventually(
+      "it declines",
+      function() return logged(stalled, "declines leadership") > 0 end
+    )
+    shim.set(c, stalled, {})
+    expect_agreement()
+  end)
 end)
 
 describe("a range after a value in the middle of the key", function()

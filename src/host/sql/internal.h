@@ -136,6 +136,8 @@ void records_expire(struct row_reads *reads, struct buffer *changes);
 /* Handles the failures of lookups, and resumes a suspended call. Returns true if there is more
  * work. */
 bool row_reads_poll(struct host *host);
+/* Returns true if a read has waited for the disk so long that other nodes should serve instead. */
+bool row_reads_stalled(const struct host *host);
 /* Returns what a read is waiting for: "snapshot", "disk", "copy" or "writer"; or null. */
 const char *row_reads_wait(const struct host *host);
 

@@ -23,6 +23,9 @@
 /* The machine keeps this many bytes of unwritten changes during a long write, such as an index
  * build. Beyond that it forgets them, and reads wait for the writer. */
 #define UNWRITTEN_BYTES_MAX (32u << 20)
+/* A node whose read has taken this many election timeouts acts as if it lacked the rows. So it
+ * gives up leadership, and forwards queries. */
+#define STALLED_TIMEOUTS 30
 
 /* Runs on the thread of the machine's call. */
 static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
@@ -106,12 +109,21 @@ static void find_unneeded(struct host *host)
         reads->unneeded = host->purging;
 }
 
-const char *row_reads_wait(const struct host *host)
+static bool read_has_taken(const struct host *host, unsigned timeouts)
 {
     const struct row_reads *reads = &host->sql->reads;
+    return reads->seen % 2 == 1 && host->now_us >= reads->seen_us + timeouts_us(host, timeouts);
+}
+
+bool row_reads_stalled(const struct host *host)
+{
+    return read_has_taken(host, STALLED_TIMEOUTS);
+}
+
+const char *row_reads_wait(const struct host *host)
+{
     if (host->lacks_record) return "snapshot";
-    if (reads->seen % 2 == 1 && host->now_us >= reads->seen_us + timeouts_us(host, 1))
-        return "disk";
+    if (read_has_taken(host, 1)) return "disk";
     if (!host->background.is_suspended) return NULL;
     return host->lacks_rows ? "copy" : "writer";
 }

@@ -349,10 +349,14 @@ static void note_lack(struct host *host)
 {
     const struct sql *tables = host->sql;
     const bool is_behind = tables->file.index < tables->base;
-    if (!tables->open || tables->restores || host->lacks_rows == (is_behind || host->lacks_record))
-        return;
-    host->lacks_rows = !host->lacks_rows;
+    const bool lacks = is_behind || host->lacks_record || row_reads_stalled(host);
+    if (!tables->open || tables->restores || host->lacks_rows == lacks) return;
+    host->lacks_rows = lacks;
     host->route_again = true;
+    if (row_reads_stalled(host))
+        host_log(
+            host, LOG_LEVEL_WARN,
+            "a read from tables.db does not return: this node declines leadership until it does");
     if (is_behind)
         host_log(
             host, LOG_LEVEL_WARN,
