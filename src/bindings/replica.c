@@ -15,8 +15,9 @@
  *                                     { name, argument }, code, due, late_ms, timer }, logged =
  *                                     list of the lines of log(...), rows = list of the changes of
  *                                     SQL tables (host/sql/rows.h), schema = theirs before the
- *                                     entry, or nil, changes = `rows` as bytes, restored (as below)
- * } replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
+ *                                     entry, or nil, changes = `rows` as bytes, restored (as
+ *                                     below) }
+ *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
  *                                     logged, selects }.
  *   replica:upgrade(bundle) -> from, to, changes
  *       Switches to another app, and ignores later DEPLOYs. Needs an app.

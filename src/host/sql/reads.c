@@ -4,11 +4,11 @@
  * An entry that cannot get a row is suspended, and never has an outcome of this node's own:
  *
  * - If the file is closed, or lacks changes that the machine has forgotten, the entry waits for the
- * writer.
+ *   writer.
  * - If the file is damaged, it is set aside, and the entry waits for a copy.
  * - If the file is ahead and lacks the entry's read record, the entry can never run here. That
- * happens with a copy whose source has much newer snapshots. The node then fetches the leader's
- * snapshot (divergence/repair.c).
+ *   happens with a copy whose source has much newer snapshots. The node then fetches the leader's
+ *   snapshot (divergence/repair.c).
  *
  * A node needs the records after its newest snapshot. It keeps those after the one before, so that
  * its file also suits nodes whose snapshot is somewhat older, and those of its history.

@@ -494,8 +494,8 @@ static size_t known_slot(const struct fsm_rows *rows)
     return is_replaced || slot->loaded.size > 0 ? (size_t)found.integer : 0;
 }
 
-/* Asks the file for the next page. Returns unless the file has failed, or lacks forgotten changes.
- */
+/* Asks the file for the next page. Interrupts the call if the file cannot be read, or does not yet
+ * have the changes that the machine has forgotten. */
 static void look_up(lua_State *L, bool reverse, uint32_t limit)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
