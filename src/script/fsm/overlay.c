@@ -468,8 +468,8 @@ static struct slice resolve(lua_State *L, struct slice name, struct slice key, s
         if (version->kind == ROWS_ADD && !is_removed(L, key, row, written_at, version->at))
             continue;
         written_at = version->at;
-        row = version->kind == ROWS_DELETE ? (struct slice){0}
-                                           : change_at(&fsm->rows, written_at).values;
+        row = change_at(&fsm->rows, written_at).values;
+        if (version->kind == ROWS_DELETE) row.size = 0;
     }
     if (is_removed(L, key, row, written_at, SIZE_MAX)) return (struct slice){0};
     FOR_EACH (schema, overlay->schemas, old_schema) {
