@@ -68,7 +68,8 @@ static uint64_t hash_history(struct fsm *fsm)
             root ? (uint64_t)state_get(root, state_key_integer(PART_ROWS_HASH)).integer : 0;
         record->hashed = rows->committed_size;
     }
-    const struct slice added = buffer_from(&rows->changes, record->hashed);
+    const struct slice added =
+        rows->changes.size > 0 ? buffer_from(&rows->changes, record->hashed) : slice_text("");
     record->history = hash_seeded(added.data, added.size,
                                   record->history + record->hashed - rows->committed_size);
     record->hashed = rows->changes.size;
