@@ -1,4 +1,5 @@
 -- The read records in the file of the SQL tables, as the host sees them.
+local base = require "native.base"
 local files = require "host.world_files"
 local world = require "host.world"
 
@@ -41,6 +42,20 @@ describe("a node with read records", function()
     assert.matches("has a copy of the SQL tables.*has a snapshot", table.concat(w.n2.log))
     commit(w, "d")
     assert.equal(w.n1.machine.hash_value, w.n2.machine.hash_value)
+  end)
+
+  it("asks for a newer copy than a file that had the wrong hash", function()
+    local w <close> = restarted(3)
+    local wrong, asked = string.unpack("<i8", w.n2.disk.tables), nil
+    function w:deliver(packet)
+      local note = packet.kind == "state_note" and base.unpack(packet.note) or {}
+      if note.tables ~= "ask" then return getmetatable(self).deliver(self, packet) end
+      asked = note.min_index
+    end
+    commit(w, "a", "b", "c", "d")
+    w:advance(1000)
+    assert.equal(1, w.n2:logged "is set aside")
+    assert.equal(wrong + 1, asked)
   end)
 
   it("does not repeat a failed deletion of read records on a newer copy", function()

@@ -137,6 +137,8 @@ static raft_index needed(const struct host *host)
     const struct fetch *fetch = &tables->fetch;
     raft_index own = host->applied + half_applied(host);
     if (own < tables->base) own = tables->base;
+    /* A source would otherwise send the same wrong copy for as long as it is asked. */
+    if (own == fetch->rejected && own < host->committed) own++;
     bool offered = fetch->offered > tables->synced &&
                    (fetch->offered > host->committed || host->lacks_record) &&
                    host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);

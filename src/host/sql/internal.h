@@ -100,7 +100,8 @@ struct sql {
         uint64_t copy, size, offset; /* copy 0: the source has not answered yet */
         uint64_t end; /* of the current window; UINT64_MAX: the source has not begun to send it */
         raft_index index;
-        unsigned writing; /* pending jobs */
+        raft_index rejected; /* the index of the last file that had the wrong hash */
+        unsigned writing;    /* pending jobs */
         uint64_t again_us, moved_us;
         raft_index offered; /* the snapshot that the leader last offered, at offered_us */
         uint64_t offered_us;

@@ -135,8 +135,9 @@ static void verify(struct host *host)
     uint64_t hash;
     bool same = hash_at(host, tables->file.index, &hash) && hash == tables->file.hash;
     tables->verified = same || tables->file.index == 0 || state_diverged(host);
-    if (!tables->verified)
-        sql_discard(host, "its rows are not those that this node's log leads to");
+    if (tables->verified) return;
+    tables->fetch.rejected = tables->file.index;
+    sql_discard(host, "its rows are not those that this node's log leads to");
 }
 
 static uint64_t changed_by(struct slice changes)
