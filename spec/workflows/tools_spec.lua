@@ -49,7 +49,7 @@ describe("a node with suspended workflows", function()
         folder .. "/api.lua",
         'return { access = { ["quota.take"] = "internal" } }'
       )
-      c = cluster.started { nodes = 1, app = folder, redis = true }
+      c = cluster.started { nodes = 1, app = folder, redis = true, exact_indexes = true }
       c:http(
         "n1",
         "POST",
