@@ -205,6 +205,14 @@ describe("query_memory_max", function()
     assert.equal("ok", (machine:query "run"))
   end)
 
+  it("is not raised by the garbage of earlier calls", function()
+    for earlier = 50, 400, 50 do
+      local machine = machine_of(HOLD)
+      assert.equal("ok", (machine:query("run", earlier)))
+      assert.equal("command_failed", (machine:query("run", 1080)), earlier)
+    end
+  end)
+
   it("does not count a dropped list when a library function builds a long string", function()
     local machine = machine_of [[
       for _ = 1, 20 do

@@ -243,8 +243,19 @@ void budget_begin_work(struct budget *budget)
     budget->worked = budget->clock_read_at = 0;
 }
 
+/* Garbage that exists when a query begins counts in memory_before. Once it is freed, the query
+ * could hold that much more than its limit, and its peak would be reported too low. So a query
+ * begins with at most a sixteenth of its limit allocated since collect_all. */
+static bool has_too_much_garbage(const struct budget *budget)
+{
+    if (budget->memory_max == 0 || budget->collect_at == 0) return false;
+    const uint64_t collected_size = (budget->collect_at - COLLECT_BYTES) / 2;
+    return budget->memory_used > collected_size + budget->memory_max / 16;
+}
+
 void budget_collect(struct budget *budget)
 {
+    if (has_too_much_garbage(budget)) collect(budget);
     if (budget->memory_used >= budget->collect_at) collect_all(budget);
 }
 
