@@ -137,6 +137,13 @@ local function calls_of(host)
   }
 end
 
+-- Takes the results of a pcall, in a tail call. Raises its error at the line of the module that has
+-- made the call, instead of a line of this file.
+local function raise_in_module(ok, ...)
+  if not ok then error((...), 2) end
+  return ...
+end
+
 -- Returns the ctx of a module, in which timers and SQL tables have the module's own names.
 local function context_of(mount, calls, ctx)
   local name, own = mount.name, { name = mount.name, options = mount.options, sql = {} }
@@ -151,7 +158,7 @@ local function context_of(mount, calls, ctx)
   end
   for _, field in ipairs { "get", "put", "update", "delete", "range" } do
     own.sql[field] = function(table, ...)
-      return ctx.sql[field](name .. "_" .. tostring(table), ...)
+      return raise_in_module(pcall(ctx.sql[field], name .. "_" .. tostring(table), ...))
     end
   end
   return setmetatable(own, { __index = ctx })

@@ -54,6 +54,19 @@ local function deploy(machine, uses, tally)
 end
 
 describe("a module", function()
+  it("gets errors of ctx.sql with its own file and line", function()
+    local machine = new(A)
+    local wrong =
+      "function M.commands.wrong(_, name, ctx) ctx.sql[name]('log', { m = 1 }, {}) end"
+    assert.is_true(deploy(machine, A, wrong))
+    for _, name in ipairs { "get", "put", "update", "delete", "range" } do
+      assert.matches(
+        "^tally.lua:16: a_log has no column 'm'",
+        reply(machine, "a.wrong", name).message
+      )
+    end
+  end)
+
   it(
     "has its own state, names, arguments, timers and tables, also if it is used twice",
     function()
