@@ -118,7 +118,8 @@ describe("ctx.sql", function()
 
   for call, message in pairs {
     ["get('u', KEY)"] = "fsm.sql.tables has no table 'u'",
-    ["get('t', 1)"] = "table expected",
+    ["get('t', 1)"] = "a table such as { owner = ... } expected, got number",
+    ["range('t')"] = 'the first columns of a key, or "all" expected, got nil',
     ["get('t', A)"] = "t.n is missing",
     ["get('t', { owner = 'a', n = '1' })"] = "t.n must be an integer, but it is a string",
     ["get('t', { owner = 'a', m = 1 })"] = "t has no column 'm'",
@@ -130,7 +131,7 @@ describe("ctx.sql", function()
     ["update('t', KEY, { memo = 'x', value = null })"] = "t.value must be an integer",
     ["range('t', {})"] = 't.owner is missing: to read the whole table, pass "all"',
     ["range('t', { n = 1 })"] = "t.owner is missing",
-    ["range('t', KEY)"] = "a whole key is one row",
+    ["range('t', KEY)"] = "a whole key is one row: use ctx.sql.get",
     ["range('t', A, { limit = -1 })"] = "the option `limit` is not valid",
     ["range('t', A, { offset = 1 })"] = "the option `offset` is not valid",
     ["range('t', A, { from = 'x' })"] = "t.n must be an integer",

@@ -186,7 +186,7 @@ describe("ctx.sql.put", function()
     ["{ account = 'a', n = 1, memo = type }"] = "a function is not plain data",
     ["{ 'a', 1 }"] = "a table of names and values expected",
     ["{ 'a', n = 1 }"] = "a table of names and values expected",
-    ["nil"] = "table expected",
+    ["nil"] = "a table such as { account = ... } expected, got nil",
   } do
     it("fails the whole command for " .. row, function()
       local machine = new()

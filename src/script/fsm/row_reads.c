@@ -295,6 +295,7 @@ static int range(lua_State *L)
     struct mp_item values[ROWS_COLUMNS_MAX];
     const bool is_all = lua_type(L, 2) == LUA_TSTRING && slice_is(value_text(L, 2), "all");
     lua_settop(L, 3);
+    luaL_argexpected(L, !lua_isnil(L, 2), 2, "the first columns of a key, or \"all\"");
     lua_newtable(L);
     if (is_all) lua_copy(L, -1, 2);
     if (lua_isnil(L, 3)) lua_copy(L, -1, 3);

@@ -354,7 +354,11 @@ struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct m
         luaL_error(L, "fsm.sql.tables has no table '%s'", lua_tostring(L, 1));
     buffer_clear(&fsm->scratch);
     for (int at = 2; at < 2 + count; at++) {
-        luaL_argexpected(L, lua_istable(L, at) || sandbox_is_handle(L, at), at, "table");
+        if (!lua_istable(L, at) && !sandbox_is_handle(L, at)) {
+            luaL_argexpected(L, at == 2 && !lua_isnone(L, at), at, "table");
+            const char *column = value_push_text(L, table->columns[table->key[0]].name);
+            luaL_typeerror(L, at, lua_pushfstring(L, "a table such as { %s = ... }", column));
+        }
         fsm_encode_charged(L, at, &fsm->scratch);
     }
     *reader = mp_reader_of(buffer_slice(&fsm->scratch));
@@ -513,7 +517,10 @@ uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struc
     if (count == table->key_count) {
         if (given > count)
             luaL_error(L, "%s: rows are found by their key: leave out the other columns", name);
-        if (has_range) luaL_error(L, "%s: a whole key is one row: leave out the range", name);
+        if (has_range)
+            luaL_error(L,
+                       "%s: a whole key is one row: use ctx.sql.get, or delete it without a range",
+                       name);
     } else if (!has_range || given > count) {
         luaL_error(
             L, "%s.%s is missing: give the whole key, or its first columns and a range of the next",
