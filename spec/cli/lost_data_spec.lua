@@ -17,6 +17,7 @@ local cron = fsm.use("cron", require "moonclave.scheduler", { commands = { "repo
 fsm.sql = { tables = { receipts = {
   key = { "id" }, columns = { id = "string", cents = "integer" }, keep_ms = KEEP_MS,
 } } }
+fsm.use("mail", { version = 1, sql = { tables = { unsent = { key = { "n" }, columns = { n = "integer" } } } } })
 function fsm.init() return { orders = {}, notes = {} } end
 function fsm.migrate(state) return state end
 function flows.define.pay(flow, id) return flow:call("charge", id) end
@@ -299,6 +300,26 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
     local text = expect.exit(1, online("import", file, "--mode=replace", "--yes"))
     assert_has(text, "the data of version 0 of the module jobs, the cluster runs version 1")
   end)
+
+  cluster.it(
+    "is added to a module's SQL table only with --table, and at its version",
+    function()
+      local function import(version, ...)
+        local lines =
+          '{"export":{"modules":{"mail":%d}}}\n{"table":"mail_unsent","row":{"n":1}}\n'
+        shell.write(path "mail.jsonl", lines:format(version) .. '{"end":true}\n')
+        return online("import", path "mail.jsonl", "--mode=missing", "--dry-run", ...)
+      end
+      local text = expect.exit(0, import(1))
+      assert_has(text, "skips: the SQL table mail_unsent")
+      assert.not_matches("adds:", text)
+      assert_has(expect.exit(0, import(1, "--table=mail_unsent")), "adds: 1 row")
+      assert_has(
+        expect.exit(1, import(0, "--table=mail_unsent")),
+        "version 0 of the module mail"
+      )
+    end
+  )
 
   cluster.it("is not replaced by a whole export that lacks one of the app's modules", function()
     local file, before = path "partial.jsonl", export()

@@ -87,6 +87,7 @@ function M.new(cluster, options)
     attached = {}, -- by the number of a line: the expiries that are written together with it
     additions = {}, -- a list of { name, count, first keys } by table, also indexed by the name
     unchecked = {}, -- the lines with rows that have not been looked up yet
+    skipped_tables = {}, -- for each SQL table that is left out, the name of its module
     kept_keys = 0,
     kept_rows = 0,
   }, M)
@@ -276,10 +277,15 @@ end
 
 -- ---- lines ----
 
--- Returns the module that owns the table of a line, or nil. The SQL tables of a module are
--- imported like those of the app.
+-- Returns the module that owns the table of a line, or nil. An SQL table belongs to the module with
+-- the longest name that, followed by an underscore, begins the table's name.
 local function module_of(self, line)
-  return line.path and self.modules[line.path[1]] and line.path[1]
+  if line.path then return self.modules[line.path[1]] and line.path[1] end
+  local name = line.table
+  repeat
+    name = name:match "^(.+)_"
+  until not name or self.modules[name]
+  return name
 end
 
 -- Returns the number of timers that an export omits, according to its last line. With `top`, counts
@@ -356,19 +362,24 @@ function M:add(text)
   if self.number < self.from then return pass_over(self, line) end
   self.matched = self.matched + 1
   check_size(self, writes)
+  local module = module_of(self, line)
+  -- Adding the missing data of a module would bring back the jobs and calls that it has finished.
+  local skips_module = module and self.mode == "missing" and not self.keys[1]
   if not line.path then
-    check_version(self)
+    if skips_module then
+      self.skipped_tables[line.table] = module
+      return
+    end
+    check_version(self) -- a table of the app may be named like one of a module
+    if module then check_version(self, module) end
     reader.check_columns(line, self.sql_tables)
     return add_sql_line(self, line, writes)
   end
   check_rows(self) -- keeps the writes in the order of their lines
-  local module = module_of(self, line)
   if module then self.module_lines[module] = true end
   if line.dropped_expiry then self.dropped_expiries = self.dropped_expiries + 1 end
   if count == 0 then return end
-  -- Adding the missing keys of a module would bring back the jobs and calls that it has finished.
-  local is_skipped = module and not self.keys[1] or line.path[1] == MODULES
-  if self.mode == "missing" and is_skipped then return end
+  if skips_module or self.mode == "missing" and line.path[1] == MODULES then return end
   check_version(self, module or nil)
   if self.mode ~= "missing" then return add_assignment(self, line, writes, count) end
   add_if_missing(self, line, writes, count)
@@ -429,6 +440,13 @@ local function describe_additions(self, note)
     note(
       "skips: %s, the table of a module, which would repeat finished work. --table includes it",
       name_of { name }
+    )
+  end
+  for _, name in ipairs(printer.sorted_keys(self.skipped_tables)) do
+    note(
+      "skips: the SQL table %s, which is named after the module %s. --table includes it",
+      name,
+      self.skipped_tables[name]
     )
   end
 end
