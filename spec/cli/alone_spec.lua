@@ -100,6 +100,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
 
   cluster.it("reports that other Lua programs need the library as files", function()
     local text = expect.exit(1, cluster.execute(command { "env" }))
+    assert.not_matches("traceback", text)
     assert.matches(
       "moonclave.sim is not found: other Lua programs need the library as files",
       text,

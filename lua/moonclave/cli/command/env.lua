@@ -13,14 +13,14 @@ end
 local function folder_of(module, paths, variable)
   local file = package.searchpath(module, paths)
   if not file then
-    error(
-      (
+    error {
+      code = "not_found",
+      message = (
         "%s is not found: other Lua programs need the library as files, "
         .. "where `make install` and luarocks put "
         .. "them, or in %s"
       ):format(module, variable),
-      0
-    )
+    }
   end
   return program.path(file):match "^(.*)/[^/]*/[^/]*$"
 end
