@@ -249,8 +249,9 @@ return {
       and "has no disk space for the rows of the SQL tables: free some space"
   end },
   { "tables", "node", "degrades", function(s)
-    return when(s.tables_wait == "writer", "has suspended entry %d, which reads rows, until the "
-      .. "earlier rows are written: commands and queries wait meanwhile", s.applied_index + 1)
+    return s.tables_wait == "writer"
+      and ("has suspended entry %d, which reads rows, until the earlier rows are written: "
+        .. "commands and queries wait meanwhile"):format(s.applied_index + 1)
   end },
   { "tables", "node", "note", function(s)
     return s.tables == "delayed" and not s.tables_copy

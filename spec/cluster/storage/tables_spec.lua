@@ -262,7 +262,7 @@ describe("the SQL tables of a cluster", function()
       )
       expect_file("1|" .. count + 1, SUMMARY)
       run("restore", without, "--yes", "--addr", address)
-      expect_file("_moonclave", "SELECT name FROM sqlite_master")
+      expect_file("_moonclave\n_reads", "SELECT name FROM sqlite_master ORDER BY name")
       other:kill "n1"
       other:start "n1"
       cluster.eventually(

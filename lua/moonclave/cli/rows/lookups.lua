@@ -45,8 +45,8 @@ end
 function M.table_of(lookup) return (("z"):unpack(lookup.low)) end
 
 -- Returns the condition for a bound, and appends its values to `arguments`. The comparison is
--- `above` if the bound ends with KEY_ABOVE, and otherwise `plain`. A strict bound is extended to the
--- whole key, so that SQLite seeks past it (append_bound in src/store/sql/changes.c).
+-- `above` if the bound ends with KEY_ABOVE, and otherwise `plain`. A strict bound is extended to
+-- the whole key, so that SQLite seeks past it (append_bound in src/store/sql/changes.c).
 local function condition(declared, bound, plain, above, arguments)
   local count, _, at = 0, ("z"):unpack(bound)
   while at < #bound do
