@@ -233,8 +233,8 @@ return {
         .. "only when two other members have the rows: start any that are down"):format(
         s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB)
     elseif s.tables_wait == "snapshot" then
-      return "applies nothing until the leader has sent a snapshot, because its SQL tables are too "
-        .. "new for its state. If there is no leader, start the members that are down"
+      return "applies nothing until a member has sent a snapshot, because its SQL tables are too "
+        .. "new for its state. If none does, start the members that are down"
     elseif s.tables_wait == "disk" then
       return "applies nothing, because a read from tables.db does not return: check the disk"
     elseif s.tables == "lacking" then

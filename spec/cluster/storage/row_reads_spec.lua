@@ -302,7 +302,7 @@ describe("reads of rows", function()
     for _, name in ipairs(c:others(follower)) do
       shim.set(c, name, {})
     end
-    expect_wait(follower, "snapshot", "until the leader has sent a snapshot")
+    expect_wait(follower, "snapshot", "until a member has sent a snapshot")
     shim.set(c, follower, {})
     assert.equal(2, add(80))
     expect_agreement()

@@ -15,10 +15,12 @@
  *
  * A node that cannot replay an entry (sql/reads.c) replaces its state in the same way, but without
  * applying entries or comparing the states. It first fetches the rows up to that snapshot, which
- * allows its log to be deleted.
+ * allows its log to be deleted. If it leads, as the only voter must, it asks the other members in
+ * turn.
  */
 #include "host/divergence/internal.h"
 
+#include "host/members/members.h"
 #include "host/replica/snapshot.h"
 #include "host/sql/sql.h"
 
@@ -30,7 +32,7 @@
 /* Finding the key in larger snapshots would take too long for one event loop iteration. */
 #define COMPARED_BYTES (32u << 20)
 
-/* ---- the leader ---- */
+/* ---- the source ---- */
 
 bool repair_holds_snapshot(const struct host *host)
 {
@@ -48,11 +50,13 @@ void repair_serve(struct host *host, const struct raft_id *to, struct slice note
     struct serving *serving = &host->divergence->serving;
     raft_index min = note_number(note, "min_index"), index = host->snapshots->index;
     uint64_t offset = note_number(note, "offset");
-    if (host->role != RAFT_LEADER || !state_trusted(host) || host->stop.stage != STOP_NONE) return;
+    const bool leads = host->role == RAFT_LEADER;
+    if (!leads && !raft_id_equal(to, &host->leader)) return;
+    if (!state_trusted(host) || host->stop.stage != STOP_NONE) return;
     if (index < min) { /* A snapshot at `min` needs an entry there, even in an idle cluster. */
         serving->min_index = min;
         raft_status(host->raft, &host->status);
-        if (host->status.last_index < min) propose_one(host, RAFT_NOOP, slice_text(""));
+        if (leads && host->status.last_index < min) propose_one(host, RAFT_NOOP, slice_text(""));
         return;
     }
     serving->until_us = host->now_us + timeouts_us(host, 2);
@@ -105,6 +109,8 @@ static void begin(struct host *host)
     if (repair->apply_limit <= newest) repair->apply_limit = newest + 1;
     assert(repair->ours.size == 0 && repair->theirs.size == 0);
     repair->source = host->leader;
+    while (is_self(host, repair->source.text))
+        repair->source = host->members[repair->turn++ % host->member_count].id;
     repair->offset = 0;
     advance(host, REPAIR_ASKING);
 }
@@ -146,15 +152,17 @@ bool repair_poll(struct host *host)
     struct repair *repair = &host->divergence->repair;
     assert(needs_repair(host));
     assert(host->applied <= repair->apply_limit);
-    bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) &&
-               host->stop.stage == STOP_NONE;
+    const bool asks_member =
+        host->role == RAFT_LEADER && !state_diverged(host) && host->member_count > 1;
+    const bool asks_leader = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader);
+    const bool may_ask = (asks_member || asks_leader) && host->stop.stage == STOP_NONE;
     if (repair->stage == REPAIR_NONE) {
-        if (!led || !snapshots_idle(host) || host->now_us < repair->again_us) return false;
+        if (!may_ask || !snapshots_idle(host) || host->now_us < repair->again_us) return false;
         begin(host);
     }
     if (host->snapshots->stage == SNAPSHOT_FINISHING) return false;
     bool silent = host->now_us - repair->moved_us > timeouts_us(host, PATIENCE_TIMEOUTS);
-    if (!led || !raft_id_equal(&repair->source, &host->leader) || silent) {
+    if (!may_ask || (asks_leader && !raft_id_equal(&repair->source, &host->leader)) || silent) {
         snapshot_abandon(host);
         return true;
     }

@@ -22,7 +22,8 @@ enum repair_stage {
 struct repair {
     enum repair_stage stage;
     raft_index apply_limit;         /* no later entry is applied; UINT64_MAX without a repair */
-    struct raft_id source;          /* the leader when the repair began */
+    struct raft_id source;          /* the member that was asked when the repair began */
+    size_t turn;                    /* selects the member that a leader asks next */
     struct raft_snapshot_meta meta; /* of the source's snapshot, without the configuration */
     uint64_t offset;                /* the bytes of that snapshot that have arrived */
     uint64_t again_us;              /* when to begin, or to send the next request */
@@ -31,7 +32,7 @@ struct repair {
     struct buffer commands;         /* the last ones before the difference was found */
 };
 
-/* The leader's part in the repair of another node. */
+/* The source's part in the repair of another node. */
 struct serving {
     raft_index min_index; /* a node has asked for a snapshot at this index or a later one */
     uint64_t until_us;    /* the newest snapshot is being fetched until then */

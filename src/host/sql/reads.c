@@ -7,7 +7,7 @@
  *   writer.
  * - If the file is damaged, it is set aside, and the entry waits for a copy.
  * - If the file is ahead and lacks the entry's read record, the entry can never run here. That
- *   happens with a copy whose source has much newer snapshots. The node then fetches the leader's
+ *   happens with a copy whose source has much newer snapshots. The node then fetches a member's
  *   snapshot (divergence/repair.c).
  *
  * A node needs the records after its newest snapshot. It keeps those after the one before, so that
@@ -146,7 +146,7 @@ bool row_reads_poll(struct host *host)
         host_log(host, LOG_LEVEL_WARN,
                  "the SQL tables are at index %" PRIu64
                  ", and do not have the rows that entry %" PRIu64
-                 " has read: this node applies nothing until the leader has sent a newer snapshot",
+                 " has read: this node applies nothing until a member has sent a newer snapshot",
                  reads->found_index, host->applied + 1);
         host->lacks_record = true;
         snapshot_abandon(host);
