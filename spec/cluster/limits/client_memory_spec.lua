@@ -237,6 +237,10 @@ describe("the client memory limit", function()
         calls[id] = call(id, "text", { size = MIB, last = tostring(id) })
       end
       local reader = crowd:open(self.rpc, table.concat(calls))
+      cluster.eventually(
+        "all results are ready before the client reads",
+        function() return (self:metric 'app_calls_total{kind="query",name="text"}' or 0) >= 10 end
+      )
       self:serves_others()
       reader:read_until "more than an eighth of client_memory_max"
       reader.stream:write(call(11, "text", { size = 100000, last = "again" }))
