@@ -526,16 +526,13 @@ local function events()
   row(("the most memory with %s ids"):format(kit.number(count)), peak_mb(c), " MB", "≤", 250)
 end
 
-kit.main(
-  {
-    { "large", large },
-    { "pgbench", transactions },
-    { "accounts", accounts },
-    { "footprint", footprint },
-    { "events", events },
-  },
-  function()
-    print(("%s. Medians of %d rounds."):format(kit.machine(), options.rounds))
-    kit.markdown(rows)
-  end
-)
+kit.main({
+  { "large", large },
+  { "pgbench", transactions },
+  { "accounts", accounts },
+  { "footprint", footprint },
+  { "events", events },
+}, function()
+  print(("%s. Medians of %d rounds."):format(kit.machine(), options.rounds))
+  kit.markdown(rows)
+end)

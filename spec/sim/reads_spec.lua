@@ -38,16 +38,13 @@ describe("reads of rows under all faults #seeds", function()
   it(
     "agree with the state on every node, through crashes, damage, copies and repairs",
     function()
-      assert_meets(
-        {
-          "long_commands",
-          "sql_lookups_delayed",
-          "sql_lookups_damaged",
-          "sql_lookups_overtaken",
-          "sql_replayed",
-        },
-        { app = APP, divergence = true, long_calls = true }
-      )
+      assert_meets({
+        "long_commands",
+        "sql_lookups_delayed",
+        "sql_lookups_damaged",
+        "sql_lookups_overtaken",
+        "sql_replayed",
+      }, { app = APP, divergence = true, long_calls = true })
     end
   )
 
