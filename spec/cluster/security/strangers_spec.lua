@@ -160,7 +160,8 @@ describe("a node that serves strangers", function()
     -- A deploy makes the node forget the answers of api.authenticate.
     cluster.write_file(folder .. "/app/api.lua", (API:gsub("}, 0\n", "}, -1000\n")))
     shell.must(
-      "build/moonclave deploy '%s/app' --yes --addr %s --secret-file '%s/secret'",
+      "'%s' deploy '%s/app' --yes --addr %s --secret-file '%s/secret'",
+      cluster.program,
       folder,
       c:address "n1",
       folder
