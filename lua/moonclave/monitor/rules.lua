@@ -234,7 +234,8 @@ return {
         s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB)
     elseif s.tables_wait == "snapshot" then
       return "applies nothing until a member has sent a snapshot, because its SQL tables are too "
-        .. "new for its state. If none does, start the members that are down"
+        .. "new for its state. If none does, start the members that are down, and end an "
+        .. "unfinished restore (`moonclave restore --abort`)"
     elseif s.tables_wait == "disk" then
       return "applies nothing, because a read from tables.db does not return: check the disk"
     elseif s.tables == "lacking" then

@@ -1,6 +1,8 @@
 -- The read records in the file of the SQL tables, as the host sees them.
 local base = require "native.base"
 local files = require "host.world_files"
+local formats = require "native.formats"
+local merged = require "support.merged"
 local world = require "host.world"
 
 describe("a node with read records", function()
@@ -41,6 +43,20 @@ describe("a node with read records", function()
     assert.equal(1, w.n2:logged "until a member has sent a newer snapshot")
     assert.matches("has a copy of the SQL tables.*has a snapshot", table.concat(w.n2.log))
     commit(w, "d")
+    assert.equal(w.n1.machine.hash_value, w.n2.machine.hash_value)
+  end)
+
+  it("fetches them when an abandoned restore, which prevents snapshots, has expired", function()
+    local w <close> = restarted(6)
+    local meta = formats.meta_encode(merged(w.n1.disk.snapshot, { has_tables = false }))
+    local begin = base.pack { "restore", { "begin", 7, w.n1.disk.cluster, meta } }
+    assert.matches("^ok", w.n1:request(begin, { kind = "admin" }))
+    w.n2.lacks_record = true
+    commit(w, "read", "a")
+    w.n2.host:background_done()
+    w:advance(100000)
+    assert.not_equal(w.n1.machine.hash_value, w.n2.machine.hash_value)
+    w:advance(30000)
     assert.equal(w.n1.machine.hash_value, w.n2.machine.hash_value)
   end)
 

@@ -446,6 +446,7 @@ struct extension_state {
     /* The phases. */
     uint64_t settled_us;  /* in the majority phase: when the leader is checked next */
     bool was_calm;        /* the calm phase is over */
+    bool repair_waited;   /* an abandoned restore has delayed a repair after all was healed */
     unsigned calm_leader; /* the node that must stay leader in calm_term */
     raft_term calm_term;
     bool calm_moving; /* the leader transfers leadership because of its slow disk */

@@ -9,6 +9,9 @@
  */
 #include "native/sim/extension.h"
 
+#include "host/backup/backup.h"
+#include "host/divergence/divergence.h"
+
 #include <inttypes.h>
 
 #define RESTORE_EXPIRES_US 120000000
@@ -212,13 +215,17 @@ static void begin_calm(struct sim *sim)
 }
 
 /* An abandoned restore prevents snapshots until it expires (host/backup/restore_log.c), and a
- * repair needs one. */
-static uint64_t repair_waits_us(const struct sim *sim)
+ * repair needs one. Returns the time that this adds to the convergence phase, if a node has had to
+ * wait for that reason. */
+static uint64_t repair_waits_us(struct sim *sim)
 {
-    const struct extension_counts *met = &sim->extra->counts;
-    bool may_wait =
-        sim->phase == PHASE_CONVERGENCE && met->restores_left > 0 && met->divergences_found > 0;
-    return may_wait ? RESTORE_EXPIRES_US : 0;
+    const struct sim_node *leader = node_leading(sim);
+    if (sim->phase != PHASE_CONVERGENCE) return 0;
+    for (unsigned n = 0; leader && restore_is_staged(leader->host) && n < sim->plan.nodes; n++) {
+        if (sim->nodes[n].host && needs_repair(sim->nodes[n].host))
+            sim->extra->repair_waited = true;
+    }
+    return sim->extra->repair_waited ? RESTORE_EXPIRES_US : 0;
 }
 
 /* Checks whether the phase is over, or has taken too long. */
