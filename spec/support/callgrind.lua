@@ -67,18 +67,21 @@ local function end_profiles(c)
   return profiles
 end
 
--- Returns the instructions and the allocations of all nodes together while `work` runs.
+-- Returns the instructions and the allocations of all nodes together while `work` runs, and then
+-- those of each node: { [name] = { instructions =, allocations = } }.
 function M.count(c, work)
   end_profiles(c)
   work()
-  local instructions, allocations = 0, 0
-  for _, profile in ipairs(end_profiles(c)) do
-    instructions = instructions + profile:match "\ntotals: (%d+)"
+  local instructions, allocations, nodes = 0, 0, {}
+  for i, profile in ipairs(end_profiles(c)) do
+    local node = { instructions = tonumber(profile:match "\ntotals: (%d+)"), allocations = 0 }
     for called, calls in profile:gmatch "\ncfn=([%w_]+)\ncalls=(%d+)" do
-      if ALLOCATORS[called] then allocations = allocations + calls end
+      if ALLOCATORS[called] then node.allocations = node.allocations + calls end
     end
+    instructions, allocations = instructions + node.instructions, allocations + node.allocations
+    nodes[c.names[i]] = node
   end
-  return instructions, allocations
+  return instructions, allocations, nodes
 end
 
 return M
