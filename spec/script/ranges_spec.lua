@@ -76,9 +76,15 @@ describe("range, count, at and rank", function()
   it("raise errors that name the invalid argument, as do key and unkey", function()
     for body, text in pairs {
       ["range(state, { limt = 1, zzz = 2 })"] = "range: there is no option 'limt': "
-        .. "there are from, to, after, prefix, limit and reverse",
+        .. "there are from, to, after, prefix, limit, fields and reverse",
       ["count({}, { 'a' })"] = "count: there is no option 'without a name'",
       ["count(state, { after = true })"] = "count: after is a string or an integer, not a boolean",
+      ["range(state, { fields = 'a' })"] = "range: fields is a list of 1 to 15 keys",
+      ["range({}, { fields = { a = true } })"] = "range: fields is a list of 1 to 15 keys",
+      ["range(state, { fields = { 'a', true } })"] = "range: fields is a list of 1 to 15 keys",
+      ["range(state, { fields = { ('a'):rep(16):byte(1, -1) } })"] = "range: fields is a list of",
+      ["range({ a = 'x' }, { fields = { 'len' } })()"] = "range: the value of the key 'a' is not a",
+      ["state.t = { null } range(state.t, { fields = { 1 } })()"] = "range: the value of the key '1'",
       ["range(state.none)"] = "bad argument #1 to 'range' (table expected, got nil)",
       ["at({ [0.5] = 1 }, 1)"] = "at: the table has a key that is not a string or an integer",
       ["at(state, 1, { reverse = true })"] = "at: there are no options",
@@ -105,6 +111,52 @@ describe("range, count, at and rank", function()
       )
     end
   )
+end)
+
+describe("range with fields", function()
+  it("agrees with indexing each value, while the loop changes and links the records", function()
+    local machine = support.machine(support.app [[
+      local NAMES, random = { "a", "b", "c", 1, 2 }, math.random
+      local function record()
+        return ({ { a = random(1000), b = "x" }, { 1.5, false }, { a = null, c = { 1 } }, {} })[random(4)]
+      end
+      state.t = state.t or {}
+      local t, fields = state.t, {}
+      for i = #t + 1, 300 do t[i] = record() end
+      for i = 1, random(15) do fields[i] = NAMES[random(#NAMES)] end
+      if random(4) == 1 then state.fields = fields end
+      if random(4) == 1 then t = random(2) == 1 and copy(t) or { table.unpack(t, 1, 100) } end
+      local options = { after = random(0, 300), limit = random(200), reverse = random(2) == 1 }
+      local whole = range(t, options)
+      options.fields = fields
+      local step, names = range(t, options), copy(fields)
+      fields[1] = "changed later"
+      repeat
+        local row, k, v = table.pack(step()), whole()
+        assert(row[1] == k and row.n == (k and #names + 1 or 1))
+        for i = 2, row.n do assert(row[i] == v[names[i - 1] ]) end
+        local other, change = random(#t), random(20)
+        if change == 1 then t[other] = record() end
+        if change == 2 then t[other].a = random(9) end
+        if change == 3 then t[other] = t[random(#t)] end
+      until not k
+      return true]])
+    for index = 2, 400 do
+      local code, reply = machine:apply({ index = index, term = 1 }, "run")
+      assert.same({ "ok", true }, { code, reply })
+    end
+  end)
+
+  it("costs a step for each field", function()
+    local body = "local t = {} for i = 1, 100 do t[i] = { i } end state.t = copy(t) "
+      .. "local options = { fields = { ('a'):rep(%d):byte(1, -1) } } "
+      .. "for _ = 1, 100 do for _ in range(%s, options) do end end"
+    for name, steps in pairs { ["state.t"] = 100000, t = 220000 } do
+      local options = { settings = { command_steps_max = steps } }
+      value(body:format(1, name), options)
+      assert.matches("command_steps_max", (failure(body:format(15, name), options)))
+    end
+  end)
 end)
 
 describe("the function key", function()

@@ -47,6 +47,7 @@ local reads = {
   prefix = function(t) return list(range(t, { prefix = "a" })) end,
   between = function(t) return list(range(t, { from = "aa", to = "ac", reverse = true })) end,
   after = function(t, q) return list(range(t, { after = q.k, limit = 1 })) end,
+  fields = function(t, q) return (select(2, pcall(list, range(t, { fields = { q.k } })))) end,
   some = function(t) return count(t, { prefix = "ab" }) end,
   at = function(t) return (at(t, -1)) end,
   rank = function(t, q) return rank(t, q.k) end,
@@ -127,6 +128,19 @@ describe("a live query", function()
       asked, ran = asked + 50 * #followed, ran + runs(c, "n1")
     end
     assert.is_true(ran < asked / 2, "most results must come from the views: " .. ran)
+  end)
+
+  it("with range and fields runs again for those fields, and not for others", function()
+    local c <close> = sim.cluster { app = folder, nodes = 1 }
+    local next = c:live("read", { how = "fields", path = { "b" }, k = "a" })
+    assert.same({ { 1, 1 }, { 2, 2 } }, (next()))
+    local before = runs(c, "n1")
+    for _, k in ipairs { "other", "a" } do
+      c:propose("write", { { how = "set", path = { "b", 2 }, k = k, v = 7 } })
+      c:run(0.1)
+    end
+    assert.same({ { 1, 1 }, { 2, 7 } }, (next()))
+    assert.equal(before + 1, runs(c, "n1"))
   end)
 
   it(

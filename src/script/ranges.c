@@ -132,8 +132,32 @@ static struct span span_of(lua_State *L, const struct keys *keys, const char *na
 
 /* ---- the functions ---- */
 
-/* The iterator over a plain table. Its upvalues are the table, the selected keys, and the position
- * of the last key. It skips keys that have been deleted since. */
+int ranges_raise_no_fields(lua_State *L, int key)
+{
+    return luaL_error(L, "range: the value of the key '%s' is not a table, so it has no fields",
+                      lua_tostring(L, key));
+}
+
+/* Replaces the value on top, which follows its key, by the fields that range_step selects. Returns
+ * the number of the iterator's results. */
+static int select_fields(lua_State *L)
+{
+    const int count = (int)lua_rawlen(L, lua_upvalueindex(4)), value = lua_gettop(L);
+    const struct ranges_host *host = lua_touserdata(L, lua_upvalueindex(5));
+    if (count == 0) return 2;
+    if (!lua_istable(L, value) && lua_type(L, value) != LUA_TUSERDATA)
+        return ranges_raise_no_fields(L, value - 1);
+    if (host->charge) host->charge(L, (uint64_t)count);
+    for (int i = 1; i <= count; i++) {
+        lua_rawgeti(L, lua_upvalueindex(4), i);
+        lua_gettable(L, value);
+    }
+    lua_remove(L, value);
+    return 1 + count;
+}
+
+/* The iterator over a plain table. Its upvalues are the table, the selected keys, the position of
+ * the last key, the option `fields`, and the host. It skips keys that have been deleted since. */
 static int range_step(lua_State *L)
 {
     for (lua_Integer position = frozen_position(L) + 1;
@@ -142,7 +166,7 @@ static int range_step(lua_State *L)
         lua_replace(L, lua_upvalueindex(3));
         lua_pushvalue(L, -1);
         /* The table may have become a handle. */
-        if (lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) return 2;
+        if (lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) return select_fields(L);
         lua_pop(L, 2);
     }
     return 1;
@@ -161,7 +185,9 @@ static int range(lua_State *L)
         lua_rawseti(L, -2, i + 1);
     }
     lua_pushinteger(L, 0);
-    lua_pushcclosure(L, range_step, 3);
+    lua_getfield(L, 2, "fields");
+    lua_pushvalue(L, lua_upvalueindex(1));
+    lua_pushcclosure(L, range_step, 5);
     return 1;
 }
 

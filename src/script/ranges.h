@@ -21,6 +21,10 @@ extern const struct ranges_host fsm_ranges; /* The state machine uses these. */
 /* Adds the six functions to the table on top. Keeps the pointer. */
 void ranges_functions(lua_State *L, const struct ranges_host *host);
 
+/* Raises the error of a range with `fields` that has met a value which is not a table. The key of
+ * that value is at the stack index `key`. */
+int ranges_raise_no_fields(lua_State *L, int key);
+
 /* These three expect a struct ranges_host as the upvalue of the running function. */
 void ranges_charge(lua_State *L, uint64_t steps);
 int ranges_key(lua_State *L);

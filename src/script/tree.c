@@ -56,7 +56,7 @@ bool tree_next(const struct state_table *table, struct state_range range,
  * the order of a Lua table differs between nodes. */
 static void check_options(lua_State *L, const char *function)
 {
-    static const char known[] = "from, to, after, prefix, limit";
+    static const char known[] = "from, to, after, prefix, limit, fields";
     const char *first = NULL;
     for (lua_pushnil(L); lua_next(L, 2); lua_pop(L, 1)) {
         const char *name = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "";
@@ -68,18 +68,38 @@ static void check_options(lua_State *L, const char *function)
                *first ? first : "without a name", known);
 }
 
+/* Replaces the option `fields` on top, which may be a handle, by a checked copy. */
+static void take_fields(lua_State *L, const char *function)
+{
+    bool is_valid = lua_istable(L, -1) || lua_type(L, -1) == LUA_TUSERDATA;
+    int count = 0;
+    lua_newtable(L);
+    while (is_valid && lua_geti(L, -2, count + 1) != LUA_TNIL) {
+        is_valid = count < STATE_FIELDS_MAX && tree_to_key(L, -1, &(struct state_key){0});
+        lua_rawseti(L, -2, ++count);
+    }
+    if (!is_valid || count == 0)
+        luaL_error(L, "%s: fields is a list of 1 to %d keys, such as { \"balance\" }", function,
+                   STATE_FIELDS_MAX);
+    lua_pop(L, 1);
+    lua_replace(L, -2);
+}
+
 void tree_take_options(lua_State *L, const char *function)
 {
-    static const char *const names[] = {"from", "to", "prefix", "reverse", "limit", "after"};
+    static const char *const names[] = {"fields",  "from",  "to",   "prefix",
+                                        "reverse", "limit", "after"};
     lua_settop(L, 2);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
     if (!lua_isnil(L, 2)) check_options(L, function);
     lua_newtable(L);
     for (size_t i = 0; i < sizeof names / sizeof *names && !lua_isnil(L, 2); i++) {
-        lua_getfield(L, 2, names[i]);
-        lua_setfield(L, -2, names[i]);
+        if (lua_getfield(L, 2, names[i]) == LUA_TNIL) continue;
+        if (i == 0) take_fields(L, function);
+        lua_setfield(L, 3, names[i]);
     }
-    lua_replace(L, 2);
+    lua_copy(L, 3, 2);
+    lua_settop(L, 2);
 }
 
 /* Returns `key`, or null if the option is absent. */

@@ -175,20 +175,31 @@ static bool next_in_proxy(struct state_cursor *cursor, struct state_key *key,
     return false;
 }
 
-INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key *key,
-                                  struct state_value *value)
+INLINE_CALLS bool state_scan_packed(struct state_cursor *cursor, struct state_key *key,
+                                    struct state_value *value, const struct packed **record)
 {
     const struct state_table *table = cursor->table;
+    *record = NULL;
     if (table->is_proxy && !cursor->range.reverse) return next_in_proxy(cursor, key, value);
     if (table->is_proxy) proxy_expand((struct state_table *)table); /* its content stays the same */
     struct state_slot slot = scan_next(cursor, key);
     if (slot.type == SLOT_PACKED) {
-        *value = state_of_table(
-            proxy_open(table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
+        *record = slot.packed;
     } else if (slot.type != STATE_NIL) {
         *value = slot_value(&slot);
     }
     return slot.type != STATE_NIL;
+}
+
+INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key *key,
+                                  struct state_value *value)
+{
+    const struct packed *record;
+    const bool found = state_scan_packed(cursor, key, value, &record);
+    if (record)
+        *value = state_of_table(proxy_open(
+            cursor->table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
+    return found;
 }
 
 /* ---- positions ---- */

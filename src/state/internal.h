@@ -65,7 +65,6 @@ struct packed {
 struct packed *packed_new(const struct state_field *fields, unsigned count, bool object);
 struct packed *packed_copy(const struct packed *packed);
 void packed_free(struct packed *packed); /* null is allowed */
-struct state_value packed_get(const struct packed *packed, struct state_key key);
 /* Overwrites the value of a key in place, and returns the previous field in *old. This is possible
  * only if the key exists, neither value is a string, and both are encoded in the same number of
  * bytes, so that the record keeps its weight and borrowed strings stay valid. Otherwise it changes

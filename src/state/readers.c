@@ -123,11 +123,21 @@ static void add_read(const struct state_table *table, uint64_t hash)
     if (reader->coarse && reader->count > COARSE_MAX) state_read_anything();
 }
 
-void state_read_key(const struct state_table *table, struct state_key key)
+/* Notes a read of a key in the table at `path`, which is `table` or a table in it. */
+static void add_key_read(const struct state_table *table, uint64_t path, struct state_key key)
 {
-    const uint64_t path = state_table_path(table);
     add_read(table, path_below(path, key) + READ_KEY);
     if (!key.is_string) add_read(table, path + READ_ORDER);
+}
+
+void state_read_key(const struct state_table *table, struct state_key key)
+{
+    add_key_read(table, state_table_path(table), key);
+}
+
+void state_read_field(const struct state_table *table, struct state_key key, struct state_key field)
+{
+    add_key_read(table, path_below(state_table_path(table), key), field);
 }
 
 /* Returns the bytes that all keys of the range begin with. */

@@ -51,6 +51,9 @@ void state_reader_forget(struct state_reader *reader);
  * `readers` must be set while they are called. */
 extern struct state_reader *state_reading;
 void state_read_key(const struct state_table *table, struct state_key key);
+/* Records a read of table[key][field]. */
+void state_read_field(const struct state_table *table, struct state_key key,
+                      struct state_key field);
 /* Records a read of a range of keys, or of all keys if `range` is null. */
 void state_read_range(const struct state_table *table, const struct state_range *range);
 void state_read_deep(const struct state_table *table); /* with all tables in it */

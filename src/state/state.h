@@ -296,6 +296,14 @@ struct state_cursor {
 void state_scan(struct state_cursor *cursor, const struct state_table *table,
                 const struct state_range *range);
 bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct state_value *value);
+/* Works like state_scan_next, except that a packed record stays packed, which is faster. In that
+ * case *record is set instead of *value, and is valid until the tree is used again. Otherwise
+ * *record is null. */
+struct packed;
+bool state_scan_packed(struct state_cursor *cursor, struct state_key *key,
+                       struct state_value *value, const struct packed **record);
+/* Returns a field of a packed record, or NIL. */
+struct state_value packed_get(const struct packed *packed, struct state_key key);
 
 /* Returns how many keys are below `key`, which need not exist; with `including`, also one equal to
  * it. O(log n). */

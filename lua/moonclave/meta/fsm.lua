@@ -243,6 +243,8 @@ function ctx.random(m, n) end
 ---@field prefix? string
 ---@field limit? integer
 ---@field reverse? boolean
+---@field fields? (string|integer)[] up to 15 keys: `range` returns these fields of each value instead
+---  of the value. A missing field is nil. A value that is not a table raises an error
 
 ---JSON's null: a value within tables and lists, in the state and in results. It equals itself, and
 ---conditions treat it as true.
@@ -328,7 +330,7 @@ function copy(value) end
 ---table's keys in each call.
 ---@param table table
 ---@param options? moonclave.range
----@return fun(): any, any
+---@return fun(): any, any, ...
 function range(table, options) end
 
 ---The number of keys in a table, or of those that range gives.

@@ -910,7 +910,7 @@ error "not reached"
         [data] = "state.items",
         [address] = "at(status().applied_index).items",
       } do
-        assert.same({ 0, "k2\nk1\n7\tvvv\t-1\ta\n", "" }, {
+        assert.same({ 0, "k2\nk1\nk2\tnil\tvv\n7\tvvv\t-1\ta\n", "" }, {
           run {
             target,
             "-e",
@@ -919,6 +919,8 @@ error "not reached"
             'for k in range(t, { from = "k1", after = "k3", reverse = true }) do print(k) end',
             "-e",
             'k, v = at(t, rank(t, "k3"))',
+            "-e",
+            'print(range(t, { from = "k2", fields = { "none", "value" } })())',
             "-e",
             'print(count(t, { after = "k2", to = "k9" }), v.value, unkey(key(-1, "a")))',
           },

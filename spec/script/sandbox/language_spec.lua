@@ -59,7 +59,7 @@ local commands = {
   {
     "range(state, { form = 'b' })",
     "command_failed: range: there is no option 'form': there are from, to, after, "
-      .. "prefix, limit and reverse",
+      .. "prefix, limit, fields and reverse",
   },
   { "return count(state, { from = 'b' })", { 2 } },
   { "return setmetatable({ 1 }, {})", { { 1 } } },

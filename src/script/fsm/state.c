@@ -13,6 +13,7 @@
 /* Moving elements costs a step for this many bytes of their weight, because they are hashed
  * again. */
 #define MOVED_PER_STEP 128
+#define HANDLE_SLOTS   6 /* the stack slots that making a handle needs */
 
 struct state_table *fsm_table_of(lua_State *L, int at)
 {
@@ -45,7 +46,7 @@ static void check_depth(lua_State *L, int depth)
 {
     if (depth >= VALUE_DEPTH_MAX)
         luaL_error(L, "copy: the table is nested too deep, or within itself");
-    luaL_checkstack(L, 6, "in a nested table");
+    luaL_checkstack(L, HANDLE_SLOTS, "in a nested table");
 }
 
 /* Pushes the contents of a table of the state as a plain Lua table of the same kind. */
@@ -191,6 +192,8 @@ int fsm_handle_length(lua_State *L)
 struct walk {
     struct state_cursor cursor;
     struct tree_range options; /* options.limit counts down */
+    int field_count;
+    struct state_key fields[]; /* the option of that name */
 };
 
 /* Returns the iterator's walk. Raises an error if the command that created the iterator has
@@ -222,6 +225,33 @@ static int walk_next(lua_State *L)
     return push_next(L, running_walk(L));
 }
 
+/* The iterator of a range with `fields`. It makes no handles for the records. */
+static int fields_next(lua_State *L)
+{
+    struct walk *walk = running_walk(L);
+    struct state_key key;
+    struct state_value value;
+    const struct packed *record;
+    budget_charge(L, (uint64_t)walk->field_count);
+    if (walk->options.limit <= 0 || !state_scan_packed(&walk->cursor, &key, &value, &record)) {
+        lua_pushnil(L);
+        return 1;
+    }
+    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0)
+        return fields_next(L);
+    walk->options.limit--;
+    luaL_checkstack(L, walk->field_count + HANDLE_SLOTS, "in range");
+    tree_push_key(L, key);
+    if (!record && value.type != STATE_TABLE) return ranges_raise_no_fields(L, -1);
+    for (int i = 0; i < walk->field_count; i++) {
+        const struct state_key field = walk->fields[i];
+        if (state_reading) state_read_field(walk->cursor.table, key, field);
+        push_value(fsm_of(L), record ? packed_get(record, field)
+                                     : state_get(fsm_follow_link(fsm_of(L), value.table), field));
+    }
+    return 1 + walk->field_count;
+}
+
 /* The iterator of pairs. A call with other arguments than its table and its last key is passed on
  * to next. The last key is not kept in an upvalue, where each key would become old for the
  * generational collector. */
@@ -248,11 +278,12 @@ static void push_walk(lua_State *L, struct walk *walk, const struct state_range 
     lua_pushcclosure(L, step, 3);
 }
 
-static struct walk *new_walk(lua_State *L)
+static struct walk *new_walk(lua_State *L, int field_count)
 {
-    budget_charge(L, sizeof(struct walk) / MEMORY_PER_STEP);
-    struct walk *walk = lua_newuserdatauv(L, sizeof *walk, 0);
-    *walk = (struct walk){.options.limit = LUA_MAXINTEGER};
+    const size_t size = sizeof(struct walk) + (size_t)field_count * sizeof(struct state_key);
+    budget_charge(L, size / MEMORY_PER_STEP);
+    struct walk *walk = lua_newuserdatauv(L, size, 0);
+    *walk = (struct walk){.options.limit = LUA_MAXINTEGER, .field_count = field_count};
     return walk;
 }
 
@@ -260,7 +291,7 @@ static int handle_pairs(lua_State *L)
 {
     lua_settop(L, 1);
     lua_pushnil(L);
-    push_walk(L, new_walk(L), NULL, pairs_next);
+    push_walk(L, new_walk(L, 0), NULL, pairs_next);
     lua_pushvalue(L, 1);
     return 2;
 }
@@ -285,9 +316,15 @@ static int handle_next(lua_State *L)
 
 static int walk_range(lua_State *L)
 {
-    struct walk *walk = new_walk(L);
+    lua_getfield(L, 2, "fields");
+    struct walk *walk = new_walk(L, (int)lua_rawlen(L, 3));
+    for (int i = 0; i < walk->field_count; i++, lua_pop(L, 1)) {
+        lua_rawgeti(L, 3, i + 1);
+        tree_to_key(L, -1, &walk->fields[i]);
+    }
+    lua_remove(L, 3);
     tree_read_range(L, 2, "range", &walk->options);
-    push_walk(L, walk, &walk->options.range, walk_next);
+    push_walk(L, walk, &walk->options.range, walk->field_count > 0 ? fields_next : walk_next);
     return 1;
 }
 

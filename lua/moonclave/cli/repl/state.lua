@@ -214,14 +214,21 @@ function M.ranges.copy(value) return core.unpack(core.pack(M.plain(value))) end
 function M.ranges.range(t, range)
   if not is_handle(t) then return ranges.range(t, range) end
   ranges.range({}, range) -- raises if an option has the wrong type
-  return scan(t[ABOUT], range or {})
+  local step = scan(t[ABOUT], range or {})
+  if not (range and range.fields) then return step end
+  return function()
+    local key, value = step()
+    if key == nil then return nil end
+    return ranges.range({ [key] = value }, { fields = range.fields })()
+  end
 end
 
 -- Returns a plain table with the keys of a handle, and any other value as it is.
 local function one_level(t, range)
   if not is_handle(t) then return t end
+  ranges.count({}, range) -- raises if an option has the wrong type
   local copy = {}
-  for key, value in M.ranges.range(t, range) do
+  for key, value in scan(t[ABOUT], range or {}) do
     copy[key] = value
   end
   return copy
