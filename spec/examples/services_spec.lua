@@ -1,5 +1,6 @@
 -- The guarantees of the locks, bank, leaderboard, queue and mailer examples, tested in simulated
 -- clusters with virtual time.
+local apps = require "workflows.support"
 local machines = require "script.fsm.support"
 local read_file = require "support.cluster".read_file
 local shell = require "support.shell"
@@ -305,5 +306,25 @@ describe("the rate limiter", function()
     assert.equal(3, c:query("tries.used", { name = "ann" }))
     assert.is_nil(c:state("n1").changed)
     assert.same({}, c:sql "SELECT id FROM rows")
+  end)
+
+  it("counts the attempts of commands that exceed a limit", function()
+    local source = [[
+    local tries = fsm.use("tries", require "moonclave.limiter", { limit = 3 })
+    function fsm.commands.exceed(state, a)
+      assert(tries.take { name = "ann" })
+      while a.spins do end
+      for i = 1, 20 do state["big" .. i] = ("x"):rep(a.bytes) end
+    end]]
+    local app =
+      apps.new(source, nil, { state_bytes_max = 1 << 20, command_steps_max = 1000000 })
+    for used, case in ipairs {
+      { "command_failed", { spins = true } },
+      { "command_failed", { bytes = 1 << 30 } },
+      { "state_full", { bytes = 1 << 16 } },
+    } do
+      assert.equal(case[1], (app:refusal("exceed", case[2])))
+      assert.equal(used, app:query("tries.used", { name = "ann" }))
+    end
   end)
 end)

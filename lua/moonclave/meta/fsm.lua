@@ -285,7 +285,7 @@ function moonclave.savepoint(f, handler, ...) end
 ---app's whole state after each rollback of a savepoint, nested call or command that is running now,
 ---and makes the change again. Several functions run in the order of their registration. They must
 ---not use tables of the state that were read earlier. If `f` fails, the caller gets that error.
----`f` is not called for a command that exceeds a limit, such as its steps or the state's size.
+---`f` is also called for a command that exceeds a limit, such as its steps or the state's size.
 ---@param f fun(state: table)
 function moonclave.on_rollback(f) end
 

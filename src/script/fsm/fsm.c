@@ -538,14 +538,16 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     fsm->rollback_hooks = 0;
     enum error_code code = run_transaction(call, before);
-    if (fsm->rollback_hooks > 0 && fsm->budget.stop == BUDGET_RUNS &&
-        (code == ERROR_REJECTED || code == ERROR_COMMAND_FAILED)) {
+    if (fsm->rollback_hooks > 0 &&
+        (code == ERROR_REJECTED || code == ERROR_COMMAND_FAILED || code == ERROR_STATE_FULL)) {
+        const enum budget_stop stop = fsm->budget.stop;
         const int64_t steps_left = fsm->budget.steps_left;
         struct buffer error = {0};
         struct fsm_call hooks = {fsm, call->name, .run = run_rollback_hooks, .caller = call->caller,
                                  .reply = &error};
         const enum error_code failure = run_transaction(&hooks, before);
         fsm->budget.steps_left = steps_left; /* Timers and batches are charged for the command. */
+        fsm->budget.stop = stop;
         if (failure != ERROR_OK) {
             code = failure;
             call->reply->size = reply_start;
