@@ -253,6 +253,36 @@ describe("the mailer example", function()
   )
 end)
 
+describe("the failures of jobs and schedules", function()
+  it("are shown to tokens, but not to users and anonymous clients", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.app" { version = 1 }
+      fsm.use("jobs", require "moonclave.queue", { action = "work", attempts = 1 })
+      fsm.use("cron", require "moonclave.scheduler", { commands = { "bug" } })
+      function fsm.commands.bug() error "private" end
+      return fsm]]
+    )
+    shell.write(
+      folder.path .. "/api.lua",
+      'return { actions = { work = function() error "private" end } }'
+    )
+    local c <close> = sim.cluster { app = folder.path, nodes = 1 }
+    assert(c:propose("jobs.push", { body = {} }))
+    assert(c:propose("cron.set", { name = "a", cron = "* * * * *", command = "bug" }))
+    c:run(61)
+    local function check(text, options)
+      assert.matches(text, c:query("jobs.dead", {}, options)[1].reason)
+      assert.matches(text, c:query("cron.schedules", {}, options).a.failure)
+    end
+    check("^the app has failed: an operator can see why$", { user = { id = "ann" } })
+    check("^the app has failed: an operator can see why$", { caller = { role = "anonymous" } })
+    check "private"
+  end)
+end)
+
 describe("the rate limiter", function()
   local FSM = [[
     local fsm = require "moonclave.app" { version = 1 }

@@ -5,6 +5,7 @@
 --   state.calls[tostring(id)]  a job that is delayed, ready or taken
 --   state.dead[id]             a dead letter: the job's last record, with the `reason`
 local calls = require "moonclave.runner.calls"
+local failures = require "moonclave.failures"
 local health = require "moonclave.queue.health"
 local options = require "moonclave.runner.options"
 local runner = require "moonclave.runner"
@@ -209,10 +210,11 @@ return function(name, given)
   end
 
   -- The first 100 dead letters after an id.
-  function M.queries.dead(state, query)
+  function M.queries.dead(state, query, ctx)
     local list = {}
     for id, job in range(state.dead, { after = query.after, limit = 100 }) do
-      list[#list + 1] = { id = id, body = job.input, reason = job.reason }
+      local reason = failures.are_hidden(ctx) and failures.HIDDEN or job.reason
+      list[#list + 1] = { id = id, body = job.input, reason = reason }
     end
     return list
   end

@@ -1,6 +1,7 @@
 -- Runs commands of the app, starts workflows, or calls webhooks, by cron lines. The option
 -- `commands` lists the commands that a schedule may run. With the option `webhooks`, a schedule may
 -- have a URL, which webhooks.lua calls. With the option `timezones`, it may have a zone.
+local failures = require "moonclave.failures"
 local health = require "moonclave.scheduler.health"
 local times = require "moonclave.scheduler.times"
 local webhooks = require "moonclave.scheduler.webhooks"
@@ -235,7 +236,14 @@ local function on_webhook_end(state, run, failure, ctx)
 end
 
 -- All schedules, by name.
-function queries.schedules(state) return state.schedules end
+function queries.schedules(state, _, ctx)
+  if count(state.failing) == 0 or not failures.are_hidden(ctx) then return state.schedules end
+  local shown = copy(state.schedules)
+  for name in pairs(state.failing) do
+    shown[name].failure = failures.HIDDEN
+  end
+  return shown
+end
 
 -- Rejects a version of the app under which a schedule could no longer run, and moves the schedules
 -- whose zones have new rules.
