@@ -91,21 +91,40 @@ describe("the text of a Lua error", function()
 end)
 
 describe("a workflow's step", function()
-  it("has no user, also if an admin has started the workflow as a user", function()
+  it("is called by the app itself, whoever has started or signalled the workflow", function()
     local folder <close> = shell.folder()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
       local fsm = require "moonclave.app" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
-      function fsm.commands.who(_, _, ctx) return ctx.user and ctx.user.id or "nobody" end
-      function flows.define.ask(flow) return flow:command("who", {}) end
+      local function who(_, _, ctx) return ctx.caller.role .. (ctx.user and ctx.user.id or "") end
+      fsm.commands.who, fsm.queries.asks = who, who
+      function flows.define.ask(flow)
+        local first = flow:command("who", {})
+        flow:wait "go"
+        return first .. " " .. flow:query("asks", {})
+      end
+      function flows.define.spin() while true do end end
+      function fsm.commands.start(_, a, ctx)
+        assert(flows.start(a))
+        return who(nil, nil, ctx)
+      end
       return fsm]]
     )
     local c <close> = sim.cluster { app = folder.path, nodes = 1 }
-    local as_ann = { user = { id = "ann" }, caller = { role = "admin" } }
-    assert(c:propose("flows.start", { id = "a", name = "ask" }, as_ann))
-    c:run(1)
-    assert.equal("nobody", c:query("flows.get", { id = "a" }).result)
+    for who, options in pairs {
+      write = {},
+      anonymous = { caller = { role = "anonymous" } },
+      userann = { user = { id = "ann" } },
+      adminann = { user = { id = "ann" }, caller = { role = "admin" } },
+    } do
+      -- The outer command keeps its caller, even if the workflow fails.
+      assert.equal(who, c:propose("start", { id = who, name = "ask" }, options))
+      assert.equal(who, c:propose("start", { id = who .. 2, name = "spin" }, options))
+      assert(c:propose("flows.signal", { id = who, name = "go" }, options))
+      c:run(1)
+      assert.equal("internal internal", c:query("flows.get", { id = who }).result)
+    end
   end)
 end)

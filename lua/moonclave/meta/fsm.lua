@@ -289,6 +289,11 @@ function moonclave.savepoint(f, handler, ...) end
 ---@param f fun(state: table)
 function moonclave.on_rollback(f) end
 
+---Makes the app itself the caller, as it is in a timer: ctx.user is nil, and ctx.caller has the
+---role "internal". Call it within moonclave.savepoint or moonclave.limited, whose end restores the
+---caller. The steps of workflows run in this way.
+function moonclave.as_app() end
+
 ---A savepoint with a limit of its own. If `f` takes more steps or overflows the stack, it is
 ---undone, and the results are false and a message, without the handler. The steps count for the
 ---command, whose own limits are never caught.

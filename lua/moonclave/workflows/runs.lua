@@ -482,6 +482,7 @@ local function finish_child(world, run, steps)
 end
 
 local function advance(world, run)
+  moonclave.as_app() -- A step must not depend on whose command has woken the workflow.
   local steps, cancel = history.decode(run.steps), run.cancel
   if run.looks_ahead and not run.error then return finish_child(world, run, steps) end
   if run.error then
@@ -548,13 +549,9 @@ function M.wake_later(world, run)
 end
 
 ---Wakes a workflow within this command if possible. The wake-up is deferred if a step of any
----workflow is running, if the steps would run as this command's user or anonymous caller, or if the
----command has already replayed more than INLINE_BYTES.
+---workflow is running, or if the command has already replayed more than INLINE_BYTES.
 function M.wake(world, run)
-  local for_visitor = world.ctx.user or world.ctx.caller.role == "anonymous"
-  if world.state.busy or for_visitor or world.replayed > INLINE_BYTES then
-    return M.wake_later(world, run)
-  end
+  if world.state.busy or world.replayed > INLINE_BYTES then return M.wake_later(world, run) end
   return M.wake_now(world, run)
 end
 

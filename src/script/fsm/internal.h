@@ -329,7 +329,7 @@ void fsm_note_places(lua_State *L, int wrapped);
 /* ---- modules.c ---- */
 /* Calls the functions that moonclave.on_rollback has registered, except the first `skipped`. */
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
-/* savepoint, limited, on_rollback, stoppable, stop and pure of `moonclave` */
+/* savepoint, limited, as_app, on_rollback, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
 /* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, also adds
  * the modules to the app, and fills the new table with init(config, ctx, state), migrate,

@@ -72,8 +72,10 @@ static int run_savepoint(lua_State *L, int64_t steps)
     const struct budget_share share = budget_begin_share(&fsm->budget, steps);
     const bool may_write = fsm->mode != FSM_QUERY;
     const int hooks = fsm->rollback_hooks;
+    const struct slice caller = fsm->caller;
     uint64_t written = 0;
     const int status = may_write ? run_with_rollback(fsm, &written) : sandbox_xpcall_run(L);
+    fsm->caller = caller;
     budget_end_share(&fsm->budget, share);
     const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
     if (may_write && status != LUA_OK && goes_on) {
@@ -95,6 +97,13 @@ static int limited(lua_State *L)
     luaL_checktype(L, 3, LUA_TFUNCTION);
     lua_remove(L, 1);
     return run_savepoint(L, steps);
+}
+
+/* The end of the enclosing savepoint restores the caller. */
+static int as_app(lua_State *L)
+{
+    fsm_of(L)->caller.size = 0;
+    return 0;
 }
 
 /* ---- stopping ---- */
@@ -136,13 +145,10 @@ static int pure(lua_State *L)
     return 1;
 }
 
-const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
-                                          {"limited", limited},
-                                          {"stoppable", stoppable},
-                                          {"stop", stop},
-                                          {"pure", pure},
-                                          {"on_rollback", on_rollback},
-                                          {NULL, NULL}};
+const luaL_Reg fsm_control_functions[] = {
+    {"savepoint", savepoint},     {"limited", limited}, {"as_app", as_app},
+    {"stoppable", stoppable},     {"stop", stop},       {"pure", pure},
+    {"on_rollback", on_rollback}, {NULL, NULL}};
 
 /* ---- for lua/moonclave/app.lua ---- */
 
