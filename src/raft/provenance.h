@@ -17,7 +17,13 @@ enum {
     OWNER_NODE = 1,      /* a node itself, which acts for many of its clients */
     OWNER_APP = 2,       /* api.lua, for cluster.session() and its own idempotency keys */
     OWNER_ANONYMOUS = 3, /* the clients of public routes that send no token */
+    /* The first of as many groups of anonymous addresses. A key with such an owner belongs to
+     * OWNER_ANONYMOUS, and also counts against the share of its group. The groups are too few for
+     * the log to reveal an address. */
+    OWNER_ADDRESSES = 4096,
 };
+
+#define OWNER_IS_ADDRESS(owner) ((owner) / OWNER_ADDRESSES == 1)
 
 struct provenance {
     uint64_t owner; /* of the session or idempotency key */

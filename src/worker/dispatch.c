@@ -361,6 +361,7 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     if (job != NULL && request.provenance.owner != OWNER_APP &&
         request.provenance.owner != job->owner)
         return false;
+    if (job != NULL) request.client = job->client;
     if (head->type == LINK_RELAY) {
         bool is_query = request.kind == REQUEST_QUERY;
         if (!api_is_command(&request) && !is_query) return false;
@@ -374,7 +375,6 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
             web_relay(job_end(job), &request);
         return true;
     }
-    if (job != NULL) request.client = job->client;
     const struct pending pending = {answered, worker, .id = head->number};
     if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
         const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);

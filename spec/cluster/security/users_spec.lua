@@ -119,6 +119,7 @@ describe("an app with users", function()
       app = APP,
       flags = {
         "--secret-file=" .. file,
+        "--trusted-proxies=127.0.0.1",
         "--user-streams-max=60",
         "--user-rate-max=0",
         "--user-body-bytes-max=8MiB",
@@ -247,6 +248,28 @@ describe("an app with users", function()
     end
   end)
 
+  cluster.it("lets no address use up the idempotency keys of anonymous clients", function()
+    local room = must(admin, "GET", "/v1/status"):match '"key_bytes":(%d+)' + 4000
+    must(admin, "PATCH", "/v1/config", ('{"idempotency_bytes_max":%d}'):format(room))
+    for i, path in ipairs { "/v1/command/visit", "/say", "/visit" } do
+      local function send(host, number)
+        local headers = {
+          ["idempotency-key"] = ("%d%016d"):format(i, number),
+          ["x-forwarded-for"] = ("10.%d.0.%d"):format(i, host),
+        }
+        return nil, "POST", path, message("visited", ""), headers
+      end
+      local sent, first = 2, must(send(1, 1))
+      while ask(send(1, sent)) == 200 do
+        sent = sent + 1
+      end
+      refused(429, "its share of idempotency_bytes_max", send(1, sent))
+      must(send(2, sent))
+      assert.equal(first, must(send(2, 1))) -- a retry may come from another address
+    end
+    must(admin, "PATCH", "/v1/config", '{"idempotency_bytes_max":10000000}')
+  end)
+
   cluster.it(
     "lets no user or anonymous client use up the capacity for idempotency keys",
     function()
@@ -255,7 +278,10 @@ describe("an app with users", function()
           "POST",
           "/say",
           message("keyed", ""),
-          { ["idempotency-key"] = ("%016d"):format(number) }
+          {
+            ["idempotency-key"] = ("%016d"):format(number),
+            ["x-forwarded-for"] = "10.0.1." .. number,
+          }
       end
       local room = must(admin, "GET", "/v1/status"):match '"key_bytes":(%d+)' + 4000
       must(admin, "PATCH", "/v1/config", ('{"idempotency_bytes_max":%d}'):format(room))

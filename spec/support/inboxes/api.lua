@@ -4,7 +4,12 @@
 local cluster = require "moonclave.cluster"
 local api = {
   routes = {},
-  access = { ["GET /*"] = "public", ["POST /*"] = "public", sweep = "internal" },
+  access = {
+    ["GET /*"] = "public",
+    ["POST /*"] = "public",
+    visit = "public",
+    sweep = "internal",
+  },
 }
 for name in ("say caller sweep_soon crash inbox inbox_of me echo notice broken"):gmatch "%S+" do
   api.access[name] = "user"
@@ -61,6 +66,7 @@ api.routes["GET /who"] = function(request)
     }
 end
 api.routes["POST /say"] = function(request) return cluster.relay("say", request:json()) end
+api.routes["POST /visit"] = function() return 200, (assert(cluster.propose "visit")) end
 api.routes["POST /sweep"] = function() return cluster.relay "sweep" end
 api.routes["POST /snapshot"] = function() return 200, assert(cluster.admin "snapshot") end
 api.routes["GET /live/:name"] = function(request)

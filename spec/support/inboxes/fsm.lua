@@ -17,6 +17,7 @@ function fsm.commands.sign_in(state, session) state.sessions[session.token] = se
 function fsm.commands.caller(_, _, ctx) return ctx.user or "nobody" end
 function fsm.commands.sweep(state, _, ctx) state.swept_by = ctx.user and ctx.user.id or "nobody" end
 function fsm.commands.sweep_soon(_, _, ctx) ctx.after(0, "sweep") end
+function fsm.commands.visit(_, _, ctx) return ctx.index end
 function fsm.commands.crash() error "private words" end
 
 function fsm.queries.inbox(state, _, ctx) return state.inboxes[ctx.user.id] or {} end

@@ -124,6 +124,8 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->prompt = request->prompt;
     waiter->inspects = request->inspects;
     waiter->provenance = request->provenance;
+    if (request->kind == REQUEST_KEYED && request->provenance.owner == OWNER_ANONYMOUS)
+        waiter->provenance.owner = OWNER_ADDRESSES + request->client % OWNER_ADDRESSES;
     waiter->again_until_us = ask_again_until(host, waiter);
     if (from != NULL) {
         waiter->remote = true;

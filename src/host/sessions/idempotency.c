@@ -255,8 +255,9 @@ bool idempotency_share_is_full(const struct idempotency_keys *keys, const struct
                                uint64_t sharer)
 {
     uint64_t room = settings->idempotency_bytes_max;
-    uint64_t needed =
-        sharer == 0 ? 0 : share_used(keys, sharer) * (sharer == OWNER_ANONYMOUS ? 1 : USER_PARTS);
+    uint64_t needed = sharer == 0 ? 0 : share_used(keys, sharer) * USER_PARTS;
+    uint64_t together = OWNER_IS_ADDRESS(sharer) ? share_used(keys, OWNER_ANONYMOUS) : 0;
+    if (needed < together) needed = together;
     return needed > 0 && needed + idempotency_bytes(keys) > room &&
            needed + idempotency_promised_bytes(keys) > room;
 }
@@ -385,7 +386,7 @@ void idempotency_add(struct idempotency_keys *keys, const struct settings *setti
     keys->chain = hash_seeded(keys->newest.data + at, size, keys->chain);
     keys->end = (struct key_mark){keys->end.position + size, keys->end.number + 1};
     index_block(keys);
-    if (sharer != 0) {
+    for (; sharer != 0; sharer = OWNER_IS_ADDRESS(sharer) ? OWNER_ANONYMOUS : 0) {
         uint64_t used = share_used(keys, sharer) + size + KEY_INDEX_COST;
         state_begin(keys->tree);
         struct state_table *shares =

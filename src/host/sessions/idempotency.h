@@ -7,8 +7,9 @@
  * the keys that are younger than the minimum fill idempotency_bytes_max.
  *
  * Each user is limited to a share: in each period of the minimum, a sixteenth of the capacity that
- * young keys leave free. Anonymous clients together may take as much as then remains free. The
- * table KEYS_SHARES has the bytes of this period, by owner.
+ * young keys leave free. So is each group of anonymous addresses, and anonymous clients together
+ * may take as much as then remains free. The table KEYS_SHARES has the bytes of this period, by
+ * owner.
  *
  * Keys age by a clock of their own, on which a gap between two entries counts as at most a
  * sixteenth of the minimum. So a leader whose clock is far ahead cannot make all keys expire at
@@ -88,7 +89,7 @@ void idempotency_deinit(struct idempotency_keys *keys);
  *
  * idempotency_advance is called before each entry, with the replicated time since the previous
  * entry. idempotency_add stores a new key with a copy of its reply. `seed` must be random. The key
- * counts against the share of `sharer`, which is a user's owner, OWNER_ANONYMOUS, or 0 for none. */
+ * counts against the share of `sharer`, which is a user, a group of addresses, or 0 for none. */
 void idempotency_advance(struct idempotency_keys *keys, const struct settings *settings,
                          uint64_t passed_ms);
 void idempotency_add(struct idempotency_keys *keys, const struct settings *settings,

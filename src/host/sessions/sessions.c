@@ -325,7 +325,9 @@ bool sessions_erase(struct sessions *sessions)
  * another key or owner. */
 static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
 {
-    put_u64(name, entry->session ^ hash_pair(entry->provenance.owner, 0));
+    uint64_t owner = entry->provenance.owner;
+    if (OWNER_IS_ADDRESS(owner)) owner = OWNER_ANONYMOUS; /* a retry may have another address */
+    put_u64(name, entry->session ^ hash_pair(owner, 0));
     put_u64(name + 8, entry->sequence);
 }
 
@@ -382,7 +384,8 @@ static uint64_t sharer_of(const struct raft_entry *entry)
 {
     struct slice caller;
     call_split(entry->payload.bytes, &caller);
-    return entry->provenance.owner == OWNER_ANONYMOUS ? OWNER_ANONYMOUS : access_user_owner(caller);
+    return OWNER_IS_ADDRESS(entry->provenance.owner) ? entry->provenance.owner
+                                                     : access_user_owner(caller);
 }
 
 static bool admit_keyed(struct sessions *sessions, const struct settings *settings,
