@@ -115,13 +115,12 @@ void fsm_push_context(lua_State *L)
 
 /* ---- creation and limits ---- */
 
-/* Pushes ctx.sql, which is read-only like ctx. */
-static void push_sql(lua_State *L)
+/* Replaces the value on top with a read-only table that has the value as its __index. */
+static void make_read_only(lua_State *L)
 {
     lua_newtable(L);
     lua_newtable(L);
-    lua_newtable(L);
-    luaL_setfuncs(L, rows_functions, 0);
+    lua_rotate(L, -3, -1);
     lua_setfield(L, -2, "__index");
     lua_pushcfunction(L, context_newindex);
     lua_setfield(L, -2, "__newindex");
@@ -131,18 +130,15 @@ static void push_sql(lua_State *L)
 
 static int open_vm(lua_State *L)
 {
-    static const luaL_Reg events[] = {
-        {"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
     struct fsm *fsm = fsm_of(L);
     fsm_open_environment(L);
     fsm_handles_open(fsm);
-    lua_newtable(L);
-    lua_createtable(L, 0, 3);
     lua_pushcfunction(L, fsm_random);
-    push_sql(L);
-    luaL_setfuncs(L, events, 2);
-    sandbox_seal(L);
-    lua_setmetatable(L, -2);
+    lua_newtable(L);
+    luaL_setfuncs(L, rows_functions, 0);
+    make_read_only(L); /* ctx.sql */
+    lua_pushcclosure(L, context_index, 2);
+    make_read_only(L);
     fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
     return 0;
 }
@@ -223,14 +219,14 @@ void fsm_free(struct fsm *fsm)
 
 void fsm_reset(struct fsm *fsm)
 {
-    const struct fsm before = *fsm;
+    const struct budget before = fsm->budget;
     close_fsm(fsm);
     open_fsm(fsm);
-    fsm_set_limits(fsm, &before.settings);
-    fsm->budget.exhausted = before.budget.exhausted;
-    fsm->budget.fail_in = before.budget.fail_in;
-    fsm->budget.work_max = before.budget.work_max;
-    fsm->budget.work_us_max = before.budget.work_us_max;
+    fsm_set_limits(fsm, &fsm->settings);
+    fsm->budget.exhausted = before.exhausted;
+    fsm->budget.fail_in = before.fail_in;
+    fsm->budget.work_max = before.work_max;
+    fsm->budget.work_us_max = before.work_us_max;
     fsm->postponed = (struct fsm_postponed){0};
     fsm->handle_count = 0;
     fsm->loaded = false;
@@ -472,10 +468,12 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
     if (result_bytes > peaks->result_bytes) peaks->result_bytes = result_bytes;
 }
 
-/* An interrupted call has taken time, but has no outcome. It is counted when its repetition
- * ends. */
-static void count_call(const struct fsm_call *call, uint64_t began_ns, enum error_code code)
+/* Ends and counts a call, and returns `code`. An interrupted call has taken time, but has no
+ * outcome. It is counted when its repetition ends. */
+static enum error_code end_call(const struct fsm_call *call, uint64_t began_ns,
+                                enum error_code code)
 {
+    rows_end_reads(&call->fsm->rows.record, code);
     const bool rejected = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
     if (call->function && code == ERROR_TIMEOUT)
         stats_add(&call->function->stats, STAT_TIME_NS,
@@ -483,6 +481,8 @@ static void count_call(const struct fsm_call *call, uint64_t began_ns, enum erro
     else if (call->function)
         stats_count(&call->function->stats, budget_clock_ns(CLOCK_MONOTONIC) - began_ns,
                     code != ERROR_OK && !rejected, rejected);
+    state_pack(call->fsm->state, RECORDS_UNPACKED);
+    return code;
 }
 
 static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
@@ -555,20 +555,13 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
         }
         buffer_deinit(&error);
     }
-    rows_end_reads(&call->fsm->rows.record, code);
-    count_call(call, began_ns, code);
-    state_pack(fsm->state, RECORDS_UNPACKED);
-    return code;
+    return end_call(call, began_ns, code);
 }
 
 enum error_code fsm_call_query(struct fsm_call *call)
 {
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
-    enum error_code code = run_call(call, FSM_QUERY);
-    rows_end_reads(&call->fsm->rows.record, code);
-    count_call(call, began_ns, code);
-    state_pack(call->fsm->state, RECORDS_UNPACKED);
-    return code;
+    return end_call(call, began_ns, run_call(call, FSM_QUERY));
 }
 
 /* Runs a command, or a query if `before` is null. */
