@@ -547,8 +547,9 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
                                  .reply = &error};
         const enum error_code failure = run_transaction(&hooks, before);
         fsm->budget.steps_left = steps_left; /* Timers and batches are charged for the command. */
-        fsm->budget.stop = stop;
-        if (failure != ERROR_OK) {
+        if (failure == ERROR_OK) {
+            fsm->budget.stop = stop;
+        } else {
             code = failure;
             call->reply->size = reply_start;
             buffer_append_slice(call->reply, buffer_slice(&error));
