@@ -29,24 +29,24 @@ end
 
 -- Written at format level 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
-  bWNCMQEAAAAAAAEAyQAAAEKlC8s8a6TO6pwTt6IBAAA3iXoli4Yg+W72WlIqjRa7AQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
-  YwEYlxzpWIThJGlUjt1hcOc1FTYaI6Ds7QMAAAAAAAAAAAAAAAAAAHkAAAAAAAAA7SE4WnrkDoiEqG91dGdvaW5nkKhwcmV2
-  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzWMSomlkom4xq2luY2FybmF0aW9uz4gHcnD8x5q5
-  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24BVUQYkH2AhSyJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh
+  bWNCMQEAAAAAAAEAyQAAAL1U441pa++YN+/puqIBAAA3iXoli4Yg+YjzR6KPDHGWAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
+  /+Kbh9JU70Y27duQ57bzBVJJNVS6PDMY7QMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAGlbfOjQ0ONmEqG91dGdvaW5nkKhwcmV2
+  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzWMSomlkom4xq2luY2FybmF0aW9uz7Sq70k4PN9v
+  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24BsrtoJR1YhHWJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh
   2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5jdGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBzdGF0
   ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNtCqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNv
-  bmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNPuNg3mtBmO6qhzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVy
-  bQGndGltZV9tc88AAAGitxOcsaRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbs8JwDo8ISft7KhjbG9ja19tc88AAAGitxOc
-  6qVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZNOKtQkN+/zOtahzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
-  ZV9tc88AAAGitxOc6qxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAO42Dea0Gaoc2Vzc2lv
-  bnPT7He32RtOnI2oc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgCYloC1aWRlbXBv
+  bmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNORzHb0Yrw+DahzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVy
+  bQGndGltZV9tc88AAAGiuunjwKRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbtPKsCDk2azS46hjbG9ja19tc88AAAGiuunv
+  N6VlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZM8WbgLBWURA16hzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
+  ZV9tc88AAAGiuunvN6xmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAJHMdvRivCoc2Vzc2lv
+  bnPTjpUZeO7Da/Goc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgCYloC1aWRlbXBv
   dGVuY3lfYnl0ZXNfbWF4zgoAAACyaWRlbXBvdGVuY3lfbWF4X21zzgUmXACyaWRlbXBvdGVuY3lfbWluX21zzgAEk+CxbWln
   cmF0ZV9zdGVwc19tYXjOC+vCALBxdWVyeV9tZW1vcnlfbWF4zhAAAACvcXVlcnlfc3RlcHNfbWF4zgvrwgCxc2Vzc2lvbl9i
   eXRlc19tYXjOEAAAALJzZXNzaW9uX3RpbWVvdXRfbXPOADbugK5zZXNzaW9uX3dpbmRvd8yArHNlc3Npb25zX21heM0nEK9z
-  dGF0ZV9ieXRlc19tYXgAhahjbG9ja19tc88AAAGitxOc6qhrZXlfaGVhZMR4AAAAAAAAAAAAAAAAAAAAACAAAAAAAAAAAQAA
-  AAAAAABfSQAAAAAAAOCTBAAAAAAA4JMEAAAAAAAAAAAAAAAAAA+bFAwojyhStc78+w0JtYoAAAAAAAAAAHGkcvDmumDVGzhC
-  89EKGQJfSQAAAACnkCuZ/xD4swHDpGtleXOApG9wZW6BzwADuNg3mtBphaZhY3RpdmXPAAABorcTnMmlZmxvb3IApW93bmVy
-  AKRyYW5rAKdyZXBsaWVzgKd2ZXJzaW9uAYKhYQGhYpLDpHRleHRtY0JFAAAAAMCthFGPvr0z
+  dGF0ZV9ieXRlc19tYXgAhahjbG9ja19tc88AAAGiuunvN6hrZXlfaGVhZMR4AAAAAAAAAAAAAAAAAAAAACAAAAAAAAAAAQAA
+  AAAAAABnSQAAAAAAAOCTBAAAAAAA4JMEAAAAAAAAAAAAAAAAAGOH4gMqjhGj10BEWcECbhYAAAAAAAAAAHGkcvDmumDVGzhC
+  89EKGQJnSQAAAADRXODFi61epwHDpGtleXOApG9wZW6BzwACRzHb0YrzhaZhY3RpdmXPAAABorrp7w6lZmxvb3IApW93bmVy
+  AKRyYW5rAKdyZXBsaWVzgKd2ZXJzaW9uAYKhYQGhYpLDpHRleHRtY0JFAAAAAF/cAIZ2CMeM
 ]]
 
 local function with_file(bytes, body)
@@ -104,14 +104,14 @@ describe("a backup file", function()
   it("of format level 1 is read with exactly the expected contents", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
-    assert.equal(1798367845610, found.time_ms)
+    assert.equal(1798432223031, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
     for _, field in ipairs {
       '"app":"f920868b257a8937"',
       '"bytes":1005',
-      '"checksum":"bb168d2a525af66e"',
-      '"cluster":"cea46b3ccb0ba542"',
+      '"checksum":"96710c8fa247f388"',
+      '"cluster":"98ef6b698de354bd"',
       '"index":5',
       '"items":3',
       '"keys":1',
@@ -119,14 +119,14 @@ describe("a backup file", function()
       '"term":1',
       '"members":[{"address":"127.0.0.1:25362","id":"n1","role":"voter"}]',
       '"session_window":128',
-      '"state_hash":"eca0231a361535e7"',
-      '"time_ms":1798367845610',
+      '"state_hash":"18333cba54354952"',
+      '"time_ms":1798432223031',
     } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
     assert.matches("a complete backup, all checksums and hashes match", text)
-    assert.matches("index     5, term 1, 2026-12-27 10:37:25 UTC", text, 1, true)
+    assert.matches("index     5, term 1, 2026-12-28 04:30:23 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 

@@ -274,7 +274,7 @@ describe("records", function()
       end
       -- Nodes compare these hashes and reject commands by these counts, so a change of the digest
       -- is a change of the format.
-      assert.equal("-291883243524333482", tostring(digest))
+      assert.equal("164057913900252293", tostring(digest))
     end
   )
 

@@ -110,7 +110,8 @@ static uint64_t plain_digest(const struct state_value *value)
     case STATE_FLOAT:
         bits = (uint64_t)slot_of(*value).integer; /* as stored: with the one NaN */
         break;
-    case STATE_STRING: return hash_seeded(value->string.data, value->string.size, salt) & PRIME;
+    case STATE_STRING: /* With a seed, XXH3 would first derive a secret for each long string. */
+        return (hash_bytes(value->string.data, value->string.size) ^ salt) & PRIME;
     case STATE_NIL:
     case STATE_TABLE:
     case STATE_NULL: break;
