@@ -16,9 +16,10 @@ ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
 UNITDIR  ?= $(PREFIX)/lib/systemd/system
 LIST     ?= $(PREFIX)/share/moonclave/installed.list
 SANITIZE ?=
+RELEASE  ?=
 MUTANTS  ?=
 SOURCE   ?= src
-OPTIMIZE ?= -O2
+OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
 VERSION  ?= 0.2.0
 COMMIT   ?= $(shell scripts/package/commit)
 
@@ -48,10 +49,19 @@ WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
 override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
-            -fno-omit-frame-pointer -fno-plt -ffp-contract=off -fsigned-char -DMOONCLAVE_VERSION='"$(VERSION)"'
+            -fno-plt -ffp-contract=off -fsigned-char -DMOONCLAVE_VERSION='"$(VERSION)"'
 # gcc on x86 clears a struct with `rep stos`, which is slow to start. With memset, seeds run 9% faster.
 CLEARING := $(shell $(CC) -mstringop-strategy=libcall -E - </dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
 override CFLAGS += $(CLEARING)
+# RELEASE=1 builds as for the packages: with link-time optimisation, and with Lua inside the program, which exports it to
+# modules in C. Each link then takes about a minute. Other builds keep frame pointers, for profilers and sanitizers.
+ifneq ($(RELEASE),)
+override CFLAGS  += -flto=auto
+override LDFLAGS += -flto=auto $(OPTIMIZE)
+LUA_LIBS := -rdynamic -Wl,--push-state,-Bstatic,--whole-archive $(filter-out -lm -ldl,$(LUA_LIBS)) -Wl,--pop-state
+else
+override CFLAGS += -fno-omit-frame-pointer
+endif
 ifneq ($(SANITIZE),)
 override CFLAGS  += -fsanitize=address,undefined -fno-sanitize-recover=undefined
 override LDFLAGS += -fsanitize=address,undefined
@@ -314,4 +324,4 @@ help:
 	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
 	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
 	@echo '  make bench          measure the speed against its targets; WHAT= chooses another benchmark'
-	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1 HTTP_PARSER=llhttp ARGS="arguments for the script"'
+	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 RELEASE=1 SANITIZE=1 MUTANTS=1 HTTP_PARSER=llhttp ARGS="arguments for the script"'

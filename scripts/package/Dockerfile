@@ -6,6 +6,7 @@ WORKDIR /source
 COPY scripts/deps scripts/
 RUN scripts/deps && apt-get install -y --no-install-recommends dpkg-dev git
 COPY . .
+ENV RELEASE=1
 RUN make -s -j"$(nproc)" CFLAGS= && scripts/package/package deb /packages
 
 FROM $BASE

@@ -70,16 +70,21 @@ void buffer_deinit(struct buffer *buffer)
     *buffer = (struct buffer){0};
 }
 
-void buffer_reserve(struct buffer *buffer, size_t more)
+/* Growing is rare. It is never inlined, so that the many callers of buffer_reserve stay small. */
+static __attribute__((noinline)) void grow(struct buffer *buffer, size_t more)
 {
     assert(more <= SIZE_MAX / 2 - buffer->size);
     size_t needed = buffer->size + more;
-    if (needed <= buffer->capacity) return;
     size_t capacity = buffer->capacity ? buffer->capacity : CAPACITY_MIN;
     while (capacity < needed)
         capacity *= 2;
     buffer->data = memory_resize(buffer->data, capacity, 1);
     buffer->capacity = capacity;
+}
+
+void buffer_reserve(struct buffer *buffer, size_t more)
+{
+    if (more > buffer->capacity - buffer->size) grow(buffer, more);
 }
 
 void buffer_append(struct buffer *buffer, const void *data, size_t size)

@@ -13,7 +13,7 @@
 #include <strings.h>
 
 /* For the few functions that run many times per request: inlines all that they call within their
- * file. */
+ * file, and with link-time optimisation in all files. So it must not reach much code. */
 #define INLINE_CALLS __attribute__((flatten))
 
 /* Borrowed bytes. data may be null when size is 0. */

@@ -144,7 +144,8 @@ static void *take_unused(size_t list)
     return block;
 }
 
-static void free_unused(void)
+/* This is rare. It is never inlined, so that block_free saves no registers. */
+static __attribute__((noinline)) void free_unused(void)
 {
     for (size_t list = 0; list < FREE_LISTS; list++) {
         while (unused.lists[list])

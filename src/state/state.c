@@ -319,7 +319,6 @@ static bool change_in_place(struct state_table *proxy, struct state_field field)
     return true;
 }
 
-INLINE_CALLS
 bool state_put(struct state *state, struct state_table *table, struct state_key key,
                struct state_value value)
 {
