@@ -121,6 +121,8 @@ static SSL_CTX *psk_context(void)
         abort();
     }
     SSL_CTX_set_num_tickets(context, 0);
+    /* Keeping the buffers would save 8% of OpenSSL's instructions for a small record, and take
+     * 33 KiB for each connection. */
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_psk_use_session_callback(context, offer_key);
     SSL_CTX_set_psk_find_session_callback(context, find_key);
