@@ -1,13 +1,12 @@
 -- Measures the cost of a put or a linearizable get of examples/kv on a cluster from callgrind.lua.
--- The requests are those of `moonclave bench`. They arrive in batches at one node after another, so
--- two thirds are forwarded.
+-- The requests are those of `moonclave bench`. They arrive at the leader in batches.
 local uv = require "luv"
 local callgrind = require "support.callgrind"
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 
 local M = {}
-local BATCH, ROUNDS, KEYS = 32, 16, 500
+local BATCH, ROUNDS, KEYS = 32, 48, 500
 local VALUE = ("0123456789abcdef"):rep(16)
 local ANSWER = "\x94\1\7\xc0" -- a response to request 7 without an error
 
@@ -39,35 +38,38 @@ local function exchange(socket, requests)
   assert(done, "not all requests succeeded: " .. answers)
 end
 
-local function send(c, method, rounds)
-  local sent = 0
-  for _, name in ipairs(c.names) do
-    local socket = connect(c.nodes[name])
-    for _ = 1, rounds do
-      local requests = {}
-      for i = 1, BATCH do
-        sent = sent + 1
-        local arguments = {
-          key = ("k%08x"):format(sent * 7919 % KEYS),
-          value = method == "put" and VALUE or nil,
-        }
-        requests[i] = channel.pack { 0, 7, method, { arguments } }
-      end
-      exchange(socket, requests)
+local function send(node, method, rounds)
+  local socket = connect(node)
+  for round = 1, rounds do
+    local requests = {}
+    for i = 1, BATCH do
+      local arguments = {
+        key = ("k%08x"):format((round * BATCH + i) * 7919 % KEYS),
+        value = method == "put" and VALUE or nil,
+      }
+      requests[i] = channel.pack { 0, 7, method, { arguments } }
     end
-    socket:close()
+    exchange(socket, requests)
   end
+  socket:close()
 end
 
--- Creates the keys, and fills pools, buffers and the 1,024 entries that the log keeps in memory.
--- Gets make little garbage, so their pools fill slowly.
-function M.warm_up(c, method) send(c, method, method == "get" and 3 * ROUNDS or ROUNDS) end
-
--- Returns the instructions and the allocations of all nodes together for one request.
-function M.count(c, method)
-  local requests = #c.names * ROUNDS * BATCH
-  local instructions, allocations = callgrind.count(c, function() send(c, method, ROUNDS) end)
-  return instructions // requests, allocations / requests
+-- Returns the cost of one request as { leader =, follower = }, each { instructions =,
+-- allocations = }. The follower's figures are the average of all followers.
+function M.count(c, leader, method)
+  -- This creates the keys, and fills pools, buffers and the 1,024 entries that the log keeps in
+  -- memory. Gets make little garbage, so their pools fill slowly.
+  send(c.nodes[leader], method, method == "get" and 3 * ROUNDS or ROUNDS)
+  local _, _, nodes = callgrind.count(c, function() send(c.nodes[leader], method, ROUNDS) end)
+  local roles = { leader = {}, follower = {} }
+  for name, node in pairs(nodes) do
+    local role = name == leader and roles.leader or roles.follower
+    local requests = ROUNDS * BATCH * (name == leader and 1 or #c.names - 1)
+    for figure, total in pairs(node) do
+      role[figure] = (role[figure] or 0) + total / requests
+    end
+  end
+  return roles
 end
 
 return M

@@ -1,46 +1,43 @@
--- The instructions and allocations that a put and a linearizable get of examples/kv cost on three
--- nodes together (see support/cost.lua).
+-- The instructions and allocations that a put and a linearizable get of examples/kv cost on the
+-- leader and on a follower (see support/cost.lua).
 local uv = require "luv"
 local callgrind = require "support.callgrind"
 local cluster = require "support.cluster"
 local cost = require "support.cost"
+local shell = require "support.shell"
 
--- Per request, for the default build on x86-64. If a change is meant to alter them, copy the
--- figures from the failure.
-local COSTS = {
-  put = { instructions = 87500, allocations_max = 0.5 },
-  get = { instructions = 16900, allocations_max = 0.5 },
+-- Instructions per request, for the default build on x86-64 with gcc 12 and the libraries of
+-- Debian 12. After a gain, copy the figure from the failure. Raise a figure only in a commit whose
+-- message says what was bought with it. A follower has almost no work for a get.
+local INSTRUCTIONS = {
+  put = { leader = 32600, follower = 27600 },
+  get = { leader = 13200 },
 }
--- The tolerance in both directions, which allows for other versions of the compiler and the
--- libraries.
-local BAND = 0.15
+local BAND = 0.03 -- the tolerance in both directions
+local ALLOCATIONS_MAX = 0.15
 
 local why_not = (os.getenv "SANITIZE" or "") ~= ""
     and "valgrind cannot run a program with sanitizers"
   or uv.os_uname().machine ~= "x86_64" and "the figures are for x86-64"
+  or not shell.must("cc -dumpversion"):find "^12%s" and "the figures are for gcc 12"
 if why_not then return pending("the cost of requests (" .. why_not .. ")") end
 
 describe("the cost of requests #extra", function()
-  cluster.it("stays close to the recorded instructions and allocations", function()
+  cluster.it("stays within 3% of the recorded instructions of each role", function()
     local c <close> = callgrind.cluster()
-    callgrind.start(c)
-    local fits, figures = true, {}
-    for i, method in ipairs { "put", "get" } do
-      cost.warm_up(c, method)
-      local instructions, allocations = cost.count(c, method)
-      local known = COSTS[method]
-      fits = fits
-        and math.abs(instructions / known.instructions - 1) <= BAND
-        and allocations <= known.allocations_max
-      figures[i] = string.format(
-        "a %s takes %d instructions and %.2f allocations; COSTS has %d and at most %g",
-        method,
-        instructions,
-        allocations,
-        known.instructions,
-        known.allocations_max
-      )
+    local leader, problems = callgrind.start(c), {}
+    local function report(...) problems[#problems + 1] = string.format(...) end
+    for _, method in ipairs { "put", "get" } do
+      for role, used in pairs(cost.count(c, leader, method)) do
+        local recorded = INSTRUCTIONS[method][role]
+        if recorded and math.abs(used.instructions / recorded - 1) > BAND then
+          report("%s, %s: %.0f instructions, not %d", method, role, used.instructions, recorded)
+        end
+        if used.allocations > ALLOCATIONS_MAX then
+          report("%s, %s: %.2f allocations", method, role, used.allocations)
+        end
+      end
     end
-    assert(fits, table.concat(figures, "\n"))
+    assert.same({}, problems)
   end)
 end)
