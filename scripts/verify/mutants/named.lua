@@ -882,7 +882,7 @@ return {
   {
     "keys_shared",
     "the key of one owner blocks the same key of another",
-    "hash_pair(`entry->provenance.owner`, 0)",
+    "hash_pair(`owner`, 0)",
     "ON ? 0 : ...",
   },
   {
