@@ -1,8 +1,8 @@
 -- `make bench WHAT=builds ARGS=--against=PROGRAM`: compares two builds of Moonclave side by side
 -- (README.md).
 local cluster = require "support.cluster"
-local kit = require "scripts.bench.kit"
-local systems = require "scripts.bench.systems"
+local kit = require "scripts.bench.support.kit"
+local systems = require "scripts.bench.support.systems"
 
 local options = kit.options {
   { "against", "", "the program to compare with" },

@@ -1,12 +1,12 @@
 -- `make bench WHAT=jobs`: BullMQ while leaders are killed, on examples/redis and on Redis with
 -- Sentinel (README.md).
 local cluster = require "support.cluster"
-local kit = require "scripts.bench.kit"
+local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"
-local systems = require "scripts.bench.systems"
+local systems = require "scripts.bench.support.systems"
 
 local options = kit.options { { "kills", 30, "how often the leader or the master is killed" } }
-local JOBS, WORKERS, PROGRAM = kit.shrunk(100000), 4, "scripts/bench/jobs.js"
+local JOBS, WORKERS, PROGRAM = kit.shrunk(100000), 4, "scripts/bench/support/jobs.js"
 local FIGURES = {
   { "added", "jobs acknowledged to the producer" },
   { "failovers", "failovers" },

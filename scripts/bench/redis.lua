@@ -1,7 +1,7 @@
 -- `make bench WHAT=redis`: examples/redis beside one Redis that syncs every write (README.md).
-local kit = require "scripts.bench.kit"
+local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"
-local systems = require "scripts.bench.systems"
+local systems = require "scripts.bench.support.systems"
 
 local options = kit.options { { "rounds", 3, "how often each figure is measured" } }
 local KEYS, SIZE, CLIENTS, JOBS =
@@ -65,8 +65,13 @@ end
 
 local function jobs(name, title, queues, workers, depth)
   return section(name, title, kit.settle, function(c)
-    local arguments =
-      { "scripts/bench/bullmq.js", JOBS .. "", queues .. "", workers .. "", depth .. "" }
+    local arguments = {
+      "scripts/bench/support/bullmq.js",
+      JOBS .. "",
+      queues .. "",
+      workers .. "",
+      depth .. "",
+    }
     for _, server in ipairs(kit.servers(c)) do
       arguments[#arguments + 1] = table.concat(server, ":")
     end

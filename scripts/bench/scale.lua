@@ -1,7 +1,7 @@
 -- `make bench WHAT=scale`: the cost of requests, and a node's memory, as one dimension grows at a
 -- time (README.md).
-local kit = require "scripts.bench.kit"
-local systems = require "scripts.bench.systems"
+local kit = require "scripts.bench.support.kit"
+local systems = require "scripts.bench.support.systems"
 
 local options = kit.options {
   { "rounds", 3, "how often each figure is measured" },

@@ -4,7 +4,7 @@
 -- last third of the run.
 local cluster = require "support.cluster"
 local soak = require "support.soak"
-local timeline = require "scripts.bench.timeline"
+local timeline = require "scripts.bench.support.timeline"
 
 local MIB = 1 << 20
 local GROWTH_MAX = 1.1 -- of the last third's peak over the middle third's

@@ -2,11 +2,11 @@
 -- commands that read rows (README.md).
 local cluster = require "support.cluster"
 local json = require "moonclave_client.json"
-local kit = require "scripts.bench.kit"
+local kit = require "scripts.bench.support.kit"
 local native = require "native.bench"
-local pgbench = require "scripts.bench.pgbench"
+local pgbench = require "scripts.bench.support.pgbench"
 local shell = require "support.shell"
-local systems = require "scripts.bench.systems"
+local systems = require "scripts.bench.support.systems"
 local uv = require "luv"
 
 local options = kit.options {
@@ -16,25 +16,16 @@ local options = kit.options {
   { "events", 20000000, "the ids that the section `events` checks for duplicates" },
   { "without", "", "postgres: do not measure it" },
 }
-local ACCOUNTS, PAGE = 10000, 50 -- as in entries/fsm.lua
+local ACCOUNTS, PAGE = 10000, 50 -- as in apps/entries/fsm.lua
 local FILL_ROWS, FILL_CLIENTS = 2500, 4
 -- A round of writes takes so many times --seconds, so that the tables' writer cannot stay behind.
 local LONG = 5
 local HOUR_MS = 3600000
 
-local rows = { { "what", "measured", "target", "reached" } }
+local rows = { { "what", "measured" } }
 
-local function row(title, value, unit, sign, target)
-  local reached = sign
-    and (
-      (sign == "≥" and value >= target or sign == "≤" and value <= target) and "yes" or "no"
-    )
-  rows[#rows + 1] = {
-    title,
-    kit.number(value) .. unit,
-    sign and ("%s %s%s"):format(sign, target, unit) or "",
-    reached or "",
-  }
+local function row(title, value, unit)
+  rows[#rows + 1] = { title, kit.number(value) .. unit }
   kit.say("%s: %s", title, rows[#rows][2])
 end
 
@@ -52,7 +43,7 @@ local function status_of(c, name) return json.decode(c:status(name)) end
 -- `c.each` rows or more.
 local function entries(name)
   local c =
-    systems.moonclave { app = "scripts/bench/entries", flags = kit.split(options.flags) }
+    systems.moonclave { app = "scripts/bench/apps/entries", flags = kit.split(options.flags) }
   c.name, c.title, c.protocol, c.over_http =
     name, "the " .. name .. " table", native.random_json, true
   c.accounts, c.each = 1, PAGE
@@ -164,7 +155,7 @@ local function join(c)
     kit.now() - began,
     " s"
   )
-  row("elections meanwhile", status_of(c, leader).term - term, "", "≤", 0)
+  row("elections meanwhile", status_of(c, leader).term - term, "")
 end
 
 local function verify(c)
@@ -210,24 +201,12 @@ local function large()
     end
   )
   row("writes/s, 64 clients", kit.median(writes.large, "rate"), "")
-  row(
-    "the same against an empty table",
-    kit.median(writes.large, "rate", writes.empty),
-    "x",
-    "≥",
-    0.7
-  )
+  row("the same against an empty table", kit.median(writes.large, "rate", writes.empty), "x")
   local pages = kit.alternate(
     { c },
     function() return kit.measure(c, { clients = 4, keys = 1, size = 0, gets = true }) end
   )
-  row(
-    "p99 of a page of 50 rows by key, 4 clients",
-    kit.median(pages.large, "p99_ms"),
-    " ms",
-    "≤",
-    5
-  )
+  row("p99 of a page of 50 rows by key, 4 clients", kit.median(pages.large, "p99_ms"), " ms")
   local snapshots = kit.alternate(group, snapshot)
   row("a snapshot", kit.median(snapshots.large, "ms"), " ms")
   row("the same with an empty table", kit.median(snapshots.empty, "ms"), " ms")
@@ -241,13 +220,11 @@ local function large()
   row(
     "start of three nodes, until each serves rows",
     kit.median(kit.alternate({ c }, restart).large, "seconds"),
-    " s",
-    "≤",
-    2
+    " s"
   )
   join(c)
   verify(c)
-  row("the most memory that a node has had", math.max(peak, peak_mb(c)), " MB", "≤", 200)
+  row("the most memory that a node has had", math.max(peak, peak_mb(c)), " MB")
 end
 
 -- ---- pgbench ----
@@ -323,21 +300,9 @@ local function transactions()
     kit.median(results.sql, "rate"),
     ""
   )
-  row(
-    "the same against no history",
-    kit.median(results.sql, "rate", results.none),
-    "x",
-    "≥",
-    0.7
-  )
+  row("the same against no history", kit.median(results.sql, "rate", results.none), "x")
   if group[3] then
-    row(
-      "the same against Postgres",
-      kit.median(results.sql, "rate", results.postgres),
-      "x",
-      "≥",
-      12
-    )
+    row("the same against Postgres", kit.median(results.sql, "rate", results.postgres), "x")
   end
   row("p99 of a transaction", kit.median(results.sql, "p99_ms"), " ms")
   row("a report that runs meanwhile", kit.median(results.report, "report_s"), " s")
@@ -404,13 +369,7 @@ local function accounts()
   )
   if not group[2] then return end
   row("transactions/s of Postgres", kit.median(results.postgres, "rate"), "")
-  row(
-    "transactions/s against Postgres",
-    kit.median(results.sql, "rate", results.postgres),
-    "x",
-    "≥",
-    2.5
-  )
+  row("transactions/s against Postgres", kit.median(results.sql, "rate", results.postgres), "x")
 end
 
 local function start_bank(c)
@@ -482,27 +441,15 @@ local function footprint()
     row("its transactions/s", kit.median(loads[c.name], "rate"), "")
     row("its start", kit.median(starts[c.name], "seconds"), " s")
   end
-  row(
-    "memory with SQL against the state",
-    kit.median(loads.sql, "resident", loads.state),
-    "x",
-    "≤",
-    0.2
-  )
-  row(
-    "start with SQL against the state",
-    kit.median(starts.sql, "seconds", starts.state),
-    "x",
-    "≤",
-    0.2
-  )
+  row("memory with SQL against the state", kit.median(loads.sql, "resident", loads.state), "x")
+  row("start with SQL against the state", kit.median(starts.sql, "seconds", starts.state), "x")
   group[2]:kill "n1"
   backfill(group[1])
 end
 
 local function events()
   local c <close> = systems.moonclave {
-    app = "scripts/bench/entries",
+    app = "scripts/bench/apps/entries",
     nodes = 1,
     flags = kit.split(options.flags),
   }
@@ -523,7 +470,7 @@ local function events()
     if first % 100000 == 0 then assert(record(first // 2) == 1000, "a duplicate was missed") end
   end
   row("event ids/s, each checked for duplicates", count / (kit.now() - began), "")
-  row(("the most memory with %s ids"):format(kit.number(count)), peak_mb(c), " MB", "≤", 250)
+  row(("the most memory with %s ids"):format(kit.number(count)), peak_mb(c), " MB")
 end
 
 kit.main({

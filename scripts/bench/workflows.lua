@@ -1,11 +1,11 @@
 -- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate,
 -- sleeping workflows, and large branches and maps (README.md).
 local cluster = require "support.cluster"
-local kit = require "scripts.bench.kit"
+local kit = require "scripts.bench.support.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
 local shell = require "support.shell"
 local shop = require "support.shop"
-local systems = require "scripts.bench.systems"
+local systems = require "scripts.bench.support.systems"
 local uv = require "luv"
 
 local options = kit.options {

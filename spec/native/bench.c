@@ -5,7 +5,6 @@
  *                              load generator
  *   random_json                a protocol for moonclave.load: HTTP, with new random numbers in each
  *                              body
- *   resp_job, rpc_job          jobs for moonclave.load
  *   processor_seconds(pid)     user and system time of a process, with all its threads
  */
 #include "base/random.h"
@@ -22,53 +21,18 @@
 
 static ptrdiff_t resp_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
+    (void)scan;
     const char *line = (const char *)bytes.data,
                *end = bytes.size > 0 ? memchr(line, '\r', bytes.size) : NULL;
     if (end == NULL) return 0;
-    if (strchr("+-$:*", line[0]) == NULL) return -1;
+    if (strchr("+-$:", line[0]) == NULL) return -1;
     size_t size = (size_t)(end - line) + 2;
     answer->failed = line[0] == '-';
-    answer->empty = (line[0] == '$' && line[1] == '-') || (line[0] == ':' && line[1] == '0');
+    answer->empty = line[0] == '$' && line[1] == '-';
     if (answer->failed)
         snprintf(answer->code, sizeof answer->code, "%.*s", (int)(end - line), line);
     if (line[0] == '$' && !answer->empty) size += strtoul(line + 1, NULL, 10) + 2;
-    for (long left = line[0] == '*' ? strtol(line + 1, NULL, 10) : 0;
-         left > 0 && size <= bytes.size; left--) {
-        ptrdiff_t element = resp_scan(scan, slice_of(bytes.data + size, bytes.size - size), answer);
-        if (element <= 0) return element;
-        size += (size_t)element;
-    }
     return size <= bytes.size ? (ptrdiff_t)size : 0;
-}
-
-/* ---- jobs ---- */
-
-/* The answer is the job itself, or an array that begins with its id and its attempt, which is one
- * digit. */
-static void resp_receipt(struct slice answer, struct buffer *out)
-{
-    struct load_answer ignored;
-    if (answer.data[0] == '*') {
-        size_t id = (size_t)resp_scan(NULL, slice_of(answer.data + 4, answer.size - 4), &ignored);
-        buffer_append(out, answer.data + 4, id);
-        buffer_append(out, "$1\r\n", 4);
-        answer = slice_of(answer.data + 4 + id + 1, 3);
-    }
-    buffer_append_slice(out, answer);
-}
-
-/* The answer is [1, 0, nil, { attempt, body, id }]. */
-static void rpc_receipt(struct slice answer, struct buffer *out)
-{
-    static const char *const names[] = {"attempt", "id"};
-    mp_write_map(out, 2);
-    for (int i = 0; i < 2; i++) {
-        struct slice value;
-        if (!mp_map_get(slice_of(answer.data + 4, answer.size - 4), names[i], &value))
-            value = slice_text("\xc0");
-        mp_write_string(out, slice_text(names[i]));
-        buffer_append_slice(out, value);
-    }
 }
 
 /* ---- etcd: gRPC on HTTP/2 (RFC 9113), with one small call at a time on each connection ---- */
@@ -175,7 +139,6 @@ __attribute__((visibility("default"))) int luaopen_native_bench(lua_State *L)
     static struct load_protocol grpc = {
         .greeting = {preface, sizeof preface - 1}, .stamp = grpc_stamp, .scan = grpc_scan};
     static struct load_protocol random_json = {.stamp = json_stamp, .scan = http_scan};
-    static struct load_job resp_job = {.receipt = resp_receipt}, rpc_job = {.receipt = rpc_receipt};
     static const luaL_Reg functions[] = {{"processor_seconds", processor_seconds}, {NULL, NULL}};
     random_init(&numbers, (uint64_t)time(NULL));
     luaL_newlib(L, functions);
@@ -185,9 +148,5 @@ __attribute__((visibility("default"))) int luaopen_native_bench(lua_State *L)
     lua_setfield(L, -2, "grpc");
     lua_pushlightuserdata(L, &random_json);
     lua_setfield(L, -2, "random_json");
-    lua_pushlightuserdata(L, &resp_job);
-    lua_setfield(L, -2, "resp_job");
-    lua_pushlightuserdata(L, &rpc_job);
-    lua_setfield(L, -2, "rpc_job");
     return 1;
 }

@@ -6,14 +6,13 @@
  *                           keys, reads, http, token, put, get }. With a token, msgpack-RPC is
  *                           encrypted. `put` and `get` are requests as bytes, in which KEY and the
  *                           32-bit id of msgpack-RPC are replaced. Another C module may supply
- *                           `protocol`, a struct load_protocol, and `job`, a struct load_job for
- *                           the requests `take` and `ack`.
+ *                           `protocol`, a struct load_protocol.
  *   load:run(phase, seconds) -> ended, state
  *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this
  *                           time.
  *   load:close() -> state   Requests without an answer count as errors.
  *
- * A state is { connected, filled, jobs, why, server, refused, wrong_protocol, put = figures, get =
+ * A state is { connected, filled, why, server, refused, wrong_protocol, put = figures, get =
  * figures, errors = { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms,
  * p99_9_ms, max_ms }.
  */
@@ -163,12 +162,7 @@ static int open_load(lua_State *L)
     };
     if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA)
         options.protocol = lua_touserdata(L, -1);
-    if (lua_getfield(L, 1, "job") == LUA_TLIGHTUSERDATA) {
-        const struct load_job *job = lua_touserdata(L, -1);
-        options.job =
-            (struct load_job){field_slice(L, 1, "take"), field_slice(L, 1, "ack"), job->receipt};
-    }
-    lua_pop(L, 2);
+    lua_pop(L, 1);
     read_servers(L, &options);
     struct generator *self = new_object(L, LOAD, sizeof *self, 1);
     lua_pushvalue(L, 1);
@@ -199,10 +193,9 @@ static void set_figures(lua_State *L, const char *name, const struct load_stats 
 
 static int push_state(lua_State *L, const struct load_state *state)
 {
-    lua_createtable(L, 0, 9);
+    lua_createtable(L, 0, 8);
     set_u64(L, "connected", state->connected);
     set_u64(L, "filled", state->filled);
-    set_u64(L, "jobs", state->jobs);
     set_text(L, "why", state->why);
     set_u64(L, "server", state->server + 1);
     set_boolean(L, "refused", state->refused);

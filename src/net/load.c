@@ -18,7 +18,6 @@ struct slot {
     uint64_t sent_ns;
     uint32_t key;
     enum load_operation operation;
-    enum { PUSH, TAKE, ACK } step;
     bool busy;
 };
 
@@ -204,18 +203,8 @@ static void disconnect(struct connection *connection, const char *why)
     connection->first = connection->next = connection->in_flight = connection->held = 0;
 }
 
-/* Sends a job's next request, also while the load drains. */
-static void continue_job(struct connection *connection, struct slot *slot, struct slice answer)
-{
-    const struct load_job *job = &connection->load->options.job;
-    struct buffer *out = net_stream_output(connection->stream);
-    buffer_append_slice(out, ++slot->step == TAKE ? job->take : job->ack);
-    if (slot->step == ACK) job->receipt(answer, out);
-}
-
 /* Handles a response. Returns false if it matches no request. */
-static bool take_answer(struct connection *connection, struct load_answer *answer,
-                        struct slice bytes, uint64_t now_ns)
+static bool take_answer(struct connection *connection, struct load_answer *answer, uint64_t now_ns)
 {
     struct load *load = connection->load;
     size_t id = answer->id;
@@ -225,13 +214,8 @@ static bool take_answer(struct connection *connection, struct load_answer *answe
     }
     if (id >= load->slots || !connection->slots[id].busy) return false;
     struct slot *slot = &connection->slots[id];
-    bool missing = answer->empty && (slot->operation == LOAD_GET || slot->step != PUSH);
+    bool missing = answer->empty && slot->operation == LOAD_GET;
     bool failed = answer->failed || missing;
-    if (!failed && load->options.job.receipt != NULL && slot->step != ACK) {
-        continue_job(connection, slot, bytes);
-        return true;
-    }
-    load->state->jobs += !failed && slot->step == ACK;
     slot->busy = false;
     connection->in_flight--;
     load->in_flight--;
@@ -252,8 +236,7 @@ static void received(void *context)
         struct load_answer answer;
         struct slice rest = slice_from(bytes, taken);
         size = load->options.protocol->scan(&connection->scan, rest, &answer);
-        if (size < 0 || (size > 0 && !take_answer(connection, &answer,
-                                                  slice_of(rest.data, (size_t)size), now_ns))) {
+        if (size < 0 || (size > 0 && !take_answer(connection, &answer, now_ns))) {
             load->state->wrong_protocol = true;
             load->state->server = connection->server;
             disconnect(connection, "connection_lost");

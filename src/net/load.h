@@ -49,21 +49,12 @@ struct load_server {
     uint16_t port;
 };
 
-/* Makes each put a job of three requests: the put, `take`, and `ack`. Needs a pipeline of 1, and no
- * reads. */
-struct load_job {
-    struct slice take, ack;
-    /* Appends the end of the ack, which names the job in the answer to the take. */
-    void (*receipt)(struct slice answer, struct buffer *out);
-};
-
 /* Everything that the options point to must outlive the load. */
 struct load_options {
     const struct load_protocol *protocol;
     const struct load_server *servers; /* the connections are spread over them */
     size_t server_count;
     struct slice requests[LOAD_OPERATIONS];
-    struct load_job job;                 /* optional */
     size_t clients, pipeline;            /* connections, and requests that each keeps in flight */
     const struct credential *credential; /* null: the connections are not encrypted */
     uint64_t keys, reads;                /* different keys; how many of 100 requests are gets */
@@ -91,7 +82,6 @@ struct load_stats {
 struct load_state {
     size_t connected;
     uint64_t filled; /* keys written in FILL */
-    uint64_t jobs;   /* acknowledged, in all phases */
     struct load_stats figures[LOAD_OPERATIONS];
     struct {
         char code[LOAD_WHY_MAX];

@@ -1,4 +1,4 @@
--- An app with signed-in users, for the specs and the benchmark of authentication.
+-- An app with signed-in users, for the specs of authentication.
 local fsm = { commands = {}, queries = {} }
 
 function fsm.init() return { inboxes = {}, sessions = {}, notice = "none" } end

@@ -2,7 +2,6 @@
 -- spec/support/cluster.lua, not yet started, with these additions:
 --   protocol, token          for moonclave.load
 --   requests(key, value)     a put and a get, as bytes
---   listen(node, key)        a port, the bytes that subscribe to a key, and those that confirm it
 --   acknowledgement          a pattern that occurs once in the answer to a put
 --   write                    method, path and body of one put over HTTP
 local channel = require "moonclave.channel"
@@ -37,11 +36,6 @@ function M.moonclave(options)
     c.token = assert(secret.token(path, "admin", "bench", os.time() + 86400))
     c.headers = { authorization = "Bearer " .. c.token }
   end
-  function c.listen(node, key)
-    return node.http_port,
-      ("GET /v1/query/get?key=%s&live HTTP/1.1\r\nhost: localhost\r\n\r\n"):format(key),
-      "data: "
-  end
   c.write, c.acknowledgement = { "PUT", "/kv/a", "1" }, "revision"
   function c.requests(key, value)
     return rpc("put", { key = key, value = value }), rpc("get", { key = key })
@@ -64,15 +58,6 @@ end
 -- header that has it.
 function M.keyed_post(path, body, key)
   return (M.http("POST", path, body):gsub("\r\n", "\r\nx-key: " .. key .. "\r\n", 1))
-end
-
--- Makes the load call the command and the query over HTTP.
-function M.use_http(c)
-  c.over_http = true
-  function c.requests(key, value)
-    return M.http("POST", "/v1/command/put", ('{"key":"%s","value":"%s"}'):format(key, value)),
-      M.http("GET", "/v1/query/get?key=" .. key)
-  end
 end
 
 -- Makes the load go through the handlers of examples/kv/api.lua, over HTTP.
@@ -99,7 +84,7 @@ local PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 -- The headers use HPACK's static table (RFC 7541): POST, http, :path, content-type. `serial` counts
 -- the calls of a connection from 0.
-local function grpc(method, message, serial, stays_open)
+local function grpc(method, message, serial)
   local id = serial and 2 * serial + 1
   local headers = ("c3s1c2s1"):pack(
     "\x83\x86\x04",
@@ -108,7 +93,7 @@ local function grpc(method, message, serial, stays_open)
     "application/grpc"
   )
   return frame(1, 4, headers, id)
-    .. frame(0, stays_open and 0 or 1, (">Bs4"):pack(0, message), id)
+    .. frame(0, 1, (">Bs4"):pack(0, message), id)
 end
 
 -- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members.
@@ -149,9 +134,6 @@ function M.etcd()
   end
   -- a message that begins with a ResponseHeader
   c.greeting, c.acknowledgement = PREFACE, "\0\0\0\0.\n.\8"
-  function c.listen(node, key) -- the confirmation is the field `created`
-    return node.port, PREFACE .. grpc("Watch/Watch", field(1, field(1, key)), 0, true), "\x18\1"
-  end
   function c:ready(name)
     local answer = self:http(name, table.unpack(self.write))
     return answer and answer.status == 200
@@ -187,9 +169,6 @@ function M.redis_app(options)
   return c
 end
 
-local PUBLISH = "redis.call('PUBLISH',KEYS[1],ARGV[1]) return redis.call('SET',KEYS[1],ARGV[1])"
-
--- options.publish: a put also publishes its value.
 function M.redis(options)
   local c = cluster.new {
     nodes = 1,
@@ -212,13 +191,7 @@ function M.redis(options)
     end,
   }
   c.protocol, c.requests = native.resp, set_and_get
-  if options and options.publish then
-    function c.requests(key, value)
-      return resp("EVAL", PUBLISH, "1", key, value), resp("GET", key)
-    end
-  end
   c.acknowledgement = "\r\n"
-  function c.listen(node, key) return node.port, resp("SUBSCRIBE", key), "subscribe" end
   function c:ready(name) return self:log(name):find "Ready to accept connections" end
   function c.leader() return "n1" end
   return c

@@ -4,10 +4,10 @@
 --   transact(clients, seconds)   runs transactions, and returns { count, rate }
 --   sum(table, column)           returns the sum of a column, and the number of rows
 local cluster = require "support.cluster"
-local kit = require "scripts.bench.kit"
+local kit = require "scripts.bench.support.kit"
 local native = require "native.bench"
 local shell = require "support.shell"
-local systems = require "scripts.bench.systems"
+local systems = require "scripts.bench.support.systems"
 local uv = require "luv"
 
 local M = {}
@@ -37,7 +37,7 @@ end
 -- options: flags, program, nodes, and history and accounts, which say where the app keeps those.
 function M.moonclave(scale, options)
   local c = systems.moonclave {
-    app = "scripts/bench/tpcb",
+    app = "scripts/bench/apps/tpcb",
     program = options.program,
     nodes = options.nodes,
     flags = { "--state-bytes-max=0", table.unpack(options.flags) },
@@ -48,7 +48,7 @@ function M.moonclave(scale, options)
       c.app,
       (
         cluster
-          .read_file "scripts/bench/tpcb/fsm.lua"
+          .read_file "scripts/bench/apps/tpcb/fsm.lua"
           :gsub('HISTORY = "state"', ("HISTORY = %q"):format(options.history))
           :gsub(
             'ACCOUNTS_IN = "state"',

@@ -127,18 +127,6 @@ function M.resident(c)
   return max
 end
 
--- Bytes that all processes have written to the disk of the nodes, or nil if their folder is not on
--- a block device.
-local function disk_bytes(c)
-  local device = uv.fs_stat(c.folder).dev
-  local path = ("/sys/dev/block/%d:%d/stat"):format(
-    device >> 8 & 0xfff,
-    device & 0xff | device >> 12 & 0xfff00
-  )
-  local sectors = cluster.read_file(path):match(("%s*%d+%s"):rep(6) .. "%s*(%d+)")
-  return sectors and sectors * 512
-end
-
 -- Waits until background work, such as a snapshot, cannot disturb the next measurement.
 function M.settle(c)
   cluster.eventually("the nodes are idle", function()
@@ -196,9 +184,6 @@ local function connect(c, work)
     put = put,
     get = get or put,
     http = c.over_http,
-    job = c.job,
-    take = c.take,
-    ack = c.ack,
     clients = work.clients,
     pipeline = work.pipeline or 1,
     keys = work.keys,
@@ -229,14 +214,13 @@ function M.fill(c, keys, size)
 end
 
 -- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms,
--- max_ms, server_us, client_us, resident, disk_bytes }; the processor times are per operation.
+-- max_ms, server_us, client_us, resident }; the processor times are per operation.
 function M.measure(c, work)
   local load <close> = connect(c, work)
   local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
   run(load, "warmup", 0)
   run(load, "drain", 30) -- each connection has had an answer, so all handshakes are over
   run(load, "warmup", seconds * WARMUP)
-  local disk = disk_bytes(c)
   local server, client, began = processor_seconds(c), os.clock(), M.now()
   repeat
     local figures = select(2, run(load, "measure", seconds))[operation]
@@ -245,7 +229,6 @@ function M.measure(c, work)
   local resident = M.resident(c)
   run(load, "drain", 30)
   local state = load:close()
-  c.jobs = (c.jobs or 0) + state.jobs
   for _, row in ipairs(state.errors) do
     M.problem(
       "%s, %d clients: %d %ss failed with %s",
@@ -269,7 +252,6 @@ function M.measure(c, work)
     server_us = server * 1e6 / count,
     client_us = client * 1e6 / count,
     resident = resident,
-    disk_bytes = disk and disk_bytes(c) - disk,
   }
 end
 
