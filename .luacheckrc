@@ -28,6 +28,7 @@ for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/webhooks
   files["lua/moonclave/" .. file .. ".lua"] = { std = "fsm" }
 end
 files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }
+files["scripts/bench/apps/tarantool.lua"] = { std = "luajit", read_globals = { "box" } }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave/workflows"] = { std = "fsm", read_globals = { "debug" } }

@@ -231,14 +231,14 @@ mutants:
 	lua5.4 scripts/verify/mutants/run.lua --build $(BUILD) $(ARGS)
 
 # Runs scripts/bench/$(WHAT).lua (scripts/bench/README.md).
-WHAT ?= targets
+WHAT ?= peers
 RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
           MOONCLAVE_BUILD=$(BUILD) lua5.4
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
-	@./scripts/deps $(if $(filter targets overview live redis jobs tables migrate,$(WHAT)),--bench) \
+	@./scripts/deps $(if $(filter peers redis jobs tables,$(WHAT)),--bench) \
 	    $(if $(filter workflows,$(WHAT)),--restate)
-	@ulimit -n $(if $(filter users,$(WHAT)),12000,4096); $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
+	@ulimit -n $(if $(filter scale,$(WHAT)),12000,4096); $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
 # ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
 compare-redis: all
@@ -323,5 +323,5 @@ help:
 	@echo '  make mutants        switch off each condition of src/raft and src/host: a seed or a spec must fail'
 	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
 	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
-	@echo '  make bench          measure the speed against its targets; WHAT= chooses another benchmark'
+	@echo '  make bench          measure the speed beside other systems; WHAT= chooses another benchmark'
 	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 RELEASE=1 SANITIZE=1 MUTANTS=1 HTTP_PARSER=llhttp ARGS="arguments for the script"'

@@ -1,12 +1,10 @@
 -- `make bench WHAT=builds ARGS=--against=PROGRAM`: compares two builds of Moonclave side by side
 -- (README.md).
-local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local systems = require "scripts.bench.support.systems"
 
 local options = kit.options {
   { "against", "", "the program to compare with" },
-  { "program", cluster.program, "the program to judge" },
   { "rounds", 15, "how often each figure is measured" },
 }
 if options.against == "" then

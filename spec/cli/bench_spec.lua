@@ -32,6 +32,38 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it(
+    "report the leader and a follower separately, with and without TLS, and leave no data",
+    function()
+      cluster.in_folder(function(folder)
+        local text = expect.exit(
+          0,
+          run(
+            "peers",
+            folder,
+            "--only=time,rates,pgbench,failover --without=tarantool,etcd,postgres"
+          )
+        )
+        for _, title in ipairs { "put", "insert", "pgbench" } do
+          for _, tls in ipairs { "yes", "no" } do
+            local costs = ("| [%d,.]+; [%d,.]+ +"):rep(2)
+            assert.matches(("\n| %s +| %s +%s| %%d"):format(title, tls, costs), text)
+          end
+        end
+        assert.matches("\n| Redis, equal script +| yes | %d", text)
+        assert.equal(6, select(2, text:gsub("\n| Moonclave ", "")), text)
+        assert.equal("", shell.output("ls " .. shell.quote(folder)))
+      end)
+    end
+  )
+
+  it("measure the program that --program names", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(1, run("peers", folder, "--only=failover --program=/bin/false"))
+      assert.matches("n1 has ended with code 1", text)
+    end)
+  end)
+
   for name, test in pairs {
     moonclave = cluster.it,
     postgres = pgbench.programs and cluster.it or pending,
@@ -136,10 +168,14 @@ describe("the benchmarks #extra", function()
     assert.same({ 3, 0.5, 10 }, { kit.median(ours, "n", theirs) })
   end)
 
-  for name, program in pairs { etcd = "etcd", redis = "redis-server" } do
+  for name, program in pairs {
+    etcd = "etcd",
+    redis = "redis-server",
+    tarantool = systems.TARANTOOL[2],
+  } do
     local test = shell.has(program) and cluster.it or pending
     test("count a get from " .. name .. " only if the key was written", function()
-      local c <close> = systems[name]()
+      local c <close> = systems[name] { tls = true }
       local work = { clients = 3, keys = 50, size = 256, gets = true, seconds = 0.05 }
       c:start()
       assert.matches("no request succeeded", select(2, pcall(kit.measure, c, work)))

@@ -1,15 +1,20 @@
 /*
  * native.bench: what scripts/bench needs from C.
  *
- *   resp, grpc                 protocols for moonclave.load, so that Redis and etcd get the same
- *                              load generator
- *   random_json                a protocol for moonclave.load: HTTP, with new random numbers in each
- *                              body
+ *   resp, grpc, iproto         protocols for moonclave.load, so that Redis, etcd and Tarantool get
+ *                              the same load generator
+ *   random_rpc                 a protocol for moonclave.load: msgpack-RPC with random arguments
+ *   random_json                the same over HTTP
+ *   tls([token]) -> tls        the client side of a connection to a node or, without a token, to a
+ *                              server with any certificate
+ *   tls:encrypt(plain)         returns the bytes to send, which include those of the handshake
+ *   tls:decrypt(received)      returns the plain bytes, or raises an error
  *   processor_seconds(pid)     user and system time of a process, with all its threads
  */
 #include "base/random.h"
 #include "bindings/common/fields.h"
 #include "net/load.h"
+#include "secure/tls.h"
 
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -51,9 +56,9 @@ static size_t frame_size(const uint8_t *frame)
 }
 
 /* A call is a HEADERS frame and a DATA frame, on the next odd stream. */
-static void grpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
+static void grpc_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t serial)
 {
-    (void)id;
+    (void)size, (void)id;
     uint32_t stream = htonl(2 * serial + 1);
     memcpy(request + 5, &stream, sizeof stream);
     memcpy(request + frame_size(request) + 5, &stream, sizeof stream);
@@ -79,16 +84,69 @@ static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load
     return 0;
 }
 
-/* ---- HTTP with random arguments ---- */
+/* ---- Tarantool, with one request at a time on each connection ---- */
+
+static uint32_t read_u32(const uint8_t *bytes)
+{
+    uint32_t number;
+    memcpy(&number, bytes, sizeof number);
+    return ntohl(number);
+}
+
+/* A response is its size, a header whose first field is the status, and a body that ends with the
+ * results. The server's greeting precedes the first response. */
+static ptrdiff_t iproto_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+{
+    enum { GREETING = 128, PREFIX = 5, STATUS = 8 };
+    (void)scan;
+    size_t at = bytes.size > 0 && bytes.data[0] == 'T' ? GREETING : 0;
+    if (bytes.size < at + STATUS + 4) return 0;
+    if (bytes.data[at] != 0xce) return -1;
+    size_t size = at + PREFIX + read_u32(bytes.data + at + 1);
+    if (size > bytes.size) return 0;
+    *answer = (struct load_answer){.failed = read_u32(bytes.data + at + STATUS) != 0,
+                                   .empty = memcmp(bytes.data + size - 5, "\xdd\0\0\0\0", 5) == 0,
+                                   .code = "call_failed"};
+    return (ptrdiff_t)size;
+}
+
+/* ---- random arguments ---- */
 
 static struct random numbers;
 
+/* Each int64 of the request holds a minimum and a maximum of 32 bits, and becomes a number of that
+ * range. No other byte of the request may be the tag of an int64. */
+static void rpc_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t serial)
+{
+    (void)id, (void)serial;
+    for (uint8_t *at = request; at + 8 < request + size; at++) {
+        if (*at != 0xd3) continue;
+        int64_t min = (int32_t)read_u32(at + 1), max = (int32_t)read_u32(at + 5);
+        uint64_t number = (uint64_t)min + random_below(&numbers, (uint64_t)(max - min + 1));
+        for (int shift = 56; shift >= 0; shift -= 8)
+            *++at = (uint8_t)(number >> shift);
+    }
+}
+
+/* All requests have the id 0, so a success begins with [1, 0, nil. */
+static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+{
+    static const struct mp_limits limits = {
+        .depth = MP_SCAN_DEPTH_MAX, .elements = UINT64_MAX, .bytes = 1 << 20};
+    size_t size = 0;
+    if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
+    if (size == 0) return 0;
+    *scan = (struct mp_scan){0};
+    *answer = (struct load_answer){.failed = size < 4 || memcmp(bytes.data, "\x94\1\0\xc0", 4) != 0,
+                                   .code = "call_failed"};
+    return (ptrdiff_t)size;
+}
+
 /* The request ends with a flat JSON object. Each <MIN MAX> in it becomes a number of that range,
  * padded with spaces. */
-static void json_stamp(uint8_t *request, uint32_t id, uint32_t serial)
+static void json_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t serial)
 {
-    (void)id;
-    (void)serial;
+    (void)size, (void)id, (void)serial;
     for (char *at = (char *)request; *at != '}'; at++) {
         if (*at != '<') continue;
         char *start = at;
@@ -119,6 +177,63 @@ static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load
     return size <= bytes.size ? (ptrdiff_t)size : 0;
 }
 
+/* ---- TLS ---- */
+
+#define CLIENT "native.bench.tls"
+
+struct client {
+    struct tls *tls;
+    struct buffer unsent, result;
+};
+
+static struct slice bytes_at(lua_State *L, int index)
+{
+    size_t size;
+    const char *bytes = luaL_optlstring(L, index, "", &size);
+    return slice_of(bytes, size);
+}
+
+static int client_new(lua_State *L)
+{
+    struct credential credential;
+    bool has_token = token_read(bytes_at(L, 1), &credential);
+    struct client *self = new_object(L, CLIENT, sizeof *self, 0);
+    self->tls = has_token ? tls_connect(&credential) : tls_connect_unverified();
+    return 1;
+}
+
+static int push_result(lua_State *L, struct client *self)
+{
+    lua_pushlstring(L, (const char *)self->result.data, self->result.size);
+    buffer_clear(&self->result);
+    return 1;
+}
+
+static int client_encrypt(lua_State *L)
+{
+    struct client *self = luaL_checkudata(L, 1, CLIENT);
+    buffer_append_slice(&self->unsent, bytes_at(L, 2));
+    tls_encrypt(self->tls, &self->unsent, &self->result);
+    return push_result(L, self);
+}
+
+static int client_decrypt(lua_State *L)
+{
+    struct client *self = luaL_checkudata(L, 1, CLIENT);
+    if (tls_decrypt(self->tls, bytes_at(L, 2), &self->result, NULL) != ERROR_OK)
+        return luaL_error(L, "TLS has failed");
+    return push_result(L, self);
+}
+
+static int client_free(lua_State *L)
+{
+    struct client *self = luaL_checkudata(L, 1, CLIENT);
+    tls_free(self->tls);
+    buffer_deinit(&self->unsent);
+    buffer_deinit(&self->result);
+    return 0;
+}
+
 /* ---- the module ---- */
 
 static int processor_seconds(lua_State *L)
@@ -139,9 +254,21 @@ __attribute__((visibility("default"))) int luaopen_native_bench(lua_State *L)
     static struct load_protocol grpc = {
         .greeting = {preface, sizeof preface - 1}, .stamp = grpc_stamp, .scan = grpc_scan};
     static struct load_protocol random_json = {.stamp = json_stamp, .scan = http_scan};
-    static const luaL_Reg functions[] = {{"processor_seconds", processor_seconds}, {NULL, NULL}};
+    static struct load_protocol random_rpc = {.stamp = rpc_stamp, .scan = rpc_scan};
+    static struct load_protocol iproto = {.scan = iproto_scan};
+    static const luaL_Reg methods[] = {{"encrypt", client_encrypt},
+                                       {"decrypt", client_decrypt},
+                                       {"__gc", client_free},
+                                       {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"tls", client_new}, {"processor_seconds", processor_seconds}, {NULL, NULL}};
     random_init(&numbers, (uint64_t)time(NULL));
+    define_type(L, CLIENT, methods);
     luaL_newlib(L, functions);
+    lua_pushlightuserdata(L, &iproto);
+    lua_setfield(L, -2, "iproto");
+    lua_pushlightuserdata(L, &random_rpc);
+    lua_setfield(L, -2, "random_rpc");
     lua_pushlightuserdata(L, &resp);
     lua_setfield(L, -2, "resp");
     lua_pushlightuserdata(L, &grpc);

@@ -1,4 +1,4 @@
--- Three real nodes under callgrind, with their clocks stopped (still.c): counts the instructions
+-- Real nodes under callgrind, with their clocks stopped (still.c): counts the instructions
 -- and allocations of some work, in all threads. With MOONCLAVE_KEEP=1 the profiles stay in the
 -- cluster's folder, for callgrind_annotate.
 local cluster = require "support.cluster"
@@ -7,33 +7,54 @@ local M = {}
 local ALLOCATORS =
   { malloc = true, calloc = true, realloc = true, posix_memalign = true, aligned_alloc = true }
 
-local function wrap(c, name, program, arguments)
-  return "env",
-    {
-      "LD_PRELOAD=" .. c.folder .. "/still.so",
-      "valgrind",
-      "--tool=callgrind",
-      "--vgdb=no",
-      "--dump-before=end_profile",
-      "--compress-strings=no",
-      "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
-      c.options.program or program,
-      table.unpack(arguments),
-    }
+local function under_callgrind(c, name, program, arguments)
+  local words = { "LD_PRELOAD=" .. c.folder .. "/still.so" }
+  if program == "env" then -- valgrind does not follow into the program that env starts
+    while arguments[1]:find "^[%u_]+=" do
+      table.insert(words, table.remove(arguments, 1))
+    end
+    program = table.remove(arguments, 1)
+  end
+  for _, word in ipairs {
+    "valgrind",
+    "--tool=callgrind",
+    "--vgdb=no",
+    "--dump-before=end_profile",
+    "--compress-strings=no",
+    "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
+    program,
+    table.unpack(arguments),
+  } do
+    table.insert(words, word)
+  end
+  return "env", words
 end
 
--- Returns a cluster whose nodes run the built-in key-value app of `program`, which defaults to this
--- build.
-function M.cluster(program) return cluster.new { wrap = wrap, program = program, app = false } end
-
--- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns the
--- leader's name.
-function M.start(c)
+-- Makes the nodes of a cluster that is not yet started run under callgrind, and returns the
+-- cluster. Servers other than Moonclave are then started with c:start(), and their clocks run.
+function M.attach(c)
   local code, text = cluster.execute(
     "gcc",
     { "-O1", "-shared", "-fPIC", "-o", c.folder .. "/still.so", "spec/support/still.c" }
   )
   assert(code == 0, text)
+  local wrap = c.options.wrap or function(_, _, ...) return ... end
+  function c.options.wrap(_, name, ...) return under_callgrind(c, name, wrap(c, name, ...)) end
+  return c
+end
+
+-- Returns a cluster whose nodes run the built-in key-value app of `program`, which defaults to this
+-- build.
+function M.cluster(program)
+  return M.attach(cluster.new {
+    app = false,
+    wrap = function(_, _, own, arguments) return program or own, arguments end,
+  })
+end
+
+-- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns the
+-- leader's name.
+function M.start(c)
   c:start()
   local function toggle()
     for _, name in ipairs(c.names) do
@@ -58,7 +79,7 @@ local function end_profiles(c)
   local profiles = {}
   c.profiles = (c.profiles or 0) + 1
   for i, name in ipairs(c.names) do
-    c:signal(name, "sigwinch")
+    c:signal(name, "sigvtalrm")
     profiles[i] = cluster.eventually(name .. " has written its profile", function()
       local text = cluster.read_file(("%s/profile.%s.%d"):format(c.folder, name, c.profiles))
       return text:find "\ntotals: %d+\n" and text, c:log(name)

@@ -29,7 +29,7 @@ __attribute__((noipa)) static void end_profile(void)
 {
 }
 
-static void on_sigwinch(int number)
+static void on_sigvtalrm(int number)
 {
     (void)number;
     end_profile();
@@ -38,7 +38,7 @@ static void on_sigwinch(int number)
 __attribute__((constructor)) static void begin(void)
 {
     signal(SIGURG, toggle);
-    signal(SIGWINCH, on_sigwinch);
+    signal(SIGVTALRM, on_sigvtalrm);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now)

@@ -6,11 +6,9 @@
  *                           keys, reads, http, token, put, get }. With a token, msgpack-RPC is
  *                           encrypted. `put` and `get` are requests as bytes, in which KEY and the
  *                           32-bit id of msgpack-RPC are replaced. Another C module may supply
- *                           `protocol`, a struct load_protocol.
- *   load:run(phase, seconds) -> ended, state
- *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this
- *                           time.
- *   load:close() -> state   Requests without an answer count as errors.
+ *                           `protocol`, a struct load_protocol, for which `unverified_tls`
+ * encrypts. load:run(phase, seconds) -> ended, state Runs "connect", "fill", "warmup", "measure" or
+ * "drain" for up to this time. load:close() -> state   Requests without an answer count as errors.
  *
  * A state is { connected, filled, why, server, refused, wrong_protocol, put = figures, get =
  * figures, errors = { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms,
@@ -38,9 +36,9 @@ struct generator {
 
 /* ---- msgpack-RPC ---- */
 
-static void rpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
+static void rpc_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t serial)
 {
-    (void)serial;
+    (void)size, (void)serial;
     id = htonl(id);
     memcpy(request + 3, &id, sizeof id); /* the id follows the bytes 0x94, 0x00, 0xce */
 }
@@ -159,6 +157,7 @@ static int open_load(lua_State *L)
         .pipeline = field_u64(L, 1, "pipeline"),
         .keys = field_u64(L, 1, "keys"),
         .reads = field_u64(L, 1, "reads"),
+        .unverified_tls = field_boolean(L, 1, "unverified_tls"),
     };
     if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA)
         options.protocol = lua_touserdata(L, -1);
@@ -167,7 +166,7 @@ static int open_load(lua_State *L)
     struct generator *self = new_object(L, LOAD, sizeof *self, 1);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, -2, 1);
-    if (token_read(field_slice(L, 1, "token"), &self->credential) && options.protocol == &rpc)
+    if (token_read(field_slice(L, 1, "token"), &self->credential) && !field_boolean(L, 1, "http"))
         options.credential = &self->credential;
     self->load = load_new(&options, &self->state);
     return 1;

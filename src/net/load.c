@@ -153,7 +153,7 @@ static void write_request(struct connection *connection, enum load_operation ope
     for (uint8_t *digit = at + load->key_end[operation]; key != 0; key >>= 4)
         *--digit = (uint8_t)digits[key & 15];
     if (load->options.protocol->stamp != NULL)
-        load->options.protocol->stamp(at, id, connection->serial++);
+        load->options.protocol->stamp(at, request.size, id, connection->serial++);
 }
 
 static size_t next_slot(const struct load *load, size_t slot)
@@ -262,7 +262,10 @@ static void connected(void *context, struct net_stream *stream)
     net_stream_bind(stream, &events, connection);
     net_stream_keep_buffers(stream);
     const struct credential *credential = connection->load->options.credential;
-    if (credential != NULL) net_stream_secure(stream, tls_connect(credential));
+    if (credential != NULL)
+        net_stream_secure(stream, tls_connect(credential));
+    else if (connection->load->options.unverified_tls)
+        net_stream_secure(stream, tls_connect_unverified());
     struct slice greeting = connection->load->options.protocol->greeting;
     if (greeting.size > 0) buffer_append_slice(net_stream_output(stream), greeting);
     connection->stream = stream;
@@ -352,7 +355,8 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     for (int i = 0; i < LOAD_OPERATIONS; i++) {
         struct slice request = options->requests[i];
         const uint8_t *key = memmem(request.data, request.size, LOAD_KEY, sizeof LOAD_KEY - 1);
-        load->key_end[i] = (size_t)(key - request.data) + sizeof LOAD_KEY - 1;
+        assert(key != NULL || options->keys == 1);
+        if (key != NULL) load->key_end[i] = (size_t)(key - request.data) + sizeof LOAD_KEY - 1;
     }
     (void)net_descriptors(); /* raises the limit; if it stays too low, connecting fails */
     signal(SIGPIPE, SIG_IGN);

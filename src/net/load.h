@@ -19,7 +19,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define LOAD_KEY        "k00000000" /* in both requests: replaced by the key's hex digits */
+#define LOAD_KEY        "k00000000" /* in a request: replaced by the key's hex digits */
 #define LOAD_WHY_MAX    64
 #define LOAD_ERRORS_MAX 16 /* different error codes; further ones share the last row */
 
@@ -38,7 +38,7 @@ struct load_protocol {
     struct slice greeting; /* the first bytes on each connection */
     /* Numbers a request. `id` is used again after its answer; `serial` counts the connection's
      * requests from 0. May be null. */
-    void (*stamp)(uint8_t *request, uint32_t id, uint32_t serial);
+    void (*stamp)(uint8_t *request, size_t size, uint32_t id, uint32_t serial);
     /* Parses the response at the start of `bytes`. Returns its size, 0 if more bytes are needed, or
      * -1 if it is malformed. `scan` is the connection's parser state. */
     ptrdiff_t (*scan)(struct mp_scan *scan, struct slice bytes, struct load_answer *answer);
@@ -56,7 +56,8 @@ struct load_options {
     size_t server_count;
     struct slice requests[LOAD_OPERATIONS];
     size_t clients, pipeline;            /* connections, and requests that each keeps in flight */
-    const struct credential *credential; /* null: the connections are not encrypted */
+    const struct credential *credential; /* encrypts connections to nodes; may be null */
+    bool unverified_tls;                 /* encrypts those to other servers */
     uint64_t keys, reads;                /* different keys; how many of 100 requests are gets */
 };
 

@@ -212,6 +212,20 @@ struct tls *tls_connect(const struct credential *credential)
     return tls;
 }
 
+struct tls *tls_connect_unverified(void)
+{
+    static SSL_CTX *context;
+    if (context == NULL && (context = SSL_CTX_new(TLS_client_method())) != NULL) {
+        SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256");
+        SSL_CTX_set_cipher_list(context, "ECDHE-ECDSA-AES128-GCM-SHA256");
+        SSL_CTX_set_alpn_protos(context, (const uint8_t *)"\2h2", 3);
+    }
+    struct tls *tls = tls_new(context);
+    SSL_set_connect_state(tls->ssl);
+    SSL_do_handshake(tls->ssl);
+    return tls;
+}
+
 struct tls *tls_accept(tls_find find, void *context)
 {
     struct tls *tls = tls_new(psk_context());

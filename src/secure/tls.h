@@ -32,6 +32,11 @@ void tls_certificate_free(struct tls_certificate *certificate);
 /* Begins the server side of a connection that uses a certificate. */
 struct tls *tls_serve(const struct tls_certificate *certificate);
 
+/* Begins the client side of a connection that accepts any certificate, and so does not authenticate
+ * the server. Only the load generator may use it, to measure servers that are not nodes. It offers
+ * the cipher that nodes use, and HTTP/2 for servers of gRPC. Free the result with tls_free. */
+struct tls *tls_connect_unverified(void);
+
 /* Decrypts received bytes and appends the data to `plain`. Returns UNAUTHORIZED if one side does
  * not accept the other's key, and BAD_REQUEST if the bytes are not TLS or were modified in transit.
  * After an error, still send the output of tls_encrypt, which is the alert for the other side. */

@@ -35,6 +35,7 @@ function M.options(own)
       false,
       "connect all clients to the leader, instead of spreading them over the nodes",
     },
+    { "program", cluster.program, "the program to measure" },
     { "flags", "", "more flags for the nodes of this build: --A=1,--B=2" },
     { "folder", M.folder, "where the nodes keep their data; use a real disk" },
     table.unpack(own),
@@ -58,6 +59,8 @@ function M.options(own)
     end
     options[name] = value
   end
+  cluster.program = uv.fs_realpath(options.program)
+    or refuse("there is no program %s: check --program", options.program)
   return options
 end
 
@@ -103,9 +106,10 @@ end
 
 -- ---- looking at a system ----
 
-local function processor_seconds(c)
+-- Returns the processor time of the named nodes (default: all), with their child processes.
+local function processor_seconds(c, names)
   local sum = 0
-  for _, name in ipairs(c.names) do
+  for _, name in ipairs(names or c.names) do
     local pid = c.nodes[name].process.pid
     sum = sum + native.processor_seconds(pid)
     for child in cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid)):gmatch "%d+" do
@@ -116,6 +120,33 @@ local function processor_seconds(c)
   return sum
 end
 M.processor_seconds = processor_seconds
+
+-- Returns a function that returns the processor time in µs that each node has used since this call.
+function M.stopwatch(c)
+  local function read(since)
+    local times = {}
+    for _, name in ipairs(c.names) do
+      times[name] = processor_seconds(c, { name }) * 1e6 - (since[name] or 0)
+    end
+    return times
+  end
+  local began = read {}
+  return function() return read(began) end
+end
+
+-- Divides what each node has used by `count` requests. Returns { all, leader, follower }, where
+-- `follower` is the mean of the followers.
+function M.by_role(c, leader, used, count)
+  local all = 0
+  for _, name in ipairs(c.names) do
+    all = all + used[name]
+  end
+  return {
+    all = all / count,
+    leader = used[leader] / count,
+    follower = (all - used[leader]) / math.max(#c.names - 1, 1) / count,
+  }
+end
 
 -- Resident bytes of the largest node.
 function M.resident(c)
@@ -165,7 +196,7 @@ function M.servers(c, clients)
     local node = c.nodes[name]
     servers[i] = {
       node.redis_host or "127.0.0.1",
-      c.redis_port or node[c.over_http and "http_port" or "port"],
+      c.redis_port or node.tls_port or node[c.over_http and "http_port" or "port"],
     }
   end
   return servers
@@ -181,6 +212,7 @@ local function connect(c, work)
     servers = M.servers(c, work.clients),
     protocol = c.protocol,
     token = c.token,
+    unverified_tls = c.unverified_tls,
     put = put,
     get = get or put,
     http = c.over_http,
@@ -198,7 +230,7 @@ end
 
 -- Writes each of so many keys once.
 function M.fill(c, keys, size)
-  local deep = c.protocol ~= native.grpc and size <= 4096
+  local deep = c.protocol ~= native.grpc and c.protocol ~= native.iproto and size <= 4096
   local load <close> =
     connect(c, { keys = keys, size = size, clients = 24, pipeline = deep and 64 or 1 })
   local filled = 0
@@ -214,19 +246,21 @@ function M.fill(c, keys, size)
 end
 
 -- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms,
--- max_ms, server_us, client_us, resident }; the processor times are per operation.
+-- max_ms, server_us, leader_us, follower_us, client_us, resident }; the processor times are per
+-- operation.
 function M.measure(c, work)
+  local leader = c:leader()
   local load <close> = connect(c, work)
   local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
   run(load, "warmup", 0)
   run(load, "drain", 30) -- each connection has had an answer, so all handshakes are over
   run(load, "warmup", seconds * WARMUP)
-  local server, client, began = processor_seconds(c), os.clock(), M.now()
+  local stop, client, began = M.stopwatch(c), os.clock(), M.now()
   repeat
     local figures = select(2, run(load, "measure", seconds))[operation]
   until figures.succeeded + figures.failed > 0 or M.now() - began > LIMIT_S
-  seconds, server, client = M.now() - began, processor_seconds(c) - server, os.clock() - client
-  local resident = M.resident(c)
+  seconds, client = M.now() - began, os.clock() - client
+  local used, resident = stop(), M.resident(c)
   run(load, "drain", 30)
   local state = load:close()
   for _, row in ipairs(state.errors) do
@@ -243,13 +277,16 @@ function M.measure(c, work)
   local figures = state[operation]
   local count = figures.succeeded
   assert(count > 0, "no request succeeded")
+  local us = M.by_role(c, leader, used, count)
   return {
     count = count,
     rate = count / seconds,
     p50_ms = figures.p50_ms,
     p99_ms = figures.p99_ms,
     max_ms = figures.max_ms,
-    server_us = server * 1e6 / count,
+    server_us = us.all,
+    leader_us = us.leader,
+    follower_us = us.follower,
     client_us = client * 1e6 / count,
     resident = resident,
   }
@@ -270,7 +307,7 @@ function M.nodejs(arguments) return M.output(cluster.nodejs(arguments)) end
 
 -- ---- rounds ----
 
--- Returns an empty list that closes its clusters when it is closed.
+-- Returns an empty list that closes its elements when it is closed.
 function M.group()
   return setmetatable({}, {
     __close = function(group)
@@ -282,13 +319,13 @@ function M.group()
 end
 
 -- Calls body(subject) for each subject in each round, beginning with another subject each time.
--- Returns a list of results for each subject's `name`.
-function M.alternate(subjects, body)
+-- Returns a list of results for each subject's `name`. `rounds` defaults to --rounds.
+function M.alternate(subjects, body, rounds)
   local results = {}
   for _, subject in ipairs(subjects) do
     results[subject.name] = {}
   end
-  for round = 1, options.rounds do
+  for round = 1, rounds or options.rounds do
     for turn = 1, #subjects do
       local subject = subjects[(turn + round) % #subjects + 1]
       results[subject.name][round] = body(subject)

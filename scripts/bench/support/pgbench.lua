@@ -3,6 +3,7 @@
 --   load()                       starts the nodes, and fills the tables
 --   transact(clients, seconds)   runs transactions, and returns { count, rate }
 --   sum(table, column)           returns the sum of a column, and the number of rows
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local native = require "native.bench"
@@ -34,11 +35,11 @@ end
 
 -- ---- Moonclave ----
 
--- options: flags, program, nodes, and history and accounts, which say where the app keeps those.
+-- options: flags, tls, nodes, and history and accounts, which say where the app keeps those.
 function M.moonclave(scale, options)
   local c = systems.moonclave {
     app = "scripts/bench/apps/tpcb",
-    program = options.program,
+    secret = options.tls,
     nodes = options.nodes,
     flags = { "--state-bytes-max=0", table.unpack(options.flags) },
   }
@@ -63,14 +64,16 @@ function M.moonclave(scale, options)
     assert(answer.status == 200, answer.body)
     return answer.body
   end
-  c.protocol, c.over_http = native.random_json, true
-  function c.requests(key)
-    local body = ('{"account":<1 %d>,"teller":<1 %d>,"branch":<1 %d>,"delta":<-5000 5000>}'):format(
-      ACCOUNTS * scale,
-      TELLERS * scale,
-      scale
-    )
-    return systems.keyed_post("/v1/command/transact", body, key)
+  c.protocol = native.random_rpc
+  function c.requests()
+    local function between(name, min, max)
+      return channel.pack(name) .. (">Bi4i4"):pack(0xd3, min, max)
+    end
+    return "\x94\0\0\xa8transact\x91\x84"
+      .. between("account", 1, ACCOUNTS * scale)
+      .. between("branch", 1, scale)
+      .. between("delta", -5000, 5000)
+      .. between("teller", 1, TELLERS * scale)
   end
   function c.load()
     c:start()
@@ -115,6 +118,7 @@ shared_buffers = %dMB
 max_wal_size = 16GB
 checkpoint_timeout = 1h
 synchronous_standby_names = 'ANY 1 (*)'
+ssl = %s
 ]]
 
 local PROCEDURE = [[
@@ -145,7 +149,8 @@ local function command(name, ...)
   local program = assert(M.programs, "Postgres is not installed: run scripts/deps --bench")
     .. name
   if uv.getuid() ~= 0 then return program, { ... } end
-  return "setpriv", { "--reuid=nobody", "--regid=nogroup", "--clear-groups", program, ... }
+  return "setpriv",
+    { "--reuid=nobody", "--regid=nogroup", "--clear-groups", "--reset-env", program, ... }
 end
 
 local function run(...)
@@ -153,15 +158,20 @@ local function run(...)
   return kit.output(cluster.process(program, arguments, { cwd = "/" }))
 end
 
--- n1 is the primary, and the other two nodes are its standbys.
-function M.postgres(scale)
+-- n1 is the primary, and the other two nodes are its standbys. With options.tls, all connections
+-- use TLS.
+function M.postgres(scale, options)
+  local tls = options and options.tls
   local c = cluster.new {
     wrap = function(c, name)
       return command("postgres", "-D", c.nodes[name].data, "-p", tostring(c.nodes[name].port))
     end,
   }
   local function address(name)
-    return ("host=127.0.0.1 port=%d user=postgres"):format(c.nodes[name].port)
+    return ("host=127.0.0.1 port=%d user=postgres sslmode=%s"):format(
+      c.nodes[name].port,
+      tls and "require" or "disable"
+    )
   end
   local function sql(text, name) return run("psql", "-XAtc", text, address(name or "n1")) end
   local function wait_for_standbys()
@@ -195,7 +205,14 @@ function M.postgres(scale)
     end
     local data = c.nodes.n1.data
     run("initdb", "--username=postgres", "--auth=trust", "--locale=C", "--no-sync", data)
-    cluster.write_file(data .. "/postgresql.auto.conf", SETTINGS:format(128 + 20 * scale))
+    cluster.write_file(
+      data .. "/postgresql.auto.conf",
+      SETTINGS:format(128 + 20 * scale, tls and "on" or "off")
+    )
+    if tls then
+      systems.certificate(data)
+      shell.must("cd %s && chown --reference=. server.*", shell.quote(data))
+    end
     cluster.write_file(script, SCRIPT)
     shell.must("chmod a+r %s", shell.quote(script))
     c:start "n1"

@@ -1,13 +1,15 @@
--- The systems that are measured: Moonclave, etcd and Redis. Each is a cluster of
+-- The systems that are measured: Moonclave, etcd, Redis and Tarantool. Each is a cluster of
 -- spec/support/cluster.lua, not yet started, with these additions:
---   protocol, token          for moonclave.load
+--   protocol, token          for moonclave.load, as is unverified_tls
 --   requests(key, value)     a put and a get, as bytes
---   acknowledgement          a pattern that occurs once in the answer to a put
+--   greeting                 the first bytes of a connection
+--   success                  a pattern that occurs once in each successful response
 --   write                    method, path and body of one put over HTTP
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local native = require "native.bench"
 local secret = require "moonclave.secret"
+local shell = require "support.shell"
 local uv = require "luv"
 
 local M = {}
@@ -36,7 +38,7 @@ function M.moonclave(options)
     c.token = assert(secret.token(path, "admin", "bench", os.time() + 86400))
     c.headers = { authorization = "Bearer " .. c.token }
   end
-  c.write, c.acknowledgement = { "PUT", "/kv/a", "1" }, "revision"
+  c.write, c.success = { "PUT", "/kv/a", "1" }, "\x94\1\0\xc0"
   function c.requests(key, value)
     return rpc("put", { key = key, value = value }), rpc("get", { key = key })
   end
@@ -68,6 +70,18 @@ function M.use_handlers(c)
   end
 end
 
+-- Writes server.crt and server.key for 127.0.0.1 into a folder, and returns their paths.
+function M.certificate(folder)
+  local certificate, key = folder .. "/server.crt", folder .. "/server.key"
+  shell.must(
+    "env -u LD_PRELOAD openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "
+      .. "-subj /CN=bench -addext subjectAltName=IP:127.0.0.1 -out %s -keyout %s",
+    shell.quote(certificate),
+    shell.quote(key)
+  )
+  return certificate, key
+end
+
 local function varint(n)
   return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7)
 end
@@ -92,40 +106,39 @@ local function grpc(method, message, serial)
     "\x0f\x10",
     "application/grpc"
   )
-  return frame(1, 4, headers, id)
-    .. frame(0, 1, (">Bs4"):pack(0, message), id)
+  return frame(1, 4, headers, id) .. frame(0, 1, (">Bs4"):pack(0, message), id)
 end
 
--- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members.
-function M.etcd()
-  local function url(port) return "http://127.0.0.1:" .. port end
-  local members = {}
-  local c = cluster.new {
-    wrap = function(c, name)
-      local node = c.nodes[name]
-      return "etcd",
-        {
-          "--name",
-          name,
-          "--data-dir",
-          node.data,
-          "--initial-cluster",
-          table.concat(members, ","),
-          "--listen-client-urls",
-          url(node.port),
-          "--advertise-client-urls",
-          url(node.port),
-          "--listen-peer-urls",
-          node.peer,
-          "--initial-advertise-peer-urls",
-          node.peer,
-        }
-    end,
-  }
+-- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members. With
+-- options.tls, the members use TLS, and so does the load, at `tls_port`.
+function M.etcd(options)
+  local function url(port, tls) return (tls and "https" or "http") .. "://127.0.0.1:" .. port end
+  local c, members, tls_flags = cluster.new(), {}, {}
+  if options and options.tls then
+    local certificate, key = M.certificate(c.folder)
+    c.unverified_tls = true
+    tls_flags = { "--cert-file=" .. certificate, "--key-file=" .. key, "--peer-auto-tls" }
+  end
   for i, name in ipairs(c.names) do
     local node = c.nodes[name]
-    node.peer, node.http_port = url(node.http_port), node.port
+    node.peer, node.http_port = url(node.http_port, c.unverified_tls), node.port
+    node.tls_port = c.unverified_tls and cluster.free_port(c.claims)
     members[i] = name .. "=" .. node.peer
+  end
+  function c.options.wrap(_, name)
+    local node = c.nodes[name]
+    local urls = url(node.port) .. (node.tls_port and "," .. url(node.tls_port, true) or "")
+    return "etcd",
+      {
+        "--name=" .. name,
+        "--data-dir=" .. node.data,
+        "--initial-cluster=" .. table.concat(members, ","),
+        "--listen-client-urls=" .. urls,
+        "--advertise-client-urls=" .. urls,
+        "--listen-peer-urls=" .. node.peer,
+        "--initial-advertise-peer-urls=" .. node.peer,
+        table.unpack(tls_flags),
+      }
   end
   c.protocol, c.write = native.grpc, { "POST", "/v3/kv/put", '{"key":"YQ==","value":"MQ=="}' }
   function c.requests(key, value, serial)
@@ -133,7 +146,7 @@ function M.etcd()
       grpc("KV/Range", field(1, key))
   end
   -- a message that begins with a ResponseHeader
-  c.greeting, c.acknowledgement = PREFACE, "\0\0\0\0.\n.\8"
+  c.greeting, c.success = PREFACE, "\0\0\0\0.\n.\8"
   function c:ready(name)
     local answer = self:http(name, table.unpack(self.write))
     return answer and answer.status == 200
@@ -149,7 +162,7 @@ end
 local function resp(...)
   local text = ("*%d\r\n"):format(select("#", ...))
   for _, word in ipairs { ... } do
-    text = ("%s$%d\r\n%s\r\n"):format(text, #word, word)
+    text = ("%s$%d\r\n%s\r\n"):format(text, #tostring(word), word)
   end
   return text
 end
@@ -169,34 +182,97 @@ function M.redis_app(options)
   return c
 end
 
+local REDIS = [[
+bind 127.0.0.1
+dir %q
+appendonly yes
+appendfsync always
+save ""
+repl-diskless-sync-delay 0
+]]
+
+local REDIS_TLS = [[
+port 0
+tls-cert-file %q
+tls-key-file %q
+tls-ca-cert-file %q
+tls-auth-clients no
+tls-replication yes
+tls-ciphersuites TLS_AES_128_GCM_SHA256
+]]
+
+-- options: tls, and replica, which adds n2 as an asynchronous replica of n1.
 function M.redis(options)
-  local c = cluster.new {
-    nodes = 1,
-    wrap = function(c, name)
-      return "redis-server",
-        {
-          "--bind",
-          "127.0.0.1",
-          "--port",
-          tostring(c.nodes[name].port),
-          "--dir",
-          c.folder,
-          "--appendonly",
-          "yes",
-          "--appendfsync",
-          "always",
-          "--save",
-          "",
-        }
-    end,
-  }
-  c.protocol, c.requests = native.resp, set_and_get
-  c.acknowledgement = "\r\n"
-  function c:ready(name) return self:log(name):find "Ready to accept connections" end
+  options = options or {}
+  local c, tls = cluster.new { nodes = options.replica and 2 or 1 }, ""
+  if options.tls then
+    local certificate, key = M.certificate(c.folder)
+    c.unverified_tls, tls = true, REDIS_TLS:format(certificate, key, certificate)
+  end
+  function c.options.wrap(_, name)
+    local node = c.nodes[name]
+    uv.fs_mkdir(node.data, tonumber("700", 8))
+    cluster.write_file(
+      node.data .. ".conf",
+      table.concat({
+        REDIS:format(node.data) .. tls,
+        (options.tls and "tls-port " or "port ") .. node.port,
+        name == "n2" and "replicaof 127.0.0.1 " .. c.nodes.n1.port or "",
+      }, "\n")
+    )
+    return "redis-server", { node.data .. ".conf" }
+  end
+  c.protocol, c.requests, c.success = native.resp, set_and_get, ":%-?%d+\r\n"
+  function c:ready(name)
+    if name == "n1" then return self:log(name):find "Ready to accept connections" end
+    -- A replica rewrites its AOF after the first synchronization.
+    return self:log(name):find "AOF rewrite finished successfully"
+      and self:log("n1"):find "Synchronization with replica %S+ succeeded"
+  end
   function c.leader() return "n1" end
   return c
 end
 
-M.rpc, M.resp = rpc, resp
+-- Returns the call of a stored function in Tarantool's binary protocol.
+local function iproto(name, ...)
+  local body = "\x82\x22" .. channel.pack(name) .. "\x21" .. channel.pack { ... }
+  return (">Bs4"):pack(0xce, "\x82\0\x0a\1\0" .. body)
+end
+
+-- The arguments of `env` that run the Tarantool that scripts/deps has unpacked.
+M.TARANTOOL = {
+  "LD_LIBRARY_PATH="
+    .. shell.output "printf %s:%s build/unpacked/usr/lib/*-linux-* build/unpacked/lib/*-linux-*",
+  "build/unpacked/usr/bin/tarantool",
+}
+
+-- n2 is an asynchronous replica of n1.
+function M.tarantool()
+  local c = cluster.new { nodes = 2 }
+  function c.options.wrap(_, name)
+    return "env",
+      {
+        "LUA_PATH=;;",
+        "LUA_CPATH=;;",
+        M.TARANTOOL[1],
+        M.TARANTOOL[2],
+        "scripts/bench/apps/tarantool.lua",
+        c.nodes[name].data,
+        c:address(name),
+        name == "n2" and c:address "n1" or nil,
+      }
+  end
+  c.protocol, c.success = native.iproto, "\x83\0\xce\0\0\0\0\1\xcf"
+  function c.requests(key, value) return iproto("put", key, value), iproto("get", key) end
+  function c:ready(name)
+    assert(not self.nodes[name].process.exited, self:log(name))
+    return self:log(name):find "the functions are defined"
+      and (name == "n1" or self:log(name):find "subscribed")
+  end
+  function c.leader() return "n1" end
+  return c
+end
+
+M.rpc, M.resp, M.iproto = rpc, resp, iproto
 
 return M

@@ -1,4 +1,5 @@
--- pgbench's tables and its TPC-B-like transaction, as an app. An id is the key of its row.
+-- pgbench's tables and its TPC-B-like transaction, as an app. An id is the key of its row. The app
+-- also has the insert and the loops of peers.lua.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 local ACCOUNTS, TELLERS = 100000, 10 -- of each branch
@@ -33,7 +34,7 @@ if ACCOUNTS_IN == "sql" then
 end
 
 function fsm.init()
-  return { loaded = 0, accounts = {}, tellers = {}, branches = {}, history = {} }
+  return { loaded = 0, accounts = {}, tellers = {}, branches = {}, history = {}, records = {} }
 end
 
 fsm.arguments = {
@@ -41,20 +42,21 @@ fsm.arguments = {
 }
 
 -- Adds some accounts, with their branch and its tellers. Returns the number of all accounts.
-function fsm.commands.load(state, _, ctx)
+function fsm.commands.load(state, command, ctx)
+  local count = command.count or LOADED_AT_ONCE
   local accounts, branch = state.accounts, state.loaded // ACCOUNTS + 1
   state.branches[branch] = { balance = 0 }
   for id = #state.tellers + 1, branch * TELLERS do
     state.tellers[id] = { branch = branch, balance = 0 }
   end
-  for id = state.loaded + 1, state.loaded + LOADED_AT_ONCE do
+  for id = state.loaded + 1, state.loaded + count do
     if ACCOUNTS_IN == "sql" then
       ctx.sql.put("accounts", { id = id, branch = branch, balance = 0, filler = FILLER })
     else
       accounts[id] = { branch = branch, balance = 0, filler = FILLER }
     end
   end
-  state.loaded = state.loaded + LOADED_AT_ONCE
+  state.loaded = state.loaded + count
   return state.loaded
 end
 
@@ -100,6 +102,33 @@ function fsm.queries.sum(state, query)
     sum = sum + rows[id][query.column]
   end
   return { sum, last }
+end
+
+function fsm.commands.insert(state, command, ctx)
+  state.records[command.key] = {
+    name = command.name,
+    email = command.email,
+    age = command.age,
+    balance = command.balance,
+    time = ctx.time,
+  }
+  return 1
+end
+
+function fsm.queries.sum_records(state, query)
+  local sum = query.start
+  for _, account in pairs(state.accounts) do
+    sum = sum + account.balance
+  end
+  return sum
+end
+
+function fsm.queries.sum_fields(state, query)
+  local sum = query.start
+  for _, balance in range(state.accounts, { fields = { "balance" } }) do
+    sum = sum + balance
+  end
+  return sum
 end
 
 return fsm

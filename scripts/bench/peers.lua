@@ -1,0 +1,391 @@
+-- `make bench`: what a request costs the leader and a follower, and what clients get, beside Redis,
+-- Tarantool, etcd and Postgres. README.md describes the conditions.
+local callgrind = require "support.callgrind"
+local cluster = require "support.cluster"
+local connect = require "scripts.bench.support.batches"
+local kit = require "scripts.bench.support.kit"
+local pgbench = require "scripts.bench.support.pgbench"
+local shell = require "support.shell"
+local systems = require "scripts.bench.support.systems"
+local workloads = require "scripts.bench.support.workloads"
+
+local options = kit.options {
+  { "rounds", 5, "how often each time and each rate is measured" },
+  { "scale", 10, "the scale of the section pgbench" },
+  { "without", "", "leave these out: redis,tarantool,etcd,postgres" },
+}
+options.leader = true -- Redis, Tarantool and Postgres accept writes nowhere else
+
+local BATCH, CLIENTS = 32, 64
+local TITLES = {
+  moonclave = "Moonclave",
+  redis = "Redis",
+  tarantool = "Tarantool",
+  etcd = "etcd",
+  postgres = "Postgres",
+}
+local absent, tables = {}, {}
+for _, name in ipairs(kit.split(options.without)) do
+  assert(TITLES[name] and name ~= "moonclave", name .. " cannot be left out: see --help")
+  absent[name] = true
+end
+
+-- Returns the rows of a new table of the report.
+local function new_table(caption, head)
+  tables[#tables + 1] = { head, caption = caption }
+  return tables[#tables]
+end
+
+local function yes_or_no(value) return value and "yes" or "no" end
+
+-- Returns those of the named systems that take part. Debian's Tarantool has no TLS.
+local function present(names, tls)
+  local list = {}
+  for _, name in ipairs(kit.split(names)) do
+    if not absent[name] and not (tls and name == "tarantool") then list[#list + 1] = name end
+  end
+  return list
+end
+
+local function new(name, tls, app)
+  local c = name == "moonclave"
+      and systems.moonclave { app = app, secret = tls, flags = kit.split(options.flags) }
+    or systems[name] { tls = tls, replica = true }
+  c.name, c.title = name, TITLES[name]
+  return c
+end
+
+-- ---- the cost of a request for each role ----
+
+-- The workloads of each list share their clusters.
+local SUITES = { { workloads.put, workloads.set }, { workloads.insert, workloads.pgbench } }
+
+-- Prepares a workload, and fills the pools, buffers and caches of the system. Returns a function
+-- that sends a number of batches.
+local function warm_up(c, connection, workload)
+  local request, success = workload[c.name](connection, c)
+  local function send(batches) connection:send(batches, BATCH, request, success) end
+  send(kit.shrunk(48))
+  kit.settle(c)
+  return send
+end
+
+local function count_instructions(c, send)
+  local leader, batches, seconds = c:leader(), kit.shrunk(48), nil
+  local _, _, busy = callgrind.count(c, function()
+    local began = kit.now()
+    send(batches)
+    kit.settle(c) -- the followers may be behind
+    seconds = kit.now() - began
+  end)
+  -- Only Moonclave's clocks are stopped. The peers' timers would count for too much under
+  -- callgrind, so the instructions of an equally long idle time are subtracted.
+  local idle = c.name ~= "moonclave"
+    and select(3, callgrind.count(c, function() cluster.sleep(math.ceil(seconds * 1000)) end))
+  local used = {}
+  for name, node in pairs(busy) do
+    used[name] = node.instructions - (idle and idle[name].instructions or 0)
+  end
+  return kit.by_role(c, leader, used, batches * BATCH)
+end
+
+local function count_time(c, send)
+  local leader, batches, stop = c:leader(), 0, kit.stopwatch(c)
+  local began = kit.now()
+  repeat
+    send(1)
+    batches = batches + 1
+  until kit.now() - began > options.seconds / 2
+  kit.settle(c)
+  return kit.by_role(c, leader, stop(), batches * BATCH)
+end
+
+local function cost_row(workload, tls, names, results)
+  local cells = { workload.title, yes_or_no(tls) }
+  for i, name in ipairs(names) do
+    local own = results[name]
+    cells[i + 2] = own
+        and kit.number(kit.median(own, "leader")) .. "; " .. kit.number(
+          kit.median(own, "follower")
+        )
+      or ""
+  end
+  cells[#cells + 1] = results.moonclave
+      and results.redis
+      and kit.number(kit.median(results.moonclave, "leader", results.redis))
+    or ""
+  return cells
+end
+
+-- Measures a workload on each cluster of the group that can do it.
+local function compare_costs(group, workload, method)
+  local connections <close> = kit.group()
+  local subjects = {}
+  for _, c in ipairs(group) do
+    if workload[c.name] then
+      local connection = connect(c)
+      table.insert(connections, connection)
+      table.insert(subjects, { name = c.name, c = c, send = warm_up(c, connection, workload) })
+    end
+  end
+  return kit.alternate(
+    subjects,
+    function(one) return method.count(one.c, one.send) end,
+    method.rounds
+  )
+end
+
+-- Makes a table of costs. method: { systems, start(c), count(c, send), rounds }.
+local function costs(caption, method)
+  local names, head = present(method.systems), { "leader; follower", "TLS" }
+  for i, name in ipairs(names) do
+    head[i + 2] = TITLES[name]
+  end
+  head[#head + 1] = "leader against Redis"
+  local rows = new_table(caption, head)
+  for _, tls in ipairs { true, false } do
+    for _, suite in ipairs(SUITES) do
+      local group <close> = kit.group()
+      for _, name in ipairs(present(method.systems, tls)) do
+        if suite[1][name] then
+          table.insert(group, new(name, tls, suite[1].app))
+          method.start(group[#group])
+        end
+      end
+      for _, workload in ipairs(suite) do
+        local results = compare_costs(group, workload, method)
+        if next(results) then
+          table.insert(rows, cost_row(workload, tls, names, results))
+          kit.say("  %s", table.concat(rows[#rows], " | "))
+        end
+      end
+    end
+  end
+end
+
+local function instructions()
+  costs(
+    "Instructions for one request in a batch of 32. etcd cannot be counted under callgrind.",
+    {
+      systems = "moonclave,redis,tarantool",
+      start = function(c)
+        callgrind.attach(c)
+        if c.name == "moonclave" then return callgrind.start(c) end
+        c:start()
+      end,
+      count = count_instructions,
+      rounds = 1,
+    }
+  )
+end
+
+local function time()
+  costs("Processor time in µs, with the kernel's, for one request in a batch of 32.", {
+    systems = "moonclave,redis,tarantool,etcd",
+    start = function(c) c:start() end,
+    count = count_time,
+  })
+end
+
+-- ---- a loop over records ----
+
+local function loops()
+  local rows = new_table(
+    ("A query that sums one field over a list of %s records."):format(
+      kit.number(workloads.ACCOUNTS)
+    ),
+    { "loop", "instructions per record" }
+  )
+  local c <close> = systems.moonclave {
+    nodes = 1,
+    app = workloads.pgbench.app,
+    flags = kit.split(options.flags),
+  }
+  callgrind.start(callgrind.attach(c))
+  local connection <close>, times = connect(c), kit.shrunk(10)
+  workloads.pgbench.moonclave(connection)
+  for _, loop in ipairs {
+    { "sum_records", "`pairs(t)`" },
+    { "sum_fields", '`range(t, { fields = { "balance" } })`' },
+  } do
+    local function run()
+      connection:send(
+        times,
+        1,
+        function(serial) return systems.rpc(loop[1], { start = serial }) end
+      )
+    end
+    run()
+    table.insert(rows, { loop[2], callgrind.count(c, run) / times / workloads.ACCOUNTS })
+  end
+end
+
+-- ---- what clients get ----
+
+local function new_rates(caption)
+  return new_table(
+    ("%s: %d clients at the leader, each with one request in flight."):format(caption, CLIENTS),
+    {
+      "",
+      "TLS",
+      "per second",
+      "min to max",
+      "p99 ms",
+      "leader µs",
+      "follower µs",
+      "Moonclave's rate against it",
+    }
+  )
+end
+
+local function add_rates(rows, tls, subjects, results)
+  for _, c in ipairs(subjects) do
+    local own = results[c.name]
+    local function median(field) return own[1][field] and kit.median(own, field) or "" end
+    local rate, min, max = kit.median(own, "rate")
+    table.insert(rows, {
+      c.title,
+      yes_or_no(tls),
+      rate,
+      kit.number(min) .. " to " .. kit.number(max),
+      median "p99_ms",
+      median "leader_us",
+      median "follower_us",
+      c.name ~= "moonclave" and kit.median(results.moonclave, "rate", own) or "",
+    })
+  end
+end
+
+-- Returns a view of Redis whose put is the script. Its keys differ from those of plain SET.
+local function with_script(redis)
+  local connection <close> = connect(redis)
+  local put = workloads.redis_put(connection)
+  return setmetatable({
+    name = "script",
+    title = "Redis, equal script",
+    requests = function(key, value) return put("h" .. key:sub(2), value) end,
+  }, { __index = redis })
+end
+
+local function rates()
+  local puts, gets = new_rates "Puts of 256 bytes", new_rates "Gets of 256 bytes"
+  for _, tls in ipairs { true, false } do
+    local group <close>, writers = kit.group(), {}
+    for i, name in ipairs(present("moonclave,redis,tarantool,etcd", tls)) do
+      group[i] = new(name, tls)
+      group[i]:start()
+      if name == "redis" then
+        group[i].title = "Redis, plain command"
+        table.insert(writers, with_script(group[i]))
+      end
+      table.insert(writers, group[i])
+    end
+    local work = { clients = CLIENTS, keys = kit.shrunk(10000), size = 256 }
+    local function measure(c) return kit.measure(c, work) end
+    for _, c in ipairs(writers) do
+      kit.fill(c, work.keys, work.size)
+    end
+    add_rates(puts, tls, writers, kit.alternate(writers, measure))
+    work.gets, work.seconds = true, options.seconds / 2
+    add_rates(gets, tls, group, kit.alternate(group, measure))
+  end
+end
+
+local function transactions()
+  local group <close>, scale, counts = kit.group(), kit.shrunk(options.scale), {}
+  for i, name in ipairs(present "moonclave,postgres") do
+    group[i] = pgbench[name](scale, { flags = kit.split(options.flags), tls = true })
+    group[i].name, group[i].title, counts[name] = name, TITLES[name], 0
+    group[i].load()
+  end
+  local results = kit.alternate(group, function(c)
+    local result = c.transact(CLIENTS, 4 * options.seconds)
+    counts[c.name] = counts[c.name] + result.count
+    return result
+  end)
+  for _, c in ipairs(group) do
+    pgbench.verify(c, scale, counts[c.name])
+  end
+  add_rates(new_rates("pgbench's transaction at scale " .. scale), true, group, results)
+end
+
+-- ---- failover ----
+
+-- After the kill, new writes go to the other nodes in turn. No write waits for the one before, so
+-- the result does not depend on a client's timeout.
+local function kill_leader(c)
+  cluster.sleep(math.random(200, 300)) -- any moment between two heartbeats
+  local leader, connections, took = c:leader(), {}, nil
+  local others, began = c:others(leader), kit.now()
+  c:kill(leader)
+  kit.time_until("a write is acknowledged", began, function()
+    if took then return true end
+    local connection = c:client(others[#connections % 2 + 1])
+    connections[#connections + 1] = connection
+    cluster.spawn(function()
+      local answer =
+        connection:request(c.write[1], c.write[2], c.write[3], { headers = c.headers })
+      if answer and answer.status == 200 then took = took or kit.now() - began end
+    end)
+  end)
+  for _, connection in ipairs(connections) do
+    connection:close()
+  end
+  c:start(leader)
+  return { ms = took * 1000 }
+end
+
+local function failover()
+  local group <close> = kit.group()
+  for i, name in ipairs(present "moonclave,etcd") do
+    group[i] = new(name, true)
+    group[i]:start()
+  end
+  local results = kit.alternate(group, kill_leader)
+  local rows = new_table(
+    "From `kill -9` of the leader until another node acknowledges a write.",
+    { "", "median ms", "min", "max" }
+  )
+  for _, c in ipairs(group) do
+    table.insert(rows, { c.title, kit.median(results[c.name], "ms") })
+  end
+end
+
+-- ---- the report ----
+
+local function versions()
+  local list, programs =
+    {}, {
+      redis = "redis-server",
+      tarantool = shell.quote(systems.TARANTOOL[1]) .. " " .. shell.quote(systems.TARANTOOL[2]),
+      etcd = "etcd",
+      postgres = (pgbench.programs or "") .. "postgres",
+    }
+  for _, name in ipairs(present "redis,tarantool,etcd,postgres") do
+    -- Postgres hangs if the sanitizers of the specs are preloaded.
+    local code, text = shell.run("env -u LD_PRELOAD %s --version", programs[name])
+    if code == 0 then list[#list + 1] = TITLES[name] .. " " .. text:match "%d[%d.]+" end
+  end
+  return table.concat(list, ", ")
+end
+
+kit.main({
+  { "instructions", instructions },
+  { "time", time },
+  { "loops", loops },
+  { "rates", rates },
+  { "pgbench", transactions },
+  { "failover", failover },
+}, function()
+  print(("%s. %s"):format(kit.machine(), versions()))
+  print(
+    ("All nodes and clients share these cores. Times and rates are medians of %d rounds."):format(
+      options.rounds
+    )
+  )
+  print "Redis and Tarantool do not wait for their replica. Debian's Tarantool has no TLS."
+  for _, rows in ipairs(tables) do
+    print("\n" .. rows.caption)
+    kit.markdown(rows)
+  end
+end)
