@@ -419,6 +419,8 @@ static bool spill(struct state_node *node, uint32_t i)
 static struct state_node *insert_below(struct state_node **at, struct state_item *item)
 {
     struct state_node *node = *at;
+    /* A new node has no prefix yet, so keys that begin alike would all have the same head. */
+    if (node->count == 2 && node->heads[0] == node->heads[1]) lengthen_prefix(node);
     bool exact;
     uint32_t i = bound(node, item_bytes(item), &exact);
     assert(!exact);
