@@ -116,6 +116,12 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
     return packed ? proxy_new(packed) : NULL;
 }
 
+struct state_table *state_decode_record(struct mp_reader *bytes)
+{
+    struct packed *packed = packed_decode(bytes);
+    return packed ? proxy_new(packed) : NULL;
+}
+
 static void visit_copy(struct state_key key, struct state_slot *slot, void *context)
 {
     struct state_table *copy = context;

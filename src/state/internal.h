@@ -63,6 +63,8 @@ struct packed {
 /* Packs fields that are in the order of their keys. Returns null if they are not a record of that
  * kind. */
 struct packed *packed_new(const struct state_field *fields, unsigned count, bool object);
+/* Reads a record with sorted keys. Returns null, and reads nothing, for any other bytes. */
+struct packed *packed_decode(struct mp_reader *bytes);
 struct packed *packed_copy(const struct packed *packed);
 void packed_free(struct packed *packed); /* null is allowed */
 /* Overwrites the value of a key in place, and returns the previous field in *old. This is possible

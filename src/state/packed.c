@@ -48,6 +48,23 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
     return packed;
 }
 
+/* The record is encoded anew, because its packed form must be canonical. */
+struct packed *packed_decode(struct mp_reader *bytes)
+{
+    struct packed_reader reader = {.bytes = *bytes};
+    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count) ||
+        reader.count > STATE_FIELDS_MAX)
+        return NULL;
+    struct state_field fields[STATE_FIELDS_MAX];
+    for (unsigned i = 0; i < reader.count; i++) {
+        if (!packed_next(&reader, &fields[i])) return NULL;
+        if (i > 0 && state_key_compare(fields[i - 1].key, fields[i].key) >= 0) return NULL;
+    }
+    struct packed *packed = packed_new(fields, reader.count, reader.object);
+    if (packed) *bytes = reader.bytes;
+    return packed;
+}
+
 struct packed *packed_copy(const struct packed *packed)
 {
     return memcpy(pool_alloc(packed_size(packed)), packed, packed_size(packed));

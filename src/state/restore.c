@@ -136,25 +136,14 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
 }
 
 /* Reads the open table's next value if it is a record. Returns false, and reads nothing, if it is
- * not a record, is incomplete in this piece, or is malformed. The record is encoded anew, because
- * its packed form must be canonical. */
+ * not a record, is incomplete in this piece, or is malformed. */
 static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
 {
     if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
     struct reading *outer = &restore->stack[restore->depth - 1];
     if (outer->map && !outer->has_key) return false;
-    struct packed_reader reader = {.bytes = *bytes};
-    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count) ||
-        reader.count > STATE_FIELDS_MAX)
-        return false;
-    struct state_field fields[STATE_FIELDS_MAX];
-    for (unsigned i = 0; i < reader.count; i++) {
-        if (!packed_next(&reader, &fields[i])) return false;
-        if (i > 0 && state_key_compare(fields[i - 1].key, fields[i].key) >= 0) return false;
-    }
-    struct packed *packed = packed_new(fields, reader.count, reader.object);
+    struct packed *packed = packed_decode(bytes);
     if (!packed) return false;
-    *bytes = reader.bytes;
     struct state_key key = key_of(outer);
     const struct state_slot slot = {.type = SLOT_PACKED, .packed = packed};
     term_add(outer->table, key, &slot);

@@ -253,6 +253,9 @@ struct state_field {
     struct state_value value;
 };
 struct state_table *state_build_record(struct state_field *fields, unsigned count, bool object);
+/* Like state_build_record, for the next msgpack value. Returns null, and reads nothing, unless that
+ * is a record with sorted keys. */
+struct state_table *state_decode_record(struct mp_reader *bytes);
 
 /* ---- pointers that outlive a call ---- */
 struct state_table *state_table_take(struct state_table *table);

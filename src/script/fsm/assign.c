@@ -164,10 +164,10 @@ static bool starts_list(const struct fsm *fsm, const struct state_table *table,
                         struct state_key key)
 {
     return state_is_undecided(table) && !key.is_string && key.integer == 1 &&
-           fsm_handle_of(fsm, table)->was_measured;
+           fsm_handle_of(fsm, table) && fsm_handle_of(fsm, table)->was_measured;
 }
 
-/* A table is never too deep here, because fsm_build has checked. */
+/* A table is never too deep here, because the caller has checked. */
 static void put(lua_State *L, struct state_table *table, struct state_key key,
                 struct state_value value)
 {
@@ -206,6 +206,17 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
     if (!is_handle) fsm_keep_handle(fsm_of(L), built);
     put(L, table, key, state_of_table(built));
     fsm_adopt(L, at, built);
+}
+
+bool fsm_assign_record(lua_State *L, struct state_table *table, struct state_key key,
+                       struct mp_reader bytes)
+{
+    if (state_depth(table) >= VALUE_DEPTH_MAX) return false;
+    fsm_expect_value(L, table, key);
+    reject_duplicate(L, table, key);
+    struct state_table *record = state_decode_record(&bytes);
+    if (record) put(L, table, key, state_of_table(record));
+    return record != NULL;
 }
 
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key)

@@ -10,69 +10,129 @@
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
  *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
  *   {version}         fails unless the app has this version, which the next writes assume
+ *
+ * Most values are records, which go from these bytes into the tree. Any other value is unpacked,
+ * and assigned as a script would assign it.
  */
 #include "script/fsm/internal.h"
 
+#include "base/msgpack/inline.h"
 #include "protocol/import.h"
-#include "script/values.h"
+#include "script/tree.h"
 
-enum { LINE = 1, PATH, VALUE, EXPIRES, TABLE, KEY }; /* the stack of import_line */
+#define WRITE_STEPS 24 /* The price of a write, in addition to the bytes that it stores. */
 
-static int import_rows(lua_State *L, bool absent)
+/* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
+enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, VERSION, FIELDS };
+static const char *const field_names[FIELDS] = {"path", "value", "expires", "absent",
+                                                "row",  "table", "range",   "version"};
+
+/* The table that holds the key of a write. Consecutive records usually go to the same table. */
+struct parent {
+    struct state_table *table; /* null: unknown */
+    struct slice path;         /* the bytes of the write's path before its last key */
+};
+
+static void check_form(lua_State *L, bool is_valid)
 {
-    bool deletes = lua_getfield(L, LINE, "range") != LUA_TNIL;
-    lua_pushcfunction(L, deletes ? rows_delete : absent ? rows_add : rows_put);
-    lua_getfield(L, LINE, "table");
-    if (deletes)
-        lua_newtable(L);
-    else
-        lua_getfield(L, LINE, "row");
-    lua_getfield(L, LINE, "range");
-    lua_call(L, 3, 0);
-    return 0;
+    if (!is_valid) luaL_error(L, "the lines are malformed");
 }
 
-static int import_line(lua_State *L)
+static void read_write(lua_State *L, struct mp_reader *reader, struct slice *write)
 {
-    if (lua_getfield(L, LINE, "version") != LUA_TNIL) {
-        if (lua_tointeger(L, -1) == fsm_of(L)->version) return 0;
-        return luaL_error(L, "a deploy has changed the app's version since the import began");
+    uint32_t count = 0;
+    bool is_map;
+    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= FIELDS);
+    while (count-- > 0) {
+        struct slice name;
+        int field = 0;
+        check_form(L, mp_try_string(reader, &name));
+        while (field < FIELDS && !slice_equal(name, slice_text(field_names[field])))
+            field++;
+        check_form(L, field < FIELDS && mp_skip(reader, &write[field]));
     }
-    bool absent = lua_getfield(L, LINE, "absent") != LUA_TNIL;
-    lua_pop(L, 2);
-    if (lua_getfield(L, LINE, "path") == LUA_TNIL) return import_rows(L, absent);
-    luaL_checktype(L, PATH, LUA_TTABLE);
-    bool has_value = lua_getfield(L, LINE, "value") != LUA_TNIL,
-         expires = lua_getfield(L, LINE, "expires") != LUA_TNIL;
-    lua_Integer depth = luaL_len(L, PATH);
-    if (!has_value) {
-        lua_newtable(L);
-        lua_replace(L, VALUE);
+}
+
+/* Pushes a field of a write, or an empty table if the write lacks it. A nil becomes null. */
+static void push_field(lua_State *L, struct slice field)
+{
+    fsm_charge_unpacked(L, field);
+    if (slice_equal(field, slice_text("\xc0")))
+        value_push_null(L);
+    else
+        check_form(L, fsm_push_arguments(L, field, true));
+}
+
+static void import_rows(lua_State *L, const struct slice *write)
+{
+    bool deletes = write[RANGE].size > 0;
+    lua_pushcfunction(L, deletes ? rows_delete : write[ABSENT].size ? rows_add : rows_put);
+    push_field(L, write[TABLE]);
+    push_field(L, write[ROW]);
+    if (deletes) push_field(L, write[RANGE]);
+    lua_call(L, deletes ? 3 : 2, 0);
+}
+
+static struct state_key read_key(lua_State *L, struct mp_reader *path)
+{
+    struct mp_item item;
+    if (mp_try_string(path, &item.string)) return state_key_string(item.string);
+    check_form(L, mp_read(path, &item) && (item.type == MP_STRING || item.type == MP_INTEGER));
+    return item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
+}
+
+/* Sets *parent for a path, unless it fits already. If the state lacks that table, raises an error,
+ * or returns false if the table `is_optional`. */
+static bool find_parent(lua_State *L, struct slice path, bool is_optional, struct parent *parent)
+{
+    if (parent->table && path.size > parent->path.size &&
+        memcmp(path.data, parent->path.data, parent->path.size) == 0)
+        return true;
+    struct mp_reader keys = mp_reader_of(path);
+    uint32_t depth = 0;
+    check_form(L, mp_read_array(&keys, &depth));
+    parent->table = state_root(fsm_of(L)->state);
+    for (uint32_t i = 1; i < depth; i++) {
+        parent->table = state_get_table(parent->table, read_key(L, &keys));
+        if (!parent->table && is_optional) return false;
+        if (!parent->table) luaL_error(L, "the state has no table at key %d of the path", (int)i);
     }
-    fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
-    for (lua_Integer i = 1; lua_geti(L, PATH, i), i < depth; i++) {
-        lua_gettable(L, TABLE);
-        lua_replace(L, TABLE);
-        if (sandbox_is_handle(L, TABLE)) continue;
-        return expires && !has_value
-                   ? 0
-                   : luaL_error(L, "the state has no table at key %I of the path", i);
+    parent->path = slice_of(path.data, (size_t)(keys.at - path.data));
+    return true;
+}
+
+static void import_key(lua_State *L, const struct slice *write, struct parent *parent)
+{
+    const bool has_value = write[VALUE].size > 0, expires = write[EXPIRES].size > 0;
+    if (!find_parent(L, write[PATH], expires && !has_value, parent)) return;
+    struct state_table *table = parent->table;
+    struct mp_reader path = mp_reader_of(write[PATH]);
+    path.at += parent->path.size;
+    const struct state_key key = read_key(L, &path);
+    if (write[ABSENT].size) {
+        if (state_get(table, key).type == STATE_NIL) return;
+        luaL_error(L, "a command has written this key since the import looked for it");
     }
-    if (absent) {
-        if (lua_gettable(L, TABLE) == LUA_TNIL) return 0;
-        return luaL_error(L, "a command has written this key since the import looked for it");
+    if ((has_value || !expires) && !fsm_assign_record(L, table, key, mp_reader_of(write[VALUE]))) {
+        parent->table = NULL; /* New handles may end old ones, and so pack their records. */
+        push_field(L, write[VALUE]);
+        fsm_assign(L, table, key, lua_gettop(L));
+        lua_pop(L, 1);
     }
-    if (has_value || !expires) {
-        lua_pushvalue(L, KEY);
-        lua_pushvalue(L, VALUE);
-        lua_settable(L, TABLE);
-    }
-    if (!expires) return 0;
+    if (!expires) return;
+    parent->table = NULL;
     lua_pushcfunction(L, fsm_expire);
-    lua_insert(L, TABLE);
-    lua_pushvalue(L, EXPIRES);
+    fsm_push_table(fsm_of(L), table);
+    tree_push_key(L, key);
+    push_field(L, write[EXPIRES]);
     lua_call(L, 3, 0);
-    return 0;
+}
+
+static void check_version(lua_State *L, struct mp_reader field)
+{
+    int64_t version;
+    if (!mp_read_integer(&field, &version) || version != fsm_of(L)->version)
+        luaL_error(L, "a deploy has changed the app's version since the import began");
 }
 
 static int import_lines(lua_State *L)
@@ -81,14 +141,22 @@ static int import_lines(lua_State *L)
     struct slice lines;
     if (!mp_get_string(call->arguments, IMPORT_NAME, &lines))
         return luaL_error(L, "the writes are not a string");
-    fsm_charge_unpacked(L, lines);
-    if (!fsm_push_arguments(L, lines, true) || !lua_istable(L, 2))
-        return luaL_error(L, "the lines are malformed");
-    for (lua_Integer i = 1; lua_geti(L, 2, i) != LUA_TNIL; i++) {
-        lua_pushcfunction(L, import_line);
-        lua_insert(L, -2);
-        lua_call(L, 1, 0);
+    struct mp_reader reader = mp_reader_of(lines);
+    struct parent parent = {0};
+    uint32_t count = 0;
+    check_form(L, mp_read_array(&reader, &count));
+    while (count-- > 0) {
+        struct slice write[FIELDS] = {0};
+        read_write(L, &reader, write);
+        budget_charge(L, WRITE_STEPS);
+        if (write[VERSION].size)
+            check_version(L, mp_reader_of(write[VERSION]));
+        else if (write[PATH].size)
+            import_key(L, write, &parent);
+        else
+            import_rows(L, write);
     }
+    check_form(L, mp_at_end(&reader));
     mp_write_nil(call->reply);
     return 0;
 }

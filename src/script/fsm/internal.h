@@ -435,6 +435,11 @@ int fsm_copy(lua_State *L);            /* copy(value) */
 /* ---- assign.c ---- */
 /* Assigns the Lua value at `at` to table[key]. Raises if the value is not plain data. */
 void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at);
+/* Like fsm_assign, for a record in msgpack, which needs no Lua table and no handle. Returns false,
+ * and changes nothing, if state_decode_record does not accept the bytes or the record is too deep.
+ */
+bool fsm_assign_record(lua_State *L, struct state_table *table, struct state_key key,
+                       struct mp_reader bytes);
 /* Charges for the bytes written since state_written returned `before`. May raise an error. */
 void fsm_charge_written(lua_State *L, uint64_t before);
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
