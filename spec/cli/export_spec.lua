@@ -286,6 +286,46 @@ describe("a cluster's state", function()
     assert.equal("0", eval "count(state.items)")
   end)
 
+  it(
+    "is unchanged by a long file, whose first invalid line is the one that is named",
+    function()
+      local before, wrong = records(1, 1000) .. " \r\n\n" .. records(1001, 2000), '{"path":1}\n'
+      for lines, why in pairs {
+        [wrong .. "{\n" .. before:rep(3)] = '"path" must be',
+        ["{\n" .. wrong] = "this is not JSON",
+        ["null"] = "a line must be an object",
+      } do
+        assert.matches("line 2003: " .. why, complaint(1, import(before .. lines)), 1, true)
+      end
+      assert.matches(
+        "absent: No such file",
+        complaint(1, run("import", path "absent", "--yes"))
+      )
+      assert.equal("0", eval "count(state.items)")
+    end
+  )
+
+  it("is unchanged if the process that reads the imported file is killed", function()
+    local script = [[cd %s && mkfifo input || exit
+      %s import input --yes --secret-file=secret --addr=%s &
+      { cat lines; kill -KILL $(cat /proc/$!/task/$!/children); } >input
+      wait $!]]
+    shell.write(path "lines", records(1, 9000))
+    assert.matches(
+      "has ended %(signal 9%). Nothing was imported",
+      expect.exit(
+        74,
+        shell.run(
+          "sh -c %s",
+          shell.quote(
+            script:format(shell.quote(folder.path), shell.quote(shell.program), c:address "n1")
+          )
+        )
+      )
+    )
+    assert.equal("0", eval "count(state.items)")
+  end)
+
   it("has exactly the lines before a rejected one, and --from resumes the import", function()
     local lines = records(1, 3000) .. '{"path":["none","a"],"value":1}\n' .. records(3001, 3010)
     assert.matches(

@@ -19,8 +19,9 @@
  *       Checks the tables.db in a folder, as a node does before it restores the file.
  *   select(folder, select) -> rows
  *       Runs a SELECT (host/sql/select.h) on the tables.db in a folder.
- *   from_json(text) -> bytes, value
- *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack.
+ *   from_json(text) -> bytes, rounded
+ *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack. `rounded`
+ *       is true if an integer of more than 64 bits has become a float.
  *   to_json(bytes, at, size) -> text, after
  *       Converts the msgpack value at a position, if it has at most that size.
  *
@@ -300,9 +301,11 @@ static int from_json(lua_State *L)
 {
     struct buffer bytes = {0};
     struct error error;
-    enum error_code code = json_to_data(check_slice(L, 1), &bytes, &error);
+    bool rounded = false;
+    enum error_code code = json_to_data_noting(check_slice(L, 1), &rounded, &bytes, &error);
     push_buffer(L, &bytes);
-    return code == ERROR_OK ? 1 + push_data(L, check_slice(L, -1)) : push_failure(L, &error);
+    lua_pushboolean(L, rounded);
+    return code == ERROR_OK ? 2 : push_failure(L, &error);
 }
 
 static int to_json(lua_State *L)

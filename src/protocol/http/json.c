@@ -68,11 +68,12 @@ static void shorten_integers(uint8_t *json, size_t size)
 /* Parses JSON, and treats an integer of more than 64 bits as a float, because JavaScript writes
  * 1e19 with all its digits. jansson rejects such an integer, so it is rewritten as a float and the
  * text is parsed again. Other integers stay exact. */
-static json_t *load(struct slice json, json_error_t *failure)
+static json_t *load(struct slice json, bool *rounded, json_error_t *failure)
 {
     const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES;
     json_t *tree = json_loadb(json.size ? (const char *)json.data : "", json.size, flags, failure);
     if (tree || json_error_code(failure) != json_error_numeric_overflow) return tree;
+    if (rounded) *rounded = true;
     struct buffer copy = {0};
     buffer_append_slice(&copy, json);
     buffer_append_byte(&copy, 0); /* The zero byte stops strtod. */
@@ -135,7 +136,7 @@ static enum error_code parse_error(const json_error_t *failure, struct error *er
 }
 
 /* `nulls`: a null in an object stays as nil, instead of being left out with its key. */
-static enum error_code read_json(struct slice json, bool nulls, struct buffer *out,
+static enum error_code read_json(struct slice json, bool nulls, bool *rounded, struct buffer *out,
                                  struct error *error)
 {
     /* a byte order mark may be ignored (RFC 8259) */
@@ -145,7 +146,7 @@ static enum error_code read_json(struct slice json, bool nulls, struct buffer *o
     if (code) return code;
     json_set_alloc_funcs(memory_alloc, memory_free);
     json_error_t failure;
-    json_t *tree = load(json, &failure);
+    json_t *tree = load(json, rounded, &failure);
     if (!tree) return parse_error(&failure, error);
     size_t size_before = out->size;
     code = pack_value(tree, nulls, out, error);
@@ -156,12 +157,18 @@ static enum error_code read_json(struct slice json, bool nulls, struct buffer *o
 
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error)
 {
-    return read_json(json, false, out, error);
+    return read_json(json, false, NULL, out, error);
 }
 
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error)
 {
-    return read_json(json, true, out, error);
+    return read_json(json, true, NULL, out, error);
+}
+
+enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,
+                                    struct error *error)
+{
+    return read_json(json, true, rounded, out, error);
 }
 
 /* ---- jansson's tree to msgpack ---- */

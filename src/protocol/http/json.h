@@ -24,6 +24,9 @@
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_value, but a null in an object is kept as nil. Apps use this variant. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
+/* Like json_to_data, but also sets *rounded to true if an integer has become a float. */
+enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,
+                                    struct error *error);
 
 struct json_cost {
     size_t bytes;  /* of memory, besides those of the strings */

@@ -7,12 +7,12 @@ local errors = require "moonclave.client.errors"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local parse_path = require "moonclave.cli.export.path"
+local parser = require "moonclave.cli.export.parser"
 local plans = require "moonclave.cli.export.plan"
 local redis = require "moonclave.cli.redis.copy"
 local tty = require "moonclave.tty"
 local process = require "moonclave.process"
 
-local LINE_BYTES_MAX = 1 << 27 -- a longer line cannot fit into a command
 local FILE_MODES = { replace = true, missing = true }
 
 -- After these errors the batch was not applied, and a smaller batch may succeed.
@@ -20,34 +20,18 @@ local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 
 -- ---- checking ----
 
-local function read_file(plan, cluster, path)
-  local begun, begun_bytes = {}, 0 -- the pieces of a line whose end has not been read
-  local function add_lines(bytes)
-    local at, last = 1, bytes:find("\n", 1, true)
-    while last do
-      local text = bytes:sub(at, last - 1)
-      if begun[1] then
-        text, begun, begun_bytes = table.concat(begun) .. text, {}, 0
-      end
-      plan:add(text)
-      at, last, plan.number = last + 1, bytes:find("\n", last + 1, true), plan.number + 1
-    end
-    begun[#begun + 1], begun_bytes = bytes:sub(at), begun_bytes + #bytes - at + 1
-    if begun_bytes > LINE_BYTES_MAX then
-      error("it is too long: write each record on a line of its own", 0)
-    end
+local function read_file(plan, cluster, path, name)
+  local number, why = parser.read(cluster, path, plan)
+  if number then
+    fail("bad_request", "%s: line %d: %s. Nothing was imported", name, number, why)
   end
-  backups.each_piece(cluster, "checking", path, function(bytes)
-    local fine, why = pcall(add_lines, bytes or "\n")
-    if type(why) == "table" then error(why, 0) end
-    if not fine then
-      return nil, "bad_request", ("line %d: %s. Nothing was imported"):format(plan.number, why)
-    end
-    if bytes or not plan.is_open then return true end
-    return nil,
+  if plan.is_open then
+    fail(
       "bad_request",
-      'the export is cut short: its last line, {"end":true}, is missing. Nothing was imported'
-  end)
+      '%s: the export is cut short: its last line, {"end":true}, is missing. Nothing was imported',
+      name
+    )
+  end
   plan:finish()
 end
 
@@ -225,7 +209,7 @@ This needs the role `admin`.
     if options.redis then return redis.run(options, cluster, true) end
     local name = options[1] == "-" and "stdin" or options[1]
     local plan <close> = plans.new(cluster, options)
-    read_file(plan, cluster, options[1])
+    read_file(plan, cluster, options[1], name)
     if plan.matched == 0 then
       fail(
         "not_found",

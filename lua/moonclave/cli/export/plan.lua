@@ -14,12 +14,10 @@ local fail = require "moonclave.cli.cluster".fail
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.export.reader"
 
-local BATCH_BYTES = 65536 -- a batch takes some milliseconds to apply
+local BATCH_BYTES, BATCH_LINES = 131072, 2000 -- a batch takes some milliseconds to apply
 local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes of its lines
 local TABLES_SHOWN, KEYS_SHOWN = 10, 3
 local LOOKUP_VALUES = 400 -- one SELECT looks up about this many values of primary keys
--- The format of a line in the temporary file: its number, its count of writes, and their bytes.
-local RECORD = "<jI4s4"
 local MODULES = "_modules" -- lua/moonclave/app.lua lists the app's modules in this table
 
 local M = {}
@@ -48,8 +46,10 @@ end
 
 local function is_opening(line) return type(line.value) == "table" and next(line.value) == nil end
 
+local function new_batch() return { numbers = {}, counts = {}, writes = {} } end
+
 -- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode and
--- without_expiries. The caller sets the field `number` to the number of the line that it adds.
+-- without_expiries.
 function M.new(cluster, options)
   local status, app = cluster:call "status", cluster:call "app"
   local self = setmetatable({
@@ -66,11 +66,11 @@ function M.new(cluster, options)
     now_ms = math.max(status.time_ms, status.wall_ms),
     cluster_timers = status.timers.pending,
     root_depth = math.max(#options.keys, 1),
-    number = 1,
+    number = 1, -- of the line that is being added
     matched = 0, -- the lines that --table and --from select
     lines = 0, -- those of them that are written
     bytes = 0,
-    batch = {},
+    batch = new_batch(),
     batch_bytes = 0,
     modules = {}, -- the names of the cluster's modules, as a set
     module_lines = {}, -- the modules for whose tables the file has lines, as a set
@@ -103,16 +103,19 @@ function M:__close() self.spool:close() end
 -- ---- the temporary file ----
 
 local function end_batch(self)
-  if self.batch[1] then
-    spooled(self.spool:write(string.pack("<s4", table.concat(self.batch))))
+  if self.batch.numbers[1] then
+    spooled(self.spool:write(string.pack("<s4", channel.pack(self.batch))))
   end
-  self.batch, self.batch_bytes = {}, 0
+  self.batch, self.batch_bytes = new_batch(), 0
 end
 
 local function spool(self, number, writes, count)
   self.bytes, self.batch_bytes = self.bytes + #writes, self.batch_bytes + #writes
-  self.batch[#self.batch + 1] = RECORD:pack(number, count, writes)
-  if self.batch_bytes >= BATCH_BYTES then end_batch(self) end
+  local batch = self.batch
+  local i = #batch.numbers + 1
+  batch.numbers[i], batch.counts[i], batch.writes[i] = number, count, writes
+  local is_full = self.batch_bytes >= BATCH_BYTES or self.batch_bytes >= self.bytes_max // 2
+  if is_full or i == BATCH_LINES then end_batch(self) end
 end
 
 local function write(self, number, writes, count)
@@ -127,17 +130,15 @@ function M:batches()
   return function()
     local size = self.spool:read(4)
     if not size then return nil end
-    local bytes, at = self.spool:read((string.unpack("<I4", size))), 1
-    local numbers, counts, writes = {}, {}, {}
-    while at <= #bytes do
-      local i = #numbers + 1
-      numbers[i], counts[i], writes[i], at = RECORD:unpack(bytes, at)
+    local batch = channel.unpack(self.spool:read((string.unpack("<I4", size))))[1]
+    local numbers, counts, writes = batch.numbers, batch.counts, batch.writes
+    for i = 1, #numbers do
       local expiries = self.attached[numbers[i]]
       if expiries then
         counts[i], writes[i] = counts[i] + #expiries, writes[i] .. table.concat(expiries)
       end
     end
-    return { numbers = numbers, counts = counts, writes = writes }
+    return batch
   end
 end
 
@@ -347,10 +348,11 @@ local function pass_over(self, line)
   if path and #path == self.root_depth + 1 then self.resumed = is_opening(line) and path end
 end
 
--- Adds the next line. Raises an error message if the line is invalid.
-function M:add(text)
-  if not text:find "%S" then return end
-  local line, writes, count = reader.read(text, self.keys, self.without_expiries)
+-- Adds the next line, as parser.lua yields it. Raises an error message if the line is invalid.
+function M:add(number, value, bytes, may_have_tags)
+  self.number = number
+  local line, writes, count =
+    reader.read(value, bytes, may_have_tags, self.keys, self.without_expiries)
   if line.export then return add_first_line(self, line.export) end
   if not writes then
     self.last_line = self.number

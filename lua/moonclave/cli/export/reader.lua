@@ -1,5 +1,4 @@
 -- Checks the lines of an export, and turns them into the writes of src/script/fsm/import.c.
-local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local printer = require "moonclave.cli.printer"
 
@@ -7,7 +6,6 @@ local M = {}
 
 local PATH_MAX = 24 -- the most levels of tables in the state
 local TIME_MAX = (1 << 53) - 1
-local LONG_NUMBER = ("%d"):rep(19)
 local FIELDS = { path = true, value = true, expires = true }
 
 local function refuse(text, ...) error(text:format(...), 0) end
@@ -73,19 +71,6 @@ end
 local function pack(line)
   local fine, bytes = pcall(channel.pack, line)
   return fine and bytes or refuse("%s", (bytes:gsub("^%.", "")))
-end
-
--- The parser would round an integer of more than 64 bits to a float. `text` is valid JSON.
-local function check_integers(text)
-  if not text:find(LONG_NUMBER) then return end
-  for word in text:gsub("\\.", ""):gsub('"[^"]*"', ""):gmatch "[%d.eE+-]+" do
-    if word:find "^%-?%d+$" and math.type(tonumber(word)) ~= "integer" then
-      refuse(
-        "the integer %s does not fit 64 bits: write it as a string, or add .0 for a float",
-        word
-      )
-    end
-  end
 end
 
 local function check(line)
@@ -196,17 +181,14 @@ function M.fence(export)
   return index + offset
 end
 
--- Returns the line as a table. If the line has a `path` or a `table`, also returns its writes as
--- msgpack, and their number. Otherwise it is the first or the last line of an export. Raises an
--- error message if the line is invalid. `keys` is the path of the table to import. With
--- `without_expiries`, a line loses its field `expires`, and gets `dropped_expiry` instead.
-function M.read(text, keys, without_expiries)
-  local bytes, line, why = archive.from_json(text)
-  if not bytes then refuse("this is not JSON: %s", (why:gsub("^line 1 ", ""))) end
+-- Checks a line that parser.lua has yielded, and returns it. If the line has a `path` or a `table`,
+-- also returns its writes as msgpack, and their number. Otherwise it is the first or the last line
+-- of an export. Raises an error message if the line is invalid. `keys` is the path of the table to
+-- import. With `without_expiries`, a line loses its field `expires`, and gets `dropped_expiry`.
+function M.read(line, bytes, may_have_tags, keys, without_expiries)
   if type(line) ~= "table" or line[1] ~= nil then
     refuse 'a line must be an object: {"path": [...], "value": ...}'
   end
-  check_integers(text)
   if (line.export or line["end"]) and next(line, (next(line))) == nil then return line end
   if line.table ~= nil or line.row ~= nil then
     check_row(line)
@@ -215,9 +197,7 @@ function M.read(text, keys, without_expiries)
   check(line)
   local inner = #line.path < #keys and inner_line(line, keys)
   local drops = without_expiries and not inner and line.expires ~= nil
-  if not (inner or drops or text:find("$", 1, true) or text:find("\\u0024", 1, true)) then
-    return line, bytes, 1
-  end
+  if not (inner or drops or may_have_tags) then return line, bytes, 1 end
   line = inner or line
   local undecided, expires = {}, not drops and line.expires or nil
   line.value, line.expires = untagged(line.value, line.path, undecided), nil

@@ -2,6 +2,7 @@
 -- shell.member.label("n1", "zone=a") runs `moonclave member label n1 zone=a`. Each command runs in
 -- a separate process, which takes over the terminal and connects to the REPL's cluster.
 local archive = require "moonclave.archive"
+local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local credentials = require "moonclave.client.credentials"
 local fail = require "moonclave.cli.cluster".fail
@@ -98,8 +99,8 @@ local function run(session, name, ...)
   if wants_value then
     local pipe = assert(io.popen(line))
     for text in pipe:lines() do
-      local is_json, value = archive.from_json(text)
-      values[#values + 1] = is_json and value or text
+      local bytes = archive.from_json(text)
+      values[#values + 1] = bytes and channel.unpack(bytes)[1] or text
     end
     done, how, number = pipe:close()
   else

@@ -1,0 +1,134 @@
+-- Reads the lines of an import. Parsing JSON is half of the work, so a child process reads the file
+-- and converts its lines to msgpack, while this process adds the earlier lines to the plan. The
+-- child waits when the pipe between them is full. Its messages are:
+--
+--   { lines, first, tagged }  the msgpack of the lines from the number `first` on, with "" for a
+--                             blank line, and the set of the positions of lines that may have tags
+--   { progress }              a text for the progress bar
+--   { number, why }           the error that has stopped the child at that line
+local archive = require "moonclave.archive"
+local backups = require "moonclave.cli.backups"
+local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
+local process = require "moonclave.process"
+
+local LINE_BYTES_MAX = 1 << 27 -- a longer line cannot fit into a command
+local MESSAGE_BYTES = 16384 -- several messages fit into the pipe
+
+local M = {}
+
+-- ---- the child ----
+
+-- Returns the first integer of a valid JSON text that does not fit 64 bits.
+local function find_large_integer(text)
+  for word in text:gsub("\\.", ""):gsub('"[^"]*"', ""):gmatch "[%d.eE+-]+" do
+    if word:find "^%-?%d+$" and math.type(tonumber(word)) ~= "integer" then return word end
+  end
+end
+
+-- Returns the msgpack of a line, or "" if the line is blank. Raises an error message.
+local function convert(text)
+  local bytes, rounded, why = archive.from_json(text)
+  if bytes and not rounded then return bytes end
+  if not text:find "%S" then return "" end
+  if not bytes then error("this is not JSON: " .. why:gsub("^line 1 ", ""), 0) end
+  local advice = "write it as a string, or add .0 for a float"
+  error(("the integer %s does not fit 64 bits: %s"):format(find_large_integer(text), advice), 0)
+end
+
+local function each_line(display, path, take)
+  local begun, begun_bytes = {}, 0 -- the pieces of a line whose end has not been read
+  backups.each_piece(display, "checking", path, function(bytes)
+    bytes = bytes or "\n"
+    local at, last = 1, bytes:find("\n", 1, true)
+    while last do
+      local text = bytes:sub(at, last - 1)
+      if begun[1] then
+        text, begun, begun_bytes = table.concat(begun) .. text, {}, 0
+      end
+      take(text)
+      at, last = last + 1, bytes:find("\n", last + 1, true)
+    end
+    begun[#begun + 1], begun_bytes = bytes:sub(at), begun_bytes + #bytes - at + 1
+    if begun_bytes > LINE_BYTES_MAX then
+      error("it is too long: write each record on a line of its own", 0)
+    end
+    return true
+  end)
+end
+
+local function send_file(path, send)
+  local first, lines, tagged, size = 1, {}, {}, 0
+  local function flush()
+    send(channel.pack { first = first, lines = lines, tagged = tagged })
+    first, lines, tagged, size = first + #lines, {}, {}, 0
+  end
+  local display = { wait_text = function(_, text) send(channel.pack { progress = text }) end }
+  local fine, why = pcall(each_line, display, path, function(text)
+    lines[#lines + 1], size = convert(text), size + #text + 1
+    if text:find("$", 1, true) or text:find("\\u0024", 1, true) then tagged[#lines] = true end
+    if size >= MESSAGE_BYTES then flush() end
+  end)
+  flush()
+  if not fine then send(channel.pack { number = first, why = why }) end
+end
+
+-- ---- the parent ----
+
+-- Returns the next message, or nil if the child has read the whole file.
+local function receive(child)
+  while true do
+    local bytes = child:take()
+    if bytes then return channel.unpack(bytes)[1] end
+    local ended = child:ended()
+    if ended and ended.status == 0 then return nil end
+    if ended then
+      local why = ended.signal and "signal " .. ended.signal or ended.output
+      fail(
+        "io_error",
+        "the process that reads the file has ended (%s). Nothing was imported",
+        why
+      )
+    end
+    process.wait({ child }, 1)
+  end
+end
+
+local function add_lines(plan, message)
+  local lines, tagged, before = message.lines, message.tagged, message.first - 1
+  local values, count = channel.unpack(table.concat(lines)), 0
+  for i = 1, #lines do
+    if lines[i] ~= "" then
+      count = count + 1
+      plan:add(before + i, values[count], lines[i], tagged[i])
+    end
+  end
+end
+
+-- Calls plan:add(number, value, msgpack, may_have_tags) for each line of a file that is not blank.
+-- The path "-" is stdin. Stops at the first invalid line, and returns its number and a message.
+-- Raises an error if the file cannot be read.
+function M.read(cluster, path, plan)
+  local child = process.start(function(send) send_file(path, send) end)
+  local _ <close> = setmetatable({}, {
+    __close = function()
+      child:kill()
+      cluster:wait_text(nil)
+    end,
+  })
+  for message in receive, child do
+    if message.lines then
+      local fine, why = pcall(add_lines, plan, message)
+      if type(why) == "table" then error(why, 0) end
+      if not fine then return plan.number, why end
+    elseif message.why then
+      local why = message.why
+      if type(why) == "table" then fail(why.code, "%s", why.message) end
+      return message.number, why
+    else
+      cluster:wait_text(message.progress)
+    end
+  end
+end
+
+return M
