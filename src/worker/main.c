@@ -42,6 +42,10 @@ static struct {
     /* batch: messages that are being served; `in` may grow meanwhile */
     struct buffer in, batch, out, scratch;
     struct sleeper *sleepers[BUCKETS]; /* by request_id */
+    /* The sleeps of 0 ms, oldest first. `idle` is active while there are any. */
+    TAILQ_HEAD(, sleeper) ready;
+    uv_idle_t idle;
+    uint64_t round; /* counts the calls of wake_ready */
     LIST_HEAD(, computation) computations;
     uint64_t heartbeat, taken;
 } self;
@@ -156,6 +160,8 @@ struct sleeper {
     uv_timer_t timer;
     uint64_t request_id;
     struct sleeper *next;
+    uint64_t round; /* the round that ends a sleep of 0 ms; 0: the timer ends the sleep */
+    TAILQ_ENTRY(sleeper) link; /* in self.ready, if it has a round */
 };
 
 /* Returns false if the request is not a sleep. */
@@ -164,6 +170,7 @@ static bool end_sleep(uint64_t request_id)
     for (struct sleeper **at = &self.sleepers[request_id % BUCKETS]; *at != NULL;
          at = &(*at)->next) {
         if ((*at)->request_id != request_id) continue;
+        if ((*at)->round != 0) TAILQ_REMOVE(&self.ready, *at, link);
         uv_close((uv_handle_t *)&(*at)->timer, net_free_data);
         *at = (*at)->next;
         return true;
@@ -185,16 +192,32 @@ static void wake(uv_timer_t *timer)
     end_sleep(sleeper->request_id);
 }
 
-/* The loop's clock is rounded down, so a timer could fire up to a millisecond early. */
+/* Ends the sleeps of 0 ms, with which spawned functions also begin. Sleeps that begin meanwhile
+ * wait for the next iteration of the event loop, so that they cannot starve I/O and timers. */
+static void wake_ready(uv_idle_t *idle)
+{
+    self.round++;
+    while (!TAILQ_EMPTY(&self.ready) && TAILQ_FIRST(&self.ready)->round == self.round)
+        wake(&TAILQ_FIRST(&self.ready)->timer);
+    if (TAILQ_EMPTY(&self.ready)) uv_idle_stop(idle);
+}
+
 static void sleep_for(void *context, uint64_t request_id, uint64_t ms)
 {
     (void)context;
-    struct sleeper *sleeper = memory_alloc(sizeof *sleeper);
+    struct sleeper *sleeper = memory_zero(1, sizeof *sleeper);
     uv_timer_init(&self.loop, &sleeper->timer);
     sleeper->timer.data = sleeper;
     sleeper->request_id = request_id;
     sleeper->next = self.sleepers[request_id % BUCKETS];
     self.sleepers[request_id % BUCKETS] = sleeper;
+    if (ms == 0) {
+        sleeper->round = self.round + 1;
+        TAILQ_INSERT_TAIL(&self.ready, sleeper, link);
+        uv_idle_start(&self.idle, wake_ready);
+        return;
+    }
+    /* The loop's clock is rounded down, so a timer could fire up to a millisecond early. */
     uint64_t behind_ms = net_now_us() / 1000 - uv_now(&self.loop);
     uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
 }
@@ -505,6 +528,8 @@ void worker_run(void)
     fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
     uv_poll_start(&self.socket, UV_READABLE, readable);
     uv_timer_init(&self.loop, &self.alarm);
+    TAILQ_INIT(&self.ready);
+    uv_idle_init(&self.loop, &self.idle);
     uv_prepare_init(&self.loop, &self.iteration_end);
     uv_prepare_start(&self.iteration_end, end_iteration);
     for (;;)

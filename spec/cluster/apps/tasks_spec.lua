@@ -55,6 +55,32 @@ describe("a task", function()
   local function status(c, name) return c:http(name, "GET", "/v1/status").body end
   local function printed(...) return (select(2, cluster.moonclave(...))) end
 
+  cluster.it("spawns functions without a timer's delay, and they do not starve I/O", function()
+    local c <close> = start(
+      1,
+      [[
+      function api.tasks.work(task)
+        local is_spinning, rounds = true, 0
+        local function spin()
+          rounds = rounds + 1
+          if is_spinning then moonclave.spawn(spin) end
+        end
+        for i = 1, 3 do moonclave.spawn(function() print("<<" .. i .. ">>") end) end
+        spin()
+        repeat -- With a timer for each spawn, only two or three rounds would fit.
+          rounds = 0
+          sleep(1)
+        until rounds > 5
+        assert(task:propose("note", { text = "x" }))
+        is_spinning = false
+        print "<<answered>>"
+      end
+    ]]
+    )
+    logs(c, "n1", "<<answered>>")
+    assert.equal("1, 2, 3, answered", logged(c, "n1"))
+  end)
+
   cluster.it("on a paused leader has its commands rejected when the leader resumes", function()
     local c <close> = start(
       3,
