@@ -161,6 +161,17 @@ describe("live queries on a busy node", function()
   end)
 end)
 
+describe("a new live query", function()
+  it("waits only in proportion to its first run, and then 20 ms after each run", function()
+    local w <close>, runs = start()
+    follow(w, { "100 fast", "4000 slow" }, 0.1)
+    local fast, slow = runs["100 fast"], runs["4000 slow"]
+    assert.is_true(fast[2] - fast[1] < 15000, fast[2] - fast[1])
+    assert.is_true(fast[3] - fast[2] >= 20000, fast[3] - fast[2])
+    assert.is_true(slow[2] - slow[1] >= 16000, slow[2] - slow[1])
+  end)
+end)
+
 describe("a slow live query on an idle node", function()
   it("runs as soon as a command is applied", function()
     local w <close>, runs = start()

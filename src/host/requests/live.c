@@ -96,7 +96,7 @@ struct live_result {
     uint64_t interval_ends_us;  /* the earliest time of its next run; 0: its interval is over */
     uint64_t took_us;           /* the duration of its last run */
     struct live_select *select; /* null: the query is not a SELECT */
-    bool dirty, timed;
+    bool dirty, timed, has_run;
     /* a request has set `prompt`, so the minimum interval applies only after a slow run */
     bool prompt;
     bool personal;   /* its user is part of its key */
@@ -281,7 +281,10 @@ static uint64_t slow_runs_us(const struct live *live, uint64_t client, uint64_t 
 /* Begins the minimum interval after a run, unless the run continues in the background or as a
  * SELECT. The interval is at least LOAD_FACTOR times the duration of all recent runs of the same
  * kind, fast or slow. So live queries leave most of the node's time to commands, however many there
- * are. A duration is capped, because the process may have been suspended meanwhile. */
+ * are. A duration is capped, because the process may have been suspended meanwhile.
+ *
+ * After a first run, the interval may be shorter than INTERVAL_US, because a client often follows a
+ * query to await the effect of its last command. */
 static void begin_interval(struct host *host, struct live_result *result, uint64_t began_us)
 {
     struct live *live = host->requests->live;
@@ -293,8 +296,9 @@ static void begin_interval(struct host *host, struct live_result *result, uint64
     if (!slow) live->fast_us += took_us;
     uint64_t interval_us =
         LOAD_FACTOR * (slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us);
-    if (interval_us < INTERVAL_US) interval_us = INTERVAL_US;
+    if (result->has_run && interval_us < INTERVAL_US) interval_us = INTERVAL_US;
     result->interval_ends_us = result->prompt && !slow ? 0 : host->now_us + interval_us;
+    result->has_run = true;
     result->needed = false;
     move(host, result, slow ? STAGE_SLOW_INTERVAL : STAGE_INTERVAL);
     settle(host, result);
