@@ -183,6 +183,21 @@ describe("a workflow's call", function()
     )
   end)
 
+  it(
+    "shares a batch equally with other actions, and with other groups of its action",
+    function()
+      local app = apps.new [[function flows.define.main(flow)
+      flow:call(flow.id:sub(1, 1), nil, { group = flow.id:sub(2, 2) })
+    end]]
+      for id in ("xa1 xa2 xa3 xa4 xb1 xb2 ya1 ya2 ya3 ya4 ya5 za1"):gmatch "%w+" do
+        app:start(id)
+      end
+      local calls = app:must("flows.work", { actions = { "x", "y", "z" }, take = 9 }).calls
+      table.sort(calls, function(a, b) return a.id < b.id end)
+      assert.equal("xa1 xa2 xb1 xb2 ya1 ya2 ya3 ya4 za1", ids(calls))
+    end
+  )
+
   it("changes the result of flows.ready, even if a worker never saw the queue empty", function()
     local app, query = caller(), { actions = { "y", "x" } }
     assert.is_false(app:query("flows.ready", query))

@@ -58,7 +58,9 @@ local function on_end(world, endings)
   for _, ending in ipairs(endings) do
     local job, reason = ending.call, reason_of(ending)
     if reason then
-      job.reason, state.dead[job.id] = reason, job
+      job.reason, job.leased, job.timer, job.is_renewed, job.downtime =
+        reason, nil, nil, nil, nil
+      state.dead[job.id] = job
     else
       state.done = state.done + 1
     end

@@ -8,8 +8,8 @@
 --   state.renewed[key(action, began, key)]       the keys of the calls whose attempt was renewed
 --   state.served[action]              the time at which a worker last took a call of the action
 --
--- Ticket numbers only increase. A lane gets a new ticket after each call that is taken from it, so
--- groups are served round-robin.
+-- Ticket numbers only increase. A lane gets a new ticket after each turn in which calls are taken
+-- from it, so groups are served round-robin.
 --
 -- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
 -- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
@@ -22,8 +22,8 @@
 -- successes of calls that have ended, and returns true if it accepts one.
 --
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
--- with a copy of the `call`, and one of `result` and `error` (JSON text; no result is nil) and
--- `failure` (why the last permitted attempt has failed).
+-- with the `call`, which is no longer in the state, and one of `result` and `error` (JSON text; no
+-- result is nil) and `failure` (why the last permitted attempt has failed).
 local options = require "moonclave.runner.options"
 local values = require "moonclave.runner.values"
 
@@ -65,22 +65,27 @@ function M.next_ticket(state)
   return ticket
 end
 
+-- Returns how many calls may be taken from a lane now.
+local function available(world, lane)
+  local queued = lane.queued
+  if queued == 0 then return 0 end
+  local limits = options.of_action(world.options, lane.action)
+  local by_rate = limits.rate and limits.rate - lane.recent or queued
+  return math.min(queued, limits.concurrency - lane.leased, by_rate)
+end
+
 -- Marks a lane as ready if it has a queued call and its limits allow another call. Call this after
 -- each change to the lane.
 local function review(world, name, lane)
-  local state, action, ticket = world.state, lane.action, lane.ticket
-  local limits, queued, leased, recent =
-    options.of_action(world.options, action), lane.queued, lane.leased, lane.recent
-  local is_ready = queued > 0
-    and leased < limits.concurrency
-    and recent < (limits.rate or math.huge)
+  local state, ticket, is_ready = world.state, lane.ticket, available(world, lane) > 0
   if is_ready and not ticket then
     ticket = M.next_ticket(state)
-    state.ready[key(action, ticket)], lane.ticket, lane.since = name, ticket, world.ctx.time
+    state.ready[key(lane.action, ticket)], lane.ticket, lane.since =
+      name, ticket, world.ctx.time
   elseif ticket and not is_ready then
-    state.ready[key(action, ticket)], lane.ticket = nil, nil
+    state.ready[key(lane.action, ticket)], lane.ticket = nil, nil
   end
-  if queued + leased + recent == 0 then state.lanes[name] = nil end
+  if lane.leased == 0 and lane.queued == 0 and lane.recent == 0 then state.lanes[name] = nil end
 end
 
 ---Applies the limits of a new version of the app to the calls that are waiting.
@@ -126,14 +131,37 @@ local function lease(world, call_key, call, lease_ms)
   call.downtime, call.timer = ctx.downtime, ctx.after(lease_ms, "end_lease", call_key)
 end
 
--- Ends the lease of a call's attempt. The caller must then queue the call, pause it or drop it.
-local function unlease(world, call_key, call)
+-- Removes a call from its queue, its pause or its lease, without changing the call's record.
+local function withdraw(world, call_key, call)
+  local ticket = call.ticket
+  if ticket then
+    world.state.queue[call.lane .. key(ticket)] = nil
+    return count_down(world, call.lane, "queued")
+  end
   world.ctx.cancel(call.timer)
   if call.is_renewed then
     world.state.renewed[key(M.action_of(call), call.began, call_key)] = nil
   end
+  if call.leased then count_down(world, call.lane, "leased") end
+end
+
+-- Ends the lease of a call's attempt. The caller must then queue the call, pause it or drop it.
+local function unlease(world, call_key, call)
+  withdraw(world, call_key, call)
   call.leased, call.timer, call.is_renewed, call.downtime = nil, nil, nil, nil
-  count_down(world, call.lane, "leased")
+end
+
+-- Removes a call from state.retrying, if it is there.
+local function end_failing(world, call_key, call)
+  if not call.failed_at then return end
+  world.state.retrying[key(M.action_of(call), call.failed_at, call_key)] = nil
+  if world.on_failing then world.on_failing(world.state, call, false) end
+end
+
+local function delete(world, call_key, call)
+  end_failing(world, call_key, call)
+  withdraw(world, call_key, call)
+  world.state.calls[call_key] = nil
 end
 
 -- ---- for the module that owns the calls ----
@@ -165,22 +193,11 @@ end
 ---Abandons a call. If a worker holds it, the next renewal is rejected, which tells the worker to
 ---stop. Until that attempt ends, the call counts towards its limits, but keeps none of its data.
 function M.drop(world, call_key)
-  local state = world.state
-  local call = state.calls[call_key]
+  local call = world.state.calls[call_key]
   if not call then return end
-  if call.failed_at then
-    state.retrying[key(M.action_of(call), call.failed_at, call_key)] = nil
-    if world.on_failing then world.on_failing(state, call, false) end
-  end
-  if call.leased then
-    call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
-    return
-  end
-  state.calls[call_key] = nil
-  world.ctx.cancel(call.timer)
-  if not call.ticket then return end
-  state.queue[call.lane .. key(call.ticket)] = nil
-  count_down(world, call.lane, "queued")
+  if not call.leased then return delete(world, call_key, call) end
+  end_failing(world, call_key, call)
+  call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
 end
 
 ---Ends the pause before a call's next attempt, if there is one.
@@ -219,29 +236,28 @@ function M.ready(state, actions)
   return highest
 end
 
----Leases the action's next call, and returns it as a worker receives it, or nil. `worker` may have
----the `lease_ms` that it wants. If it is `supervised`, it enforces the timeout itself, and reports
----an attempt that has killed its process.
-function M.take_one(world, action, worker)
-  local state, ctx = world.state, world.ctx
-  local position, name = first_ready(state, action)
-  if not name then return nil end
-  local lane, queued, call_key = state.lanes[name], range(state.queue, { prefix = name })()
-  local call, limits = state.calls[call_key], options.of_action(world.options, action)
-  local attempt, input = call.attempt + 1, call.input
-  state.ready[position], state.queue[queued], lane.ticket, call.ticket = nil, nil, nil, nil
-  lane.queued, lane.leased = lane.queued - 1, lane.leased + 1
-  call.attempt, call.began, call.supervised = attempt, ctx.time, worker.supervised
-  state.served[action] = ctx.time
-  if limits.rate then
-    lane.recent = lane.recent + 1
-    ctx.after(limits.per_ms, "end_period", name)
+-- Returns the approximate size of a value in a reply, in bytes.
+local function size_of(value)
+  if type(value) ~= "table" then return type(value) == "string" and #value or 9 end
+  local bytes = 0
+  for field, inner in pairs(value) do
+    bytes = bytes + size_of(field) + size_of(inner)
   end
-  review(world, name, lane)
+  return bytes
+end
+
+-- Begins the next attempt of a call that has left its queue, and appends the call to `batch` as a
+-- worker receives it.
+local function begin_attempt(world, batch, action, call_key)
+  local call, limits = world.state.calls[call_key], options.of_action(world.options, action)
+  local worker, attempt, input = batch.worker, call.attempt + 1, call.input
   local lease_ms = worker.lease_ms or call.lease_ms or limits.lease_ms
+  call.ticket, call.attempt, call.began, call.supervised =
+    nil, attempt, world.ctx.time, worker.supervised
   lease(world, call_key, call, lease_ms)
+  if batch.bytes then batch.bytes = batch.bytes + size_of(input) end
   if world.decode then input = world.decode(input) end
-  return {
+  batch.calls[#batch.calls + 1] = {
     key = call_key,
     attempt = attempt,
     failures = call.failures,
@@ -254,37 +270,67 @@ function M.take_one(world, action, worker)
   }
 end
 
--- Returns the approximate size of a value in a reply, in bytes.
-local function size_of(value)
-  if type(value) ~= "table" then return type(value) == "string" and #value or 9 end
-  local bytes = 0
-  for field, inner in pairs(value) do
-    bytes = bytes + size_of(field) + size_of(inner)
+-- Leases up to `wanted` calls from the action's next lane, or only one if other lanes wait for
+-- their turn. Returns their number. `batch` has the `worker`, its `calls`, and the `bytes` of
+-- their inputs if those are limited.
+local function take_turn(world, batch, action, wanted)
+  local state, ctx = world.state, world.ctx
+  local lanes = range(state.ready, { prefix = key(action) })
+  local position, name = lanes()
+  if not name then return 0 end
+  local lane, limits, taken = state.lanes[name], options.of_action(world.options, action), 0
+  wanted = wanted > 1 and not lanes() and math.min(wanted, available(world, lane)) or 1
+  for queued, call_key in range(state.queue, { prefix = name }) do
+    state.queue[queued], taken = nil, taken + 1
+    if limits.rate then
+      lane.recent = lane.recent + 1
+      ctx.after(limits.per_ms, "end_period", name)
+    end
+    begin_attempt(world, batch, action, call_key)
+    if taken >= wanted or batch.bytes >= BATCH_BYTES then break end
   end
-  return bytes
+  state.ready[position], state.served[action] = nil, ctx.time
+  lane.ticket, lane.queued, lane.leased = nil, lane.queued - taken, lane.leased + taken
+  review(world, name, lane)
+  return taken
 end
 
----Leases up to worker.take calls, round-robin across worker.actions, and no more calls of an action
----than worker.capacity has for it. Returns the calls, and whether more may be ready.
+---Leases the action's next call, and returns it as a worker receives it, or nil. `worker` may have
+---the `lease_ms` that it wants. If it is `supervised`, it enforces the timeout itself, and reports
+---an attempt that has killed its process.
+function M.take_one(world, action, worker)
+  local batch = { worker = worker, calls = {} }
+  take_turn(world, batch, action, 1)
+  return batch.calls[1]
+end
+
+---Leases up to worker.take calls, in equal shares for worker.actions, and no more calls of an
+---action than worker.capacity has for it. Returns the calls, and whether more may be ready.
 function M.take(world, worker)
-  local taken, bytes, turns = {}, 0, copy(worker.actions or {})
-  local capacity = copy(worker.capacity or {})
+  local batch, left = { worker = worker, calls = {}, bytes = 0 }, worker.take
+  local turns, counts, capacity = copy(worker.actions or {}), {}, worker.capacity or {}
   -- Start at a random action, so that a small limit does not always favour the first.
-  local turn = world.ctx.random(math.max(#turns, 1))
-  while turns[1] and #taken < worker.take and bytes < BATCH_BYTES do
-    turn = turn % #turns + 1
+  local turn, share, turns_left = world.ctx.random(math.max(#turns, 1)), 0, 0
+  while turns[1] and left > 0 and batch.bytes < BATCH_BYTES do
+    if turns_left == 0 then
+      share, turns_left = math.max(left // #turns, 1), #turns
+    end
+    turn, turns_left = turn % #turns + 1, turns_left - 1
     local action = turns[turn]
-    local free = tonumber(capacity[action]) or worker.take
-    local call = free > 0 and M.take_one(world, action, worker)
-    if call then
-      taken[#taken + 1], capacity[action] = call, free - 1
-      bytes = bytes + size_of(world.state.calls[call.key].input)
-    else
+    local before, taken = counts[action] or 0, 0
+    local wanted = math.min(share, (tonumber(capacity[action]) or worker.take) - before)
+    while taken < wanted and batch.bytes < BATCH_BYTES do
+      local more = take_turn(world, batch, action, wanted - taken)
+      if more == 0 then break end
+      taken = taken + more
+    end
+    counts[action], left = before + taken, left - taken
+    if taken < share and batch.bytes < BATCH_BYTES then
       table.remove(turns, turn)
       turn = turn - 1
     end
   end
-  return taken, turns[1] ~= nil
+  return batch.calls, turns[1] ~= nil
 end
 
 -- ---- ending attempts ----
@@ -298,10 +344,9 @@ local function shallow_copy(call)
   return fields
 end
 
-local function conclude(world, call_key, call, ending)
-  ending.call = not call.dropped and shallow_copy(call)
-  M.drop(world, call_key)
-  return ending.call and ending or nil
+local function conclude(world, call_key, call, field, value)
+  delete(world, call_key, call)
+  return not call.dropped and { call = call, [field] = value } or nil
 end
 
 local function note_failure(world, call_key, call, failure)
@@ -318,7 +363,7 @@ local function fail(world, call_key, call, failure, retry_after_ms)
   unlease(world, call_key, call)
   call.failures, failure = failures, values.cut(failure)
   if call.dropped or failures >= option(world, call, "attempts") then
-    return conclude(world, call_key, call, { failure = failure })
+    return conclude(world, call_key, call, "failure", failure)
   end
   note_failure(world, call_key, call, failure)
   local first_ms = option(world, call, "retry_ms")
@@ -390,10 +435,11 @@ local function renew(world, call_key, call, lease_ms)
 end
 
 local function is_well_formed(answer)
-  local given = 0
-  for _, field in ipairs { "result", "error", "failure", "renew", "release" } do
-    given = given + (answer[field] and answer[field] ~= null and 1 or 0)
-  end
+  local given = (answer.result and answer.result ~= null and 1 or 0)
+    + (answer.error and 1 or 0)
+    + (answer.failure and 1 or 0)
+    + (answer.renew and 1 or 0)
+    + (answer.release and 1 or 0)
   return given <= 1 and (not answer.error or values.is_refusal(answer.error))
 end
 
@@ -443,8 +489,12 @@ function M.answer(world, answer, lease_ms)
     wrong = ("the %s %s"):format(field, wrong)
     return is_current and fail(world, call_key, call, wrong) or nil, code, wrong
   end
-  if is_current then unlease(world, call_key, call) end
-  return conclude(world, call_key, call, { [field] = text })
+  if call.leased and not is_current then -- A later attempt holds the lease until it has stopped.
+    local ending = { call = shallow_copy(call), [field] = text }
+    M.drop(world, call_key)
+    return ending
+  end
+  return conclude(world, call_key, call, field, text)
 end
 
 -- ---- for monitoring ----
