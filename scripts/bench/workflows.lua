@@ -1,5 +1,7 @@
 -- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate,
--- sleeping workflows, and large branches and maps (README.md).
+-- the cost of three calls, sleeping workflows, and large branches and maps (README.md).
+local callgrind = require "support.callgrind"
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
@@ -10,25 +12,18 @@ local uv = require "luv"
 
 local options = kit.options {
   { "kills", 30, "how often the leader is killed in `orders`" },
-  { "rounds", 3, "how often each system is started and measured in `restate`" },
+  { "rounds", 3, "how often each system is started and measured in `restate` and `cost`" },
+  { "against", "", "another moonclave program, which `cost` measures too" },
   { "clients", 256, "how many workflows are under way at once in `orders` and `restate`" },
 }
 local APP, PACKAGES = "scripts/bench/workflows", "build/workflows/node_modules"
 local NODE = uv.fs_realpath "build/workflows/node/bin/node" or "node"
-local targets, details = { { "", "measured", "target", "reached" } }, {}
+local notes, details, costs = { { "", "measured" } }, {}, {}
 
-local function note(title, figure) table.insert(targets, { title, figure, "", "" }) end
+local function note(title, figure) table.insert(notes, { title, figure }) end
 
-local function judge(title, figure, sign, target)
-  local reached = sign == "≥" and figure >= target or sign == "≤" and figure <= target
-  table.insert(
-    targets,
-    { title, figure, sign .. " " .. kit.number(target), reached and "yes" or "no" }
-  )
-end
-
-local function moonclave(app)
-  return systems.moonclave { app = app, flags = kit.split(options.flags) }
+local function moonclave(app, program)
+  return systems.moonclave { app = app, program = program, flags = kit.split(options.flags) }
 end
 
 local function in_parallel(count, body)
@@ -300,12 +295,10 @@ local function restate()
       median "p90_ms",
     }
   end
-  judge("three calls in api.lua: workflows a second, times Restate's", details[3][3], "≥", 10)
-  judge(
+  note("three calls in api.lua: workflows a second, times Restate's", details[3][3])
+  note(
     "idle: memory of a node, as a share of Restate's",
-    kit.median(part("ours", "idle"), "mib", part("theirs", "idle")),
-    "≤",
-    0.1
+    kit.median(part("ours", "idle"), "mib", part("theirs", "idle"))
   )
   for _, row in ipairs { { "Moonclave", "ours" }, { "Restate", "theirs" } } do
     note("idle: MiB of a node of " .. row[1], kit.median(part(row[2], "idle"), "mib"))
@@ -313,6 +306,82 @@ local function restate()
       "idle: % of a core for a node of " .. row[1],
       kit.median(part(row[2], "idle"), "percent")
     )
+  end
+end
+
+-- ---- the cost of three calls ----
+
+local BATCH, BATCHES = 32, 4
+
+-- Sends a command once for each item of `list`, in one write. Returns the last result.
+local function send_all(socket, name, list)
+  local requests, bytes = {}, ""
+  for i, arguments in ipairs(list) do
+    requests[i] = channel.pack { 0, i, name, { arguments } }
+  end
+  local replies = cluster.await(function(resume)
+    socket:read_start(function(_, more)
+      if not more then return resume() end
+      bytes = bytes .. more
+      local is_whole, all, count = pcall(channel.unpack, bytes)
+      if is_whole and count == #list then resume(all) end
+    end)
+    socket:write(table.concat(requests))
+  end)
+  socket:read_stop()
+  return assert(replies, "the node has closed the connection")[#list][4]
+end
+
+-- Runs BATCH workflows together, as their client and as their worker.
+local function run_batch(socket)
+  local starts, work = {}, { actions = { "plus" }, take = BATCH, supervised = true }
+  for i = 1, BATCH do
+    serial = serial + 1
+    starts[i] = { id = "w" .. serial, name = "in_node", input = 0 }
+  end
+  send_all(socket, "flows.start", starts)
+  repeat
+    local calls = send_all(socket, "flows.work", { work }).calls
+    work.answers = {}
+    for i, call in ipairs(calls) do
+      work.answers[i] = { key = call.key, attempt = call.attempt, result = call.input + 1 }
+    end
+  until not calls[1]
+end
+
+-- Returns the instructions of one node for a workflow, without those of the worker.
+local function instructions(program)
+  local c <close> = callgrind.cluster(program)
+  c.app, c.names = uv.fs_realpath(APP), { "n1" }
+  local port, socket = c.nodes[callgrind.start(c)].port, uv.new_tcp()
+  assert(not cluster.await(function(resume) socket:connect("127.0.0.1", port, resume) end))
+  run_batch(socket)
+  local total = callgrind.count(c, function()
+    for _ = 1, BATCHES do
+      run_batch(socket)
+    end
+  end)
+  assert(send_all(socket, "flows.counts", { {} }).done == (BATCHES + 1) * BATCH)
+  socket:close()
+  return total / (BATCHES * BATCH)
+end
+
+local function cost()
+  local builds, run = { { name = "this build" } }, on_moonclave "in_lua"
+  if options.against ~= "" then
+    builds[2] = { name = "the other build", program = assert(uv.fs_realpath(options.against)) }
+  end
+  local rounds = kit.alternate(builds, function(build)
+    local c <close> = moonclave(APP, build.program)
+    drive(c:start(), run, 3, 0)
+    local times = drive(c, run, 1, options.seconds).times
+    return { spaced = latencies(c, run, 2 * options.seconds), serial = times[(#times + 1) // 2] }
+  end)
+  costs[1] =
+    { "three calls", "instructions of a node", "p50 ms: one every 50 ms", "one after another" }
+  for i, build in ipairs(builds) do
+    local function median(field) return (kit.median(rounds[build.name], field)) end
+    costs[i + 1] = { build.name, instructions(build.program), median "spaced", median "serial" }
   end
 end
 
@@ -345,19 +414,12 @@ local function sleeping()
   -- a node that has become idle takes a snapshot within 10 s
   cluster.sleep(math.ceil(options.seconds * 11000))
   kit.settle(c)
-  judge(
-    "sleeping: resident bytes each",
-    (kit.resident(c) - empty.resident) / count,
-    "≤",
-    1000
-  )
+  note("sleeping: resident bytes each", (kit.resident(c) - empty.resident) / count)
   note("sleeping: state_bytes each", (state_bytes() - empty.state) / count)
   note("sleeping: % of a core for a node without them", empty.percent)
-  judge(
+  note(
     "sleeping: % of a core more with them",
-    idle_percent(c, 5 * options.seconds) - empty.percent,
-    "≤",
-    0.1
+    idle_percent(c, 5 * options.seconds) - empty.percent
   )
 end
 
@@ -418,10 +480,12 @@ if options.only == "" or options.only:find "restate" then isolate() end
 kit.main({
   { "orders", orders },
   { "restate", restate },
+  { "cost", cost },
   { "sleeping", sleeping },
   { "parallel", parallel },
 }, function()
   print(kit.machine() .. ".")
-  kit.markdown(targets)
+  kit.markdown(notes)
+  if costs[1] then kit.markdown(costs) end
   if details[1] then kit.markdown(details) end
 end)

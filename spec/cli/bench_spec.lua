@@ -141,6 +141,13 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("measure the instructions and the latency of a workflow", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("workflows", folder, "--only=cost"))
+      assert.matches("\n| this build +| [%d,]+ +| [%d.]+ +| [%d.]+ ", text)
+    end)
+  end)
+
   it("measure branches and maps of workflows", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("workflows", folder, "--only=parallel"))

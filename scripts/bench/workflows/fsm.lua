@@ -1,5 +1,5 @@
--- The workflows of the sections `restate`, `sleeping` and `parallel`. Each of three steps adds one
--- to a number.
+-- The workflows of the sections `restate`, `cost`, `sleeping` and `parallel`. Each of three steps
+-- adds one to a number.
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
