@@ -80,6 +80,23 @@ describe("a function of api.actions", function()
     assert.equal("<a 1 >a 1 <b 1 >b 1", attempts())
   end)
 
+  it("begins without waiting for the minimum interval of a live query", function()
+    local seed = 0
+    repeat -- Find a seed with a fast disk.
+      cluster:close()
+      seed = seed + 1
+      cluster = sim.cluster { app = folder.path, nodes = 1, seed = seed }
+      local began = cluster:now()
+      start("first", { ms = 0 })
+    until cluster:now() - began < 0.001
+    cluster:run(1)
+    for i = 1, 5 do
+      start("w" .. i, { ms = 0 })
+      cluster:run(0.008)
+      assert.equal("done", get("w" .. i).status)
+    end
+  end)
+
   it("is stopped at its timeout, which counts as a failure", function()
     start("a", { ms = FOREVER_MS, timeout_ms = 3000 })
     cluster:run(4)

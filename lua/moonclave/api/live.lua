@@ -12,14 +12,23 @@ function cluster.live(...)
     error("cluster.live: the first argument is the name of a query", 2)
   end
   for option, value in pairs(options or {}) do
-    if option ~= "timeout" then
-      error(("cluster.live has no option %s: it has timeout"):format(option), 2)
+    if option == "prompt" then
+      if type(value) ~= "boolean" then error("prompt is true or false", 2) end
+    elseif option ~= "timeout" then
+      error(("cluster.live has no option %s: it has timeout and prompt"):format(option), 2)
+    elseif type(value) ~= "number" or value <= 0 then
+      error("timeout is a number of seconds", 2)
     end
-    if type(value) ~= "number" or value <= 0 then error("timeout is a number of seconds", 2) end
   end
   if arguments == nil then arguments = {} end
   local function ask(tag, seconds)
-    return poll(name, arguments, tag or "", math.ceil(seconds * 1000))
+    return poll(
+      name,
+      arguments,
+      tag or "",
+      math.ceil(seconds * 1000),
+      options and options.prompt
+    )
   end
   local results = iterator(ask, null, typed, options and options.timeout)
   live_queries[results] =

@@ -120,10 +120,15 @@ function cluster.sql(statement, arguments, options) end
 ---Iterates over the results of a query: the first at once, then each that differs. A nil result is
 ---`null`; a refusal by the query is `null, err`. Other errors are raised, `unavailable` after three
 ---times request_timeout_ms.
+---
+---With `timeout`, the loop ends after so many seconds without a new result. With `prompt`, there is
+---no minimum interval after a run of less than 1 ms, so the query may run after every command. That
+---suits a task that waits for work, but not a query whose arguments a client chooses. `prompt` has
+---no effect on an iterator that a handler returns as a stream.
 ---@async
 ---@param query string
 ---@param arguments? any
----@param options? { timeout?: number }  the loop ends after so many seconds without a new result
+---@param options? { timeout?: number, prompt?: boolean }
 ---@return fun(): any, moonclave.error?
 function cluster.live(query, arguments, options) end
 
