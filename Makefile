@@ -230,14 +230,15 @@ asan:
 mutants:
 	lua5.4 scripts/verify/mutants/run.lua --build $(BUILD) $(ARGS)
 
-# Runs scripts/bench/$(WHAT).lua (scripts/bench/README.md).
+# Runs scripts/bench/$(WHAT).lua on a program that is built with RELEASE=1 (scripts/bench/README.md).
 WHAT ?= peers
 RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
-          MOONCLAVE_BUILD=$(BUILD) lua5.4
+          MOONCLAVE_BUILD=$(BUILD)$(if $(filter bench,$@),/optimized) lua5.4
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
 	@./scripts/deps $(if $(filter peers redis jobs tables,$(WHAT)),--bench) \
 	    $(if $(filter workflows,$(WHAT)),--restate)
+	@$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave
 	@ulimit -n $(if $(filter scale,$(WHAT)),12000,4096); $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
 # ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
