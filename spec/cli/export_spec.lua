@@ -306,8 +306,9 @@ describe("a cluster's state", function()
   )
 
   it("is unchanged if the process that reads the imported file is killed", function()
+    -- A launcher may pass on an ignored SIGCHLD, with which the kernel discards exit statuses.
     local script = [[cd %s && mkfifo input || exit
-      %s import input --yes --secret-file=secret --addr=%s &
+      env --ignore-signal=CHLD %s import input --yes --secret-file=secret --addr=%s &
       { cat lines; kill -KILL $(cat /proc/$!/task/$!/children); } >input
       wait $!]]
     shell.write(path "lines", records(1, 9000))
