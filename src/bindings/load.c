@@ -6,9 +6,12 @@
  *                           keys, reads, http, token, put, get }. With a token, msgpack-RPC is
  *                           encrypted. `put` and `get` are requests as bytes, in which KEY and the
  *                           32-bit id of msgpack-RPC are replaced. Another C module may supply
- *                           `protocol`, a struct load_protocol, for which `unverified_tls`
- * encrypts. load:run(phase, seconds) -> ended, state Runs "connect", "fill", "warmup", "measure" or
- * "drain" for up to this time. load:close() -> state   Requests without an answer count as errors.
+ *                           `protocol`, a struct load_protocol. The option `unverified_tls`
+ *                           encrypts the connections to servers that are not nodes.
+ *   load:run(phase, seconds) -> ended, state
+ *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this
+ *                           time.
+ *   load:close() -> state   Requests without an answer count as errors.
  *
  * A state is { connected, filled, why, server, refused, wrong_protocol, put = figures, get =
  * figures, errors = { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms,
