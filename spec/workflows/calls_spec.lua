@@ -198,6 +198,21 @@ describe("a workflow's call", function()
     end
   )
 
+  it("is not held back by a busy action that precedes its own among idle actions", function()
+    local app = apps.new "function flows.define.main(flow) flow:call(flow.id:sub(1, 1)) end"
+    local actions, taken = { "x", "y" }, { x = 0, y = 0 }
+    for i = 1, 18 do
+      table.insert(actions, "idle" .. i)
+    end
+    for i = 1, 100 do
+      app:start("x" .. i)
+      app:start("y" .. i)
+      local action = app:must("flows.work", { actions = actions }).calls[1].action
+      taken[action] = taken[action] + 1
+    end
+    assert.near(50, taken.y, 20)
+  end)
+
   it("changes the result of flows.ready, even if a worker never saw the queue empty", function()
     local app, query = caller(), { actions = { "y", "x" } }
     assert.is_false(app:query("flows.ready", query))

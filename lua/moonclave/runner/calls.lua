@@ -309,8 +309,13 @@ end
 function M.take(world, worker)
   local batch, left = { worker = worker, calls = {}, bytes = 0 }, worker.take
   local turns, counts, capacity = copy(worker.actions or {}), {}, worker.capacity or {}
-  -- Start at a random action, so that a small limit does not always favour the first.
-  local turn, share, turns_left = world.ctx.random(math.max(#turns, 1)), 0, 0
+  -- The first action may fill the batch, so the order is random. Only starting at a random action
+  -- would favour an action that follows idle ones.
+  for i = 2, #turns do
+    local other = world.ctx.random(i)
+    turns[i], turns[other] = turns[other], turns[i]
+  end
+  local turn, share, turns_left = 0, 0, 0
   while turns[1] and left > 0 and batch.bytes < BATCH_BYTES do
     if turns_left == 0 then
       share, turns_left = math.max(left // #turns, 1), #turns
