@@ -327,6 +327,14 @@ describe("a cluster's state", function()
     assert.equal("0", eval "count(state.items)")
   end)
 
+  it("gets no line that another program has already read from the import's stdin", function()
+    local script =
+      "cd %s && { read -r _; %s import - --yes --secret-file=secret --addr=%s; } <lines"
+    shell.write(path "lines", records(1, 3))
+    shell.must(script, shell.quote(folder.path), shell.quote(shell.program), c:address "n1")
+    assert.equal("2", eval "count(state.items)")
+  end)
+
   it("has exactly the lines before a rejected one, and --from resumes the import", function()
     local lines = records(1, 3000) .. '{"path":["none","a"],"value":1}\n' .. records(3001, 3010)
     assert.matches(

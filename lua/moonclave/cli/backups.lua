@@ -13,6 +13,9 @@ local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
 
+-- Where the input begins, if stdin is a file. Another program may have read what precedes it.
+local stdin_start
+
 local PIECE_S, PIECE_BYTES = 60.0, 262144
 local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
@@ -193,8 +196,10 @@ function M.each_piece(cluster, what, path, take)
     file, problem, number = io.open(path, "rb")
   end
   if not file then fail(number == 2 and "not_found" or "io_error", "%s", problem) end
-  local progress <close>, done = M.progress(cluster, what, file:seek "end" or 0), 0
-  file:seek "set"
+  if path == "-" then stdin_start = stdin_start or file:seek() end
+  local done = path == "-" and stdin_start or 0
+  local progress <close> = M.progress(cluster, what, file:seek "end" or 0)
+  file:seek("set", done)
   repeat
     local bytes, why = file:read(PIECE_BYTES)
     if why then fail("io_error", "%s: cannot read: %s", path, why) end
