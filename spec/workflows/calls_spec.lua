@@ -67,6 +67,37 @@ describe("a workflow's call", function()
     assert.equal(key_after(0), key_after(3600000))
   end)
 
+  it("has the same key if a restore brings back code with fewer steps before it", function()
+    local function keys_after(other_steps)
+      local app = apps.new(([[
+        function flows.define.part(flow) flow:call "x" end
+        function flows.define.main(flow, is_second_round)
+          local function pay() %s; flow:call "x"; flow:undo "x"; flow:call "x" end
+          pay()
+          if is_second_round then error { code = "declined" } end
+          flow:all { pay, pay }
+          flow:all { function() flow:first { pay } end }
+          pay()
+          flow:child "part"
+          flow:map("part", { 1, 2 }, { concurrency = 1 })
+          flow:restart(true, { compensations = "keep" })
+        end]]):format(other_steps))
+      app:start "w"
+      local keys, seen = {}, {}
+      for _ = 1, 30 do
+        for _, call in ipairs(app:take "x") do
+          assert.is_nil(seen[call.key])
+          keys[#keys + 1], seen[call.key] = call.key, true
+          app:answer(call, { result = true })
+        end
+        app:pass()
+      end
+      assert.same({ "failed", 21 }, { app:get "w".status, #keys })
+      return keys
+    end
+    assert.same(keys_after "", keys_after 'flow:now(); flow:command("note", { text = "new" })')
+  end)
+
   it("has a new key if its workflow's id is used again with another input", function()
     local app =
       apps.new('function flows.define.main(flow) flow:call "x" end', "{ keep_ms = 100 }")

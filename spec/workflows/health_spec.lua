@@ -54,8 +54,10 @@ describe("the health of workflows", function()
         return cluster.query "mended" or error "ann's card is declined"
       end } }]]
     )
-    begin(c, "order", "ann", "bob")
-    c:run(25)
+    begin(c, "order", "ann")
+    c:run(1) -- Calls that fail at the same time are listed in the order of their keys.
+    begin(c, "order", "bob")
+    c:run(24)
     assert.equal("", (problems.of(c)))
     c:run(10)
     local all, first = problems.of(c)

@@ -19,15 +19,15 @@ function M.origin(world, id, name, input)
 end
 
 ---Returns the key of a step's call. The key stays the same if the call is repeated after a backup
----was restored. The workflow may then call another action at the same place, so the action's name
----is part of the key. The call's input is not, because it may contain a time or a new id.
+---was restored. Other steps may then precede it, so the key depends on the step's label and action.
+---The call's input is not part of the key, because it may contain a time or a new id.
 function M.key(run, step)
-  return sha256.hex(key(run.origin, run.round, step.place, step.name)):sub(1, 32)
+  return sha256.hex(key(run.origin, run.round, step.label or step.place, step.name)):sub(1, 32)
 end
 
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
 function M.add(world, run, step, input, given)
-  local call = { id = run.id, place = step.place, input = input }
+  local call = { id = run.id, place = step.place, label = step.label, input = input }
   local call_key, ended = M.key(run, step), run.failed_call
   if ended and ended.key == call_key then call.attempt = ended.attempt end
   runner.add(world, call_key, step.name, call, given)
@@ -37,7 +37,7 @@ end
 ---with the next number, so that an answer of an old attempt is not taken for that of a new one.
 function M.note_ending(run, ending)
   local call = ending.call
-  local step = { place = call.place, name = runner.action_of(call) }
+  local step = { place = call.place, label = call.label, name = runner.action_of(call) }
   run.failed_call = (ending.failure or ending.error)
     and { key = M.key(run, step), attempt = call.attempt }
 end

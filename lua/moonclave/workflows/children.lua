@@ -56,7 +56,7 @@ end
 
 -- ---- for the parent ----
 
--- Like the key of a call, the id depends only on the parent's request and round, and on the step.
+-- The id depends only on the parent's request and round, and on the step.
 -- It is therefore the same after a restore, and differs after flow:restart and flows.retry.
 local function default_id(run, step, seed)
   local hash = sha256.hex(seed)
@@ -69,7 +69,7 @@ end
 ---options.
 function M.add(world, run, step, inputs, given)
   local _, group_key = group_of(world.state, run, step)
-  local seed = sha256.digest(key(run.origin, run.round, step.place, step.name)):sub(1, 16)
+  local seed = sha256.digest(key(run.origin, run.round, step.label, step.name)):sub(1, 16)
   local group = {
     parent = run.id,
     place = step.place,

@@ -31,6 +31,7 @@ function M.carry(run, steps)
       local kept = copy(step)
       if not history.is_detached(step) then
         kept.place = ("-%d:%s"):format(run.round, step.place)
+        kept.label = step.label and ("-%d:%s"):format(run.round, step.label)
       end
       carried[#carried + 1] = kept
     end

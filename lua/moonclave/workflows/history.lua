@@ -6,6 +6,10 @@
 --   place           "3" is the third step, and "3.2.1" the first step in its second branch.
 --                   "+3" is a compensation that was found by lookahead.lua, and "-2:3" one
 --                   that flow:restart has kept from round 2
+--   label           like the place, but counts only steps of the same kind and name: "call2", or
+--                   "all1.2.call1". Keys are derived from it, so that they do not change when a
+--                   deploy adds other steps. A step that was renamed, or found by lookahead.lua,
+--                   has none, and uses its place
 --   fingerprint     identifies the step's input, so that a replay can compare it (M.fingerprint)
 --   done            the step has its `result` or `error`
 --   dropped         the step will never complete
@@ -20,7 +24,7 @@ local sha256 = require "moonclave.sha256"
 
 local M = {}
 
-local FORMAT = "<s1s1s2s1Bi8i8i4s4s4s4s4"
+local FORMAT = "<s1s1s2s2s1Bi8i8i4s4s4s4s4"
 local LITERAL_BYTES_MAX, DIGEST_BYTES = 32, 12
 local DONE, DROPPED, CALLING = 1, 2, 4
 local pack, unpack = string.pack, string.unpack
@@ -38,6 +42,7 @@ function M.encode(steps)
       step.kind,
       step.name or "",
       step.place,
+      step.label or "",
       step.fingerprint or "",
       flags,
       step.due or 0,
@@ -56,7 +61,7 @@ end
 function M.decode(bytes)
   local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
   while from <= size do
-    local kind, name, place, mark, flags, due, timer, decided, result, err, input, options, after =
+    local kind, name, place, label, mark, flags, due, timer, decided, result, err, input, opts, to =
       unpack(FORMAT, bytes, from)
     local step = {
       kind = kind,
@@ -68,13 +73,14 @@ function M.decode(bytes)
     }
     if flags & DROPPED ~= 0 then step.dropped = true end
     if flags & CALLING ~= 0 then step.calling = true end
+    if label ~= "" then step.label = label end
     if due ~= 0 then step.due = due end
     if timer ~= 0 then step.timer = timer end
     if decided ~= 0 then step.decided = decided end
     if err ~= "" then step.error = err end
     if input ~= "" then step.input = input end
-    if options ~= "" then step.options = options end
-    length, from = length + 1, after
+    if opts ~= "" then step.options = opts end
+    length, from = length + 1, to
     steps[length] = step
   end
   return steps

@@ -20,6 +20,8 @@ local M = {}
 local Flow = {}
 
 local WHILE_DRAINING = { undo = true, now = true, random = true, query = true }
+local LABELLED =
+  { call = true, undo = true, child = true, map = true, all = true, first = true }
 local NO_OPTIONS = {}
 local SHARED_VARIABLE = ". Branches must not share a variable, such as a counter: to work through "
   .. "a list with limited concurrency, use flow:map"
@@ -118,8 +120,20 @@ local function correct_name(pass, step, kind, name, input)
     return false
   end
   if not pass.dry then calls.drop(world, calls.key(pass.run, step)) end
-  step.name, step.calling, pass.corrected = name, nil, true
+  step.name, step.label, step.calling, pass.corrected = name, nil, nil, true
   return true
+end
+
+-- Returns the label (history.lua) of a new step. `trail` lists the steps that the current branch
+-- has reached, and has the `prefix` of their labels.
+local function next_label(trail, kind, name)
+  for i = #trail, 1, -1 do
+    local step = trail[i]
+    if step.name == name and step.kind == kind and step.label then
+      return trail.prefix .. kind .. tonumber(step.label:match "%d+$") + 1
+    end
+  end
+  return trail.prefix .. kind .. 1
 end
 
 -- Returns the pass, its next step, and whether that step is new.
@@ -131,7 +145,7 @@ local function next_step(flow, kind, name, input)
   local place = pass.branch .. pass.position
   local step = pass.recorded[place]
   if step then
-    pass.recorded[place] = false
+    pass.recorded[place], pass.trail[pass.position] = false, step
     if step.name ~= name and correct_name(pass, step, kind, name, input) then
       return pass, step, kind == "undo" or not pass.dry
     end
@@ -163,7 +177,8 @@ local function next_step(flow, kind, name, input)
     )
   end
   step = { kind = kind, name = name, place = place, fingerprint = history.fingerprint(input) }
-  pass.steps[#pass.steps + 1] = step
+  if LABELLED[kind] then step.label = next_label(pass.trail, kind, name) end
+  pass.steps[#pass.steps + 1], pass.trail[pass.position] = step, step
   return pass, step, true
 end
 
@@ -446,7 +461,9 @@ local function run_branches(pass, step, branches, decides, force)
   local branch, position, draining, seeks_undo =
     pass.branch, pass.position, pass.draining, false
   local results, returned, decision = {}, 0, nil
+  local trail = pass.trail
   for i = 1, #branches do
+    pass.trail = { prefix = step.label .. "." .. i .. "." }
     pass.branch, pass.position, pass.seeks_undo = ("%s.%d."):format(step.place, i), 0, false
     pass.draining = draining or (step.decided or i) ~= i
     local ended, result = attempt(pass, branches[i])
@@ -461,6 +478,7 @@ local function run_branches(pass, step, branches, decides, force)
   end
   pass.branch, pass.position, pass.draining, pass.seeks_undo =
     branch, position, draining, seeks_undo
+  pass.trail = trail
   if step.decided and not decides(decision) then
     bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
   end
@@ -539,6 +557,7 @@ function M.run(world, run, steps, dry)
     version = M.version(world, run),
     branch = "",
     position = 0,
+    trail = { prefix = "" },
     stopped = false,
     draining = run.cancel,
     dry = dry,
