@@ -90,13 +90,14 @@ MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildca
 # The C modules that only specs require. Their simulator has a workload of its own.
 NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/native/*.c)) $(BUILD)/spec/moonclave/simcore.so
 SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c spec/native/sim/*/*.c))
+EXPLORE_OBJ  := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/explore/*.c))
 # Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
 # are in the list because their times change when a file is removed.
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
                   lua/moonclave/guide/README.md)
 
 .PHONY: needs all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua \
-        seeds soak reference format lint lint-lua lint-c lint-format clean help install uninstall
+        explore explore-mutants seeds soak reference format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
 # What is installed: the contents of a rock.
@@ -177,6 +178,10 @@ $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
 # The checks of the simulator's extension, for their spec.
 $(BUILD)/spec/native/sim_checks.so: $(filter-out %/module.o,$(SIM_OBJ))
 
+# The exhaustive search, which reports a failed assertion with its schedule.
+$(BUILD)/spec/native/explore.so: $(EXPLORE_OBJ)
+$(BUILD)/spec/native/explore.so: override LDFLAGS += -Wl,--wrap=__assert_fail
+
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 
@@ -201,7 +206,8 @@ $(BUILD)/native/%.o: spec/native/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec -MMD -MP -c -o $@ $<
 
--include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(SIM_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
+-include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(SIM_OBJ:.o=.d) $(EXPLORE_OBJ:.o=.d) \
+    $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
 
 clean:
 	rm -rf $(BUILD)
@@ -240,6 +246,14 @@ bench: all natives
 	    $(if $(filter workflows,$(WHAT)),--restate)
 	@$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave
 	@ulimit -n $(if $(filter scale,$(WHAT)),12000,4096); $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
+
+# Searches all states of small clusters of real Raft cores (spec/explore/README.md).
+explore: $(BUILD)/spec/native/explore.so
+	@$(RUN_LUA) spec/explore/run.lua $(ARGS)
+
+explore-mutants:
+	@$(MAKE) -s BUILD=$(BUILD)/mutants MUTANTS=1 CFLAGS= $(BUILD)/mutants/spec/native/explore.so
+	@LUA_PATH='spec/?.lua;;' LUA_CPATH='$(BUILD)/mutants/spec/?.so;;' lua5.4 spec/explore/mutants.lua $(BUILD)/mutants $(ARGS)
 
 # ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
 compare-redis: all
@@ -319,6 +333,7 @@ help:
 	@echo 'Verify (scripts/README.md)'
 	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo '  make seeds          simulated clusters for MINUTES=$(MINUTES)'
+	@echo '  make explore        search all states of small Raft clusters; make explore-mutants tests that search'
 	@echo '  make soak           real nodes under load and kills for MINUTES=$(MINUTES)'
 	@echo '  make fuzz           libFuzzer on each protocol for MINUTES=$(MINUTES)'
 	@echo '  make mutants        switch off each condition of src/raft and src/host: a seed or a spec must fail'

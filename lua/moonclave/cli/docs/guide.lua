@@ -28,6 +28,7 @@ local NAMES = {
   "security",
   "users",
   "design",
+  "testing",
 }
 
 -- Only the program has the guide. In another Lua interpreter there are no topics.
