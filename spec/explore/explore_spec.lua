@@ -91,6 +91,7 @@ describe("the exhaustive search of a core with a known bug #extra", function()
     { "ungated_vote", "elections", "Election Safety" },
     { "read_before_commit", "reads", "Stale Read" },
     { "unsure_vote_counted", "unsure-votes", "Leader Completeness" },
+    { "word_forgotten", "leases", "Stale Read" },
     { "configuration_kept", "addresses", "Configuration" },
     { "forgetting_believed", "lost-logs", "Recovery" },
     { "log_moves", "compaction", "Assertion" },

@@ -38,6 +38,7 @@ local LEASED = PAUSE .. "n1 runs its timer\n" .. settle "n1 n2 n3"
 -- The lease rests on n3 alone, because n2 has not heard its leader for an election timeout.
 local RENEWED = PAUSE
   .. "n1 runs its timer\nn1 n2 n3 exchange all messages\nn1 proposes a command\n"
+  .. "n2 receives append from n1: term=1 prev_index=1 prev_term=1 commit=1 entries=1\n"
   .. PAUSE
   .. settle "n1 n3"
 local LAGGING = LED .. "n1 proposes a command\n" .. settle "n1 n2" .. "n1 takes a snapshot\n"
