@@ -1,4 +1,4 @@
--- The exhaustive search with its smaller bounds, and the bugs that it must be able to find.
+-- The exhaustive search with its quick bounds, and the bugs that it must be able to find.
 local explorer = require "explore.explorer"
 local scenarios = require "explore.scenarios"
 local shell = require "support.shell"
@@ -92,6 +92,7 @@ describe("the exhaustive search of a core with a known bug #extra", function()
     { "read_before_commit", "reads", "Stale Read" },
     { "unsure_vote_counted", "unsure-votes", "Leader Completeness" },
     { "word_forgotten", "leases", "Stale Read" },
+    { "ack_not_durable", "slow-disks", "Durability" },
     { "configuration_kept", "addresses", "Configuration" },
     { "forgetting_believed", "lost-logs", "Recovery" },
     { "log_moves", "compaction", "Assertion" },

@@ -5,7 +5,7 @@ local scenarios = require "explore.scenarios"
 
 local USAGE = [[
 usage: make explore ARGS='[--quick] [--states=N] [SCENARIO...] [BOUND=N...]'
-  --quick     use the smaller bounds of the specs
+  --quick     use the bounds of the specs
   --states=N  stop each search after N states, which take up to 80 bytes each (default 1e8)
   BOUND=N     replace a bound of the scenarios, such as terms=3 (spec/explore/scenarios.lua)
 ]]

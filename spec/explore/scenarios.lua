@@ -2,7 +2,8 @@
 --
 --   members         a letter for each server: V is a voter, L a learner, - not a member, and M a
 --                   voter at a new address
---   start           the story that leads to the first state of the search
+--   start           the story that leads to the first state of the search. Its messages in flight
+--                   are lost
 --   configurations  the members that a leader may change to
 --   batches         an append may have several entries; otherwise each has one
 --   leases          leaders answer reads by a lease, and all clocks run at the same rate
@@ -97,7 +98,6 @@ local scenarios = {
     proposals = 1,
     reads = 2,
     rounds = 2,
-    long = { messages = 2 },
   },
   {
     name = "leases",
@@ -203,6 +203,50 @@ local scenarios = {
     proposals = 1,
     slow_links = 1,
     long = { reads = 1, rounds = 1 },
+  },
+  { name = "signs-of-life", terms = 2, passive = 1, slow_links = 1, pauses = true },
+  {
+    name = "stalled-disks",
+    terms = 2,
+    passive = 1,
+    writes = 1,
+    pauses = true,
+    long = { transfers = 1 },
+  },
+  {
+    name = "failed-installs",
+    start = LAGGING,
+    terms = 1,
+    writes = 1,
+    offers = 2,
+    full_disks = 1,
+    pauses = true,
+  },
+  {
+    name = "departed-members",
+    terms = 1,
+    changes = 2,
+    configurations = { "VV-", "VVL" },
+    pauses = true,
+  },
+  {
+    name = "lease-renewal",
+    start = LEASED,
+    terms = 2,
+    passive = 1,
+    leases = true,
+    reads = 1,
+    rounds = 2,
+  },
+  {
+    name = "reads-during-changes",
+    terms = 2,
+    passive = 1,
+    reads = 1,
+    rounds = 1,
+    changes = 1,
+    configurations = { "-VV", "VV-" },
+    long = { leases = true, start = RENEWED },
   },
 }
 

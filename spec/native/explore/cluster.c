@@ -22,7 +22,7 @@ void cluster_init(struct cluster *cluster, struct server *live)
         cluster->servers[n] = server_init(&live[n], n);
 }
 
-raft_index cluster_commit_index(const struct cluster *cluster)
+static raft_index commit_index(const struct cluster *cluster)
 {
     return log_last(((const struct history *)value_of(cluster->history))->committed)->index;
 }
@@ -45,7 +45,7 @@ static uint32_t arguments_of(const struct cluster *cluster, unsigned server, uns
 {
     const uint32_t others = ((1u << scenario.server_count) - 1) & ~(1u << server);
     switch (kind) {
-    case INPUT_READ: return 1u << cluster_commit_index(cluster);
+    case INPUT_READ: return 1u << commit_index(cluster);
     case INPUT_CHANGE: return (1u << scenario.change_count) - 1;
     case INPUT_TRANSFER: return others | 1u << SERVERS_MAX;
     case INPUT_DAMAGE: return 3;
@@ -167,6 +167,22 @@ static uint32_t check_leader_completeness(const struct cluster *cluster,
     return 0;
 }
 
+static bool is_majority(uint32_t servers, uint32_t voters)
+{
+    return voters == 0 || 2 * __builtin_popcount(servers & voters) > __builtin_popcount(voters);
+}
+
+/* Returns true if a log is on the disks of a quorum of the leader's configuration, or if disks may
+ * have lost it since they acknowledged it. */
+static bool is_durable(const struct cluster *cluster, const struct summary *leader, uint32_t log)
+{
+    uint32_t holders = 0;
+    if (scenario.budgets[INPUT_DAMAGE] + scenario.budgets[INPUT_LOSE] > 0) return true;
+    for (unsigned n = 0; n < scenario.server_count; n++)
+        holders |= (uint32_t)log_begins_with(summary_of(cluster, n)->durable, log) << n;
+    return is_majority(holders, leader->voters) && is_majority(holders, leader->outgoing);
+}
+
 /* Checks the cluster after one server has changed, and updates the history. */
 static uint32_t check(struct cluster *cluster, unsigned server, const struct summary *before)
 {
@@ -175,16 +191,22 @@ static uint32_t check(struct cluster *cluster, unsigned server, const struct sum
     struct history history = *(const struct history *)value_of(cluster->history);
     if (now->role == RAFT_LEADER) {
         uint8_t *leader = &history.leaders[now->term];
-        if (*leader != 0 && *leader != server + 1)
+        const bool led = before->role == RAFT_LEADER && before->term == now->term;
+        if (*leader != 0 && !led)
             return problem_of("Election Safety: n%u and n%u were both elected in term %u", *leader,
                               server + 1, now->term);
         *leader = (uint8_t)(server + 1);
-        if (before->role == RAFT_LEADER && before->term == now->term &&
-            !log_begins_with(now->log, before->log))
+        if (led && !log_begins_with(now->log, before->log))
             return problem_of("Leader Append-Only: n%u has removed entries while it leads",
                               server + 1);
     }
-    if (log_begins_with(now->committed, history.committed)) {
+    if (now->committed != history.committed && log_begins_with(now->committed, history.committed)) {
+        /* One move can change the configuration before or after it commits. */
+        if (!is_durable(cluster, before, now->committed) &&
+            !is_durable(cluster, now, now->committed))
+            return problem_of(
+                "Durability: n%u commits an entry that is not on the disks of a quorum",
+                server + 1);
         for (raft_index index = log_last(history.committed)->index;
              index < log_last(now->committed)->index;)
             history.commit_terms[++index] = (uint8_t)now->term;

@@ -154,6 +154,7 @@ struct summary {
     uint32_t role, term;
     uint32_t log, durable, committed, applied; /* logs */
     uint32_t members;                          /* of its configuration, a bit for each server */
+    uint32_t voters, outgoing;                 /* likewise */
     uint32_t inputs;                           /* a bit for each kind that is worth trying */
     uint32_t is_within_bounds;
 };
@@ -199,7 +200,6 @@ struct move cluster_delivery(uint32_t message);
 /* Makes a move, and checks the properties. If `live` is not null, the move runs on those servers
  * too, and it is a violation if the two outcomes differ. */
 struct outcome cluster_step(struct cluster *cluster, struct server *live, struct move move);
-raft_index cluster_commit_index(const struct cluster *cluster);
 void cluster_cache_free(void);
 
 /* ---- recovery.c: runs without faults ---- */

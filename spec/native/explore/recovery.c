@@ -63,18 +63,19 @@ static void play_on_leaders(struct run *run, enum input_kind kind)
     }
 }
 
-/* Returns true if a leader's log ends with a command after `index`, which all its members have
- * applied. */
-static bool has_recovered(const struct cluster *cluster, raft_index index)
+/* Returns true if a leader's log ends with a command that no server had `before`, and that all its
+ * members have applied. */
+static bool has_recovered(const struct cluster *cluster, const struct cluster *before)
 {
     for (unsigned n = 0; n < scenario.server_count; n++) {
         const struct summary *leader = summary_of(cluster, n);
         const struct raft_entry *last = log_last(leader->log);
-        bool recovered =
-            leader->role == RAFT_LEADER && last->index > index && last->type == RAFT_COMMAND;
-        for (unsigned m = 0; recovered && m < scenario.server_count; m++)
-            recovered =
-                !(leader->members >> m & 1) || summary_of(cluster, m)->applied == leader->log;
+        bool recovered = leader->role == RAFT_LEADER && last->type == RAFT_COMMAND;
+        for (unsigned m = 0; m < scenario.server_count; m++) {
+            if (log_begins_with(summary_of(before, m)->log, leader->log)) recovered = false;
+            if (leader->members >> m & 1 && summary_of(cluster, m)->applied != leader->log)
+                recovered = false;
+        }
         if (recovered) return true;
     }
     return false;
@@ -87,13 +88,13 @@ uint32_t recovery_check(struct cluster *cluster, struct server *live)
     struct run run = {cluster, live, .connected = UINT32_MAX};
     for (unsigned pauses = 0; run.problem == 0; pauses++) {
         exchange(&run);
-        const raft_index index = cluster_commit_index(cluster);
+        const struct cluster before = *cluster;
         play_on_leaders(&run, INPUT_PROPOSE);
         for (unsigned i = 0; i < TICKS * scenario.server_count; i++) {
             play(&run, (pauses + i) % scenario.server_count, INPUT_TICK, 0);
             exchange(&run);
         }
-        if (run.problem != 0 || has_recovered(cluster, index)) break;
+        if (run.problem != 0 || has_recovered(cluster, &before)) break;
         if (pauses == PAUSES_MAX)
             run.problem = problem_of("Recovery: after %d election timeouts without faults, not all "
                                      "members have applied a new command",

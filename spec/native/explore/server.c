@@ -455,8 +455,13 @@ static uint32_t save(struct server *server)
         .inputs = possible_inputs(server),
         .is_within_bounds = is_within_bounds(server),
     };
-    for (size_t i = 0; i < configuration->server_count; i++)
-        summary.members |= 1u << server_of_id(&configuration->servers[i].id);
+    for (size_t i = 0; i < configuration->server_count; i++) {
+        const uint32_t bit = 1u << server_of_id(&configuration->servers[i].id);
+        summary.members |= bit;
+        if (configuration->servers[i].role == RAFT_VOTER) summary.voters |= bit;
+    }
+    for (size_t i = 0; i < configuration->outgoing_count; i++)
+        summary.outgoing |= 1u << server_of_id(&configuration->outgoing[i]);
     return server_save(server, &summary);
 }
 
@@ -470,7 +475,9 @@ uint32_t server_init(struct server *server, unsigned number)
         intern_meta(&(struct raft_snapshot_meta){.configuration = buffer_slice(&bytes)});
     raft_configuration_deinit(&first);
     buffer_deinit(&bytes);
-    return server_step(server, (struct move){.kind = INPUT_CRASH}).server;
+    const struct outcome started = server_step(server, (struct move){.kind = INPUT_CRASH});
+    assert(started.server != 0);
+    return started.server;
 }
 
 static struct outcome outcome_of(struct server *server, struct move move)
