@@ -39,16 +39,17 @@ local rules = {
   v = list [[$i;$f;$s;($f $c $i);($s $c $s);($v and $v or $v);word[n $c $d];math.type($f);math.ult($i,$i);
     rawequal($v,$v);rawget($t,$v);string.find($s,$p);string.match($s,$p);string.unpack($k,$s);table.unpack($t);
     assert($v);getmetatable($t);next({$v});(function(...) return $v,... end)($v)]],
+  -- Only the sandbox has these.
   y = list [[out(count(state.t),#copy(state.t));for k,v in range(state.t,{from=$i})do out(k,v) end;
     out(key($f,$s,$i));out(unkey(key($f,$s)));out(unkey($s));out(at(state.t,$i));out(rank($t,$v));
     out(count(state.t,{after=$i}));for k,v in range($t,{to=$v,reverse=$v}) do out(k,v) end;
     out(os.date("!%c %G %V",$i));out(os.time({year=20$d$d,month=$i,day=$v}));out(debug.getinfo($d).currentline);
     out(xpcall(function() $x end,debug.traceback));out(debug.traceback($v,$d));
-    out(moonclave.savepoint(function() state.x=$v $x end,type)) out(state.x);
+    out(moonclave.savepoint(function() moonclave.as_app() state.x=$v $x end,type)) out(state.x);
     out(moonclave.savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
     out(moonclave.limited(1000,function() for n=1,$d$d do $x end end,type));
     out(moonclave.stoppable(function() out(moonclave.pure($v)) $x pcall(moonclave.stop,$v) $x end,type));
-    -- only the sandbox has these
+    out(range({$t},{fields={$i,$v}})());
     out(math.random($i));out(require("moonclave").object(),moonclave.array());log($v)]],
   x = list [[out($v);out($f);out($s);out($i);state.x=$v out(state.x);if $v then $x else $x end;for n=1,3 do $x end;
     if null then state.t=$t $y end;for i=1,16 do out(($d.$d$d+i/97)^$d.$d$d) end;
