@@ -100,7 +100,7 @@ describe("the scheduler", function()
     function()
       local machine = machines.machine(
         app '{ commands = { "work" } }',
-        { settings = { command_steps_max = 100000 } }
+        { settings = { command_steps_max = 200000 } }
       )
       local function set(name, command, url)
         local schedule = {

@@ -50,8 +50,8 @@ local MISTAKES = {
   {
     "queue",
     "forgets a dead letter",
-    "job.reason, state.dead[job.id] =",
-    "local _ =",
+    "state.dead[job.id] = job",
+    "",
     "accounted",
   },
   { "quota", "allows one more", "used >= limit", "used > limit", "limited" },
