@@ -22,7 +22,9 @@ local function play_line(line)
   end
   local move = native.moves()[line]
   if not move then return nil, "this move is not possible: " .. line end
-  return native.play(move)
+  local problem, is_rejected = native.play(move)
+  return problem,
+    is_rejected and "this move is not possible, because it is rejected: " .. line or nil
 end
 
 ---Plays a story on a new cluster of cores that are never saved or loaded. It ends early at a

@@ -160,8 +160,8 @@ static int list_moves(lua_State *L)
     return 1;
 }
 
-/* play(move): makes one of those moves. Returns a violation or nil, as do the next two functions.
- */
+/* play(move): makes one of those moves. Returns a violation or nil, and whether the move was
+ * rejected. */
 static int play(lua_State *L)
 {
     struct move move;
@@ -169,7 +169,9 @@ static int play(lua_State *L)
     memcpy(&move, luaL_checkstring(L, 1), sizeof move);
     const struct outcome outcome = cluster_step(&cluster, live, move);
     buffer_append_slice(&network, values[outcome.sent]);
-    return push_problem(L, outcome.problem);
+    push_problem(L, outcome.problem);
+    lua_pushboolean(L, outcome.server == 0 && outcome.problem == 0);
+    return 2;
 }
 
 /* exchange(servers): see recovery_exchange. Messages to other servers are lost. */
