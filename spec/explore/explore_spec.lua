@@ -1,5 +1,6 @@
 -- The exhaustive search with its quick bounds, and the bugs that it must be able to find.
 local explorer = require "explore.explorer"
+local merged = require "support.merged"
 local scenarios = require "explore.scenarios"
 local shell = require "support.shell"
 
@@ -78,6 +79,76 @@ describe("a story", function()
   end)
 end)
 
+describe("an election with an unsure vote", function()
+  local scenario = scenarios["unsure-removal"]
+  local DROP = " restarts and drops its last completed write\n"
+
+  -- n1 has begun to remove n3. After the story it campaigns, and only n2 hears it.
+  local function campaign(story)
+    local attempt = "n1 times out\nn1 n2 exchange all messages\n"
+    local result = explorer.play(
+      scenario,
+      scenario.start .. "\n" .. story .. attempt:rep(3) .. "the faults stop"
+    )
+    assert.same({}, { result.problem, result.impossible })
+    return result.story:match "^(.*)the faults stop(.*)"
+  end
+
+  it("keeps an entry whose only copy is on a voter that is being removed", function()
+    local before, after = campaign([[
+      n1 exchanges all messages
+      n2 lets an election timeout pass
+      n3 times out
+      n2 n3 exchange all messages
+      n2]] .. DROP)
+    assert.not_matches("n1: leader in term 3", before)
+    assert.matches("n1: %l+ in term %d, log %[1 2 ", after)
+  end)
+
+  it("succeeds with the vote of the removed voter if no copy of the entry is left", function()
+    local result = explorer.play(merged(scenario, { writes = 1 }), scenario.start .. [[
+
+      n1 exchanges all messages
+      n2 lets an election timeout pass
+      n3 times out
+      n2 receives request_vote from n3: term=2 pre last_index=1 last_term=1
+      n3 receives vote from n2: term=2 pre granted
+      n3 completes a write to its log
+      n2 receives request_vote from n3: term=2 last_index=1 last_term=1
+      n2 completes a write to its log
+      n3 receives vote from n2: term=2 granted
+      n2 receives append from n3: term=2 prev_index=1 prev_term=1 commit=1 entries=1
+      n2 restarts and drops a torn write
+      n3 restarts and drops a torn write
+      the faults stop]])
+    assert.same({}, { result.problem, result.impossible })
+    assert.matches("n1: leader in term 3", result.story)
+  end)
+
+  it(
+    "is not blocked by a learner with a better log whose promotion is not committed",
+    function()
+      local promotion = scenarios["unsure-promotion"]
+      local result = explorer.play(promotion, promotion.start .. [[
+
+      n4 receives append from n2: term=2 prev_index=1 prev_term=1 commit=1 entries=1
+      n2 restarts and drops its last completed write
+      the faults stop]])
+      assert.same({}, { result.problem, result.impossible })
+    end
+  )
+
+  it("does not wait for the removed voter if the unsure voter has the removal", function()
+    local before = campaign([[
+      n1 proposes a command
+      n2 receives append from n1: term=1 prev_index=1 prev_term=1 commit=1 entries=1
+      n2 receives append from n1: term=1 prev_index=2 prev_term=1 commit=1 entries=1
+      n3 exchanges all messages
+      n1]] .. DROP .. "n2" .. DROP)
+    assert.matches("n1: leader in term 2", before)
+  end)
+end)
+
 describe("the exhaustive search of a core with a known bug #extra", function()
   local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
   if not build then
@@ -93,6 +164,8 @@ describe("the exhaustive search of a core with a known bug #extra", function()
     { "unsure_vote_counted", "unsure-votes", "Leader Completeness" },
     { "word_forgotten", "leases", "Stale Read" },
     { "ack_not_durable", "slow-disks", "Durability" },
+    { "removed_voter_unasked", "unsure-removal", "Leader Completeness" },
+    { "removed_voter_unasked", "unsure-promotion --states=3e5", "Recovery" },
     { "configuration_kept", "addresses", "Configuration" },
     { "forgetting_believed", "lost-logs", "Recovery" },
     { "log_moves", "compaction", "Assertion" },

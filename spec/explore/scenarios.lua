@@ -43,6 +43,13 @@ local RENEWED = PAUSE
   .. PAUSE
   .. settle "n1 n3"
 local LAGGING = LED .. "n1 proposes a command\n" .. settle "n1 n2" .. "n1 takes a snapshot\n"
+local N2_ELECTED = [[
+n3 lets an election timeout pass
+n2 times out
+n3 receives request_vote from n2: term=2 pre last_index=1 last_term=1
+n2 receives vote from n3: term=2 pre granted
+n3 receives request_vote from n2: term=2 last_index=1 last_term=1
+n2 receives vote from n3: term=2 granted]]
 
 local scenarios = {
   {
@@ -82,14 +89,7 @@ local scenarios = {
   {
     name = "diverged-logs",
     terms = 4,
-    start = LED .. [[
-      n1 proposes a command
-      n3 lets an election timeout pass
-      n2 times out
-      n3 receives request_vote from n2: term=2 pre last_index=1 last_term=1
-      n2 receives vote from n3: term=2 pre granted
-      n3 receives request_vote from n2: term=2 last_index=1 last_term=1
-      n2 receives vote from n3: term=2 granted]],
+    start = LED .. "n1 proposes a command\n" .. N2_ELECTED,
   },
   { name = "reads", terms = 2, proposals = 1, reads = 1, rounds = 1, long = { reads = 2 } },
   {
@@ -247,6 +247,25 @@ local scenarios = {
     changes = 1,
     configurations = { "-VV", "VV-" },
     long = { leases = true, start = RENEWED },
+  },
+  {
+    name = "unsure-removal",
+    start = LED .. "n1 changes the members to VV-",
+    configurations = { "VV-" },
+    terms = 3,
+    damaged_writes = 1,
+    rounds = 1,
+  },
+  {
+    name = "unsure-promotion",
+    members = "VVVL",
+    start = LED_4 .. "n1 changes the members to VVVV\n" .. N2_ELECTED,
+    configurations = { "VVVV" },
+    terms = 2,
+    passive = 2,
+    damaged_writes = 1,
+    rounds = 1,
+    long = { terms = 3 },
   },
 }
 

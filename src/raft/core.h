@@ -56,6 +56,7 @@ struct raft_peer {
     bool voter;
     bool granted;  /* its vote or pre-vote in the present campaign */
     bool unsure;   /* that vote counts only if all voters grant theirs */
+    bool behind;   /* unsure, and those are the voters of the previous configuration */
     bool departed; /* removed, but still being informed of that; counts in no quorum */
     uint64_t departed_until_us;
 
@@ -224,6 +225,7 @@ struct raft {
     struct raft_asking asking;
     struct raft_early_election early;
     bool own_vote;            /* its own vote counts: it is durable, or only a pre-vote */
+    bool removed_granted;     /* the voter whose removal is not committed has granted its vote */
     bool by_transfer;         /* the candidate got TIMEOUT_NOW, so voters accept it at once */
     uint64_t silent_until_us; /* no voting until then, because of a promise before a restart */
     /* the leader's last message or sign of life, while `leader` is another server */

@@ -146,6 +146,12 @@ void raft_lease_remember(struct raft *raft)
  * that still exists is lost. That lets a cluster go on after a power loss that has torn the last
  * write on every server.
  *
+ * "All voters" are those that could have committed the dropped entries. A disk never drops a
+ * configuration. So if the server lacks the candidate's newest configuration, and that is not
+ * committed, they are the voters of the configuration before it. A voter that is being removed may
+ * have the only copy, and must be asked. A learner that is being promoted must not have a veto,
+ * because it cannot campaign itself.
+ *
  * Hearing a leader is not enough to end this state, because the leader may fail before it has sent
  * the entries again. It ends when the log reaches the position: with the same entries, or with an
  * entry of a later term.
@@ -281,10 +287,35 @@ bool raft_may_campaign(const struct raft *raft)
     return index > raft->commit_index && votes_in(raft, raft_log_configuration_before(&raft->log));
 }
 
-static void send_vote_request(struct raft *raft, const struct raft_peer *peer)
+/* Returns true if a voter whose newest configuration has this index may have helped to commit
+ * entries without a majority of the effective configuration. */
+static bool is_behind(const struct raft *raft, raft_index configuration_index)
+{
+    raft_index index;
+    raft_log_configuration(&raft->log, &index);
+    /* A server that has just joined may not know the previous configuration. */
+    const struct raft_configuration *before = raft_log_configuration_before(&raft->log);
+    return index > raft_max(configuration_index, raft_known_commit(raft)) &&
+           before->server_count > 0 && !raft_configuration_joint(before);
+}
+
+/* Returns the voter that the effective configuration has removed or demoted, or null. */
+static const struct raft_id *removed_voter(const struct raft *raft)
+{
+    const struct raft_configuration *before = raft_log_configuration_before(&raft->log);
+    for (size_t i = 0; i < before->server_count; i++) {
+        const struct raft_server *server = &before->servers[i];
+        if (server->role == RAFT_VOTER &&
+            !raft_configuration_is_voter(raft_effective(raft), &server->id))
+            return &server->id;
+    }
+    return NULL;
+}
+
+static void send_vote_request(struct raft *raft, const struct raft_id *to)
 {
     bool pre = raft->role == RAFT_PRE_CANDIDATE;
-    struct raft_message message = raft_message_to(raft, RAFT_REQUEST_VOTE, &peer->id);
+    struct raft_message message = raft_message_to(raft, RAFT_REQUEST_VOTE, to);
     if (pre) message.term++;
     message.request_vote.pre = pre;
     message.request_vote.transfer = raft->by_transfer;
@@ -303,7 +334,9 @@ static void ask_for_votes(struct raft *raft)
         raft->now_us + (is_early(raft) ? early_step_us(raft) : raft->settings.heartbeat_us);
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->voter && (!peer->granted || is_early(raft))) send_vote_request(raft, peer);
+        if (peer->voter && (!peer->granted || is_early(raft))) send_vote_request(raft, &peer->id);
+        const struct raft_id *removed = peer->granted && peer->behind ? removed_voter(raft) : NULL;
+        if (removed && !raft_is_self(raft, removed)) send_vote_request(raft, removed);
     }
 }
 
@@ -316,6 +349,7 @@ static void campaign(struct raft *raft, enum raft_role role, bool by_transfer)
     if (role == RAFT_CANDIDATE) raft->early = (struct raft_early_election){0};
     raft->own_vote = role == RAFT_PRE_CANDIDATE;
     raft->by_transfer = by_transfer;
+    raft->removed_granted = false;
     raft->leader = (struct raft_id){{0}};
     raft_fail_reads(raft);
     raft->following = (struct raft_following){.verified = raft->commit_index};
@@ -333,25 +367,22 @@ static void become_leader(struct raft *raft)
     raft_begin_leadership(raft);
 }
 
-static bool has_granted(void *context, const struct raft_id *id)
+static bool has_granted(const struct raft *raft, const struct raft_id *id)
 {
-    const struct raft *raft = context;
     if (raft_is_self(raft, id)) return raft->own_vote;
     const struct raft_peer *peer = raft_peers_find(&raft->peers, id);
-    return peer && peer->granted;
+    return peer ? peer->granted : raft->removed_granted;
 }
 
-static bool is_sure(void *context, const struct raft_id *id)
+static bool is_sure(const struct raft *raft, const struct raft_id *id)
 {
-    const struct raft *raft = context;
-    if (!has_granted(context, id)) return false;
     if (raft_is_self(raft, id)) return !may_lack_dropped(raft, log_end(raft));
     return !raft_peers_find(&raft->peers, id)->unsure;
 }
 
-static bool all_have_granted(struct raft *raft)
+static bool all_have_granted(const struct raft *raft,
+                             const struct raft_configuration *configuration)
 {
-    const struct raft_configuration *configuration = raft_effective(raft);
     assert(configuration->server_count > 0);
     for (size_t i = 0; i < configuration->server_count; i++) {
         const struct raft_server *server = &configuration->servers[i];
@@ -363,10 +394,21 @@ static bool all_have_granted(struct raft *raft)
     return true;
 }
 
+static bool vote_counts(void *context, const struct raft_id *id)
+{
+    const struct raft *raft = context;
+    if (!has_granted(raft, id)) return false;
+    const struct raft_peer *peer = raft_peers_find(&raft->peers, id);
+    const bool is_previous = peer && peer->behind;
+    return is_sure(raft, id) ||
+           all_have_granted(raft, is_previous ? raft_log_configuration_before(&raft->log)
+                                              : raft_effective(raft));
+}
+
 /* A majority of votes makes a leader (§5.2); a majority of pre-votes makes a candidate. */
 void raft_count_votes(struct raft *raft)
 {
-    if (!raft_quorum_has(raft_effective(raft), is_sure, raft) && !all_have_granted(raft)) return;
+    if (!raft_quorum_has(raft_effective(raft), vote_counts, raft)) return;
     if (raft->role == RAFT_CANDIDATE) {
         become_leader(raft);
     } else if (raft->role == RAFT_PRE_CANDIDATE) {
@@ -396,9 +438,14 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
     if (!vote->granted || raft->role != asking) return ERROR_OK;
     if (message->term != asked) return ERROR_OK;
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
-    if (!peer) return ERROR_OK;
-    peer->granted = true;
-    peer->unsure = vote->unsure;
+    const struct raft_id *removed = removed_voter(raft);
+    if (peer) {
+        peer->granted = true;
+        peer->unsure = vote->unsure;
+        peer->behind = vote->unsure && is_behind(raft, vote->configuration_index);
+    } else if (removed && raft_id_equal(removed, &message->from)) {
+        raft->removed_granted = true;
+    }
     raft_count_votes(raft);
     return ERROR_OK;
 }
@@ -504,6 +551,7 @@ static void send_vote(struct raft *raft, const struct raft_message *request, boo
     message.vote.pre = request->request_vote.pre;
     message.vote.granted = granted;
     message.vote.unsure = granted && may_lack_dropped(raft, end);
+    if (message.vote.unsure) raft_log_configuration(&raft->log, &message.vote.configuration_index);
     if (granted) message.term = request->term;
     raft_gate_hold(raft, &message);
 }

@@ -41,6 +41,7 @@ static const struct field message_fields[][17] =
                 MESSAGE_FIELD(vote, pre),
                 MESSAGE_FIELD(vote, granted),
                 MESSAGE_FIELD(vote, unsure),
+                MESSAGE_FIELD(vote, configuration_index),
             },
         [RAFT_APPEND] =
             {

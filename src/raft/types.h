@@ -275,6 +275,7 @@ struct raft_vote {
     bool granted;
     /* granted, but the candidate may lack entries that the voter's disk has dropped (election.c) */
     bool unsure;
+    raft_index configuration_index; /* of the voter's newest configuration, if the vote is unsure */
 };
 
 /* AppendEntries (§5.3). An append without entries is a heartbeat. */

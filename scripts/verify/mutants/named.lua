@@ -456,6 +456,13 @@ return {
     "!ON && ...",
   },
   {
+    "removed_voter_unasked",
+    "unsure votes elect a leader without the voter whose removal is not committed",
+    "is_previous = `peer && peer->behind`;",
+    "!ON && ...",
+    killed_by = "keeps an entry whose only copy is on a voter that is being removed",
+  },
+  {
     "unsure_candidate_counted",
     "a server that has dropped its last batch counts its own vote",
     "if (raft_is_self(raft, id)) return `!may_lack_dropped(raft, log_end(raft))`;",

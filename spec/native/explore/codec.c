@@ -227,7 +227,7 @@ static void peer(struct codec *codec, const struct raft *raft, struct raft_peer 
     ONLY_IF(peer->progress == RAFT_SNAPSHOT), sending(codec, &peer->sending);
     ONLY_IF(peer->departed), DEADLINE(peer->departed_until_us);
     ONLY_IF(!leads && raft->role != RAFT_FOLLOWER), NUMBER(peer->granted);
-    ONLY_IF(!codec->is_dead && peer->granted), NUMBER(peer->unsure);
+    ONLY_IF(!codec->is_dead && peer->granted), NUMBER(peer->unsure), NUMBER(peer->behind);
     ONLY_IF(leads);
     NUMBER(peer->next), NUMBER(peer->match), NUMBER(peer->paused), NUMBER(peer->flight_bytes);
     NUMBER(peer->round), NUMBER(peer->forgot), NUMBER(peer->declines);
@@ -238,7 +238,7 @@ static void peer(struct codec *codec, const struct raft *raft, struct raft_peer 
     /* Catching up matters only for a promotion, and for the choice of a successor. */
     const unsigned *budgets = scenario.budgets;
     ONLY_IF(leads &&
-            budgets[INPUT_CHANGE] + budgets[INPUT_TRANSFER] + budgets[INPUT_DISK_FULL] > 0);
+            scenario.change_count + budgets[INPUT_TRANSFER] + budgets[INPUT_DISK_FULL] > 0);
     NUMBER(peer->catch_up.target), REACHES(peer->catch_up.rounds, 1);
     REACHES(peer->catch_up.round_us, ELECTION_US);
     ONLY_IF(!codec->is_dead && peer->catch_up.target != 0), PAST_TIME(peer->catch_up.began_us);
@@ -300,6 +300,7 @@ static void roles(struct codec *codec, struct raft *raft)
     ONLY_IF(!leads), PAST_TIME(raft->waiting_since_us);
     ONLY_IF(!leads && raft->role != RAFT_FOLLOWER), NUMBER(raft->own_vote),
         NUMBER(raft->by_transfer);
+    NUMBER(raft->removed_granted);
     ONLY_IF(leads);
     NUMBER(raft->term_start), NUMBER(raft->settled_index), NUMBER(raft->uncommitted_bytes);
     NUMBER(raft->lease_forgone), PAST_TIME(raft->leader_since_us), DEADLINE(raft->quorum_check_us);

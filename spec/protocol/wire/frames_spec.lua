@@ -200,9 +200,10 @@ local golden = {
       pre = false,
       granted = true,
       unsure = false,
+      configuration_index = 0,
     },
-    [[0b000000 02 00 0000 09e75c6ece25c14f
-      96a26e32a26e3106c2c3c2]],
+    [[0c000000 02 00 0000 be7b979442322540
+      97a26e32a26e3106c2c3c200]],
   },
   {
     "append without entries: a heartbeat",
