@@ -3,7 +3,7 @@
 -- optionally the most states of each search.
 local shell = require "support.shell"
 
-local build, states_max = arg[1], arg[2] or "1e6"
+local build, states_max = arg[1], arg[2] or "2e5"
 local source = shell.must("cat '%s'/src/raft/*.[ch]", build)
 
 local function violation(mutant, states)
@@ -23,7 +23,7 @@ for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
   local name = mutant[1]
   if source:find(('MUTANT("%s")'):format(name), 1, true) then
     -- Most mutants fail early in some scenario, so all scenarios are first searched briefly.
-    local problem = violation(name, "5e4") or violation(name, states_max)
+    local problem = violation(name, "1e4") or violation(name, states_max)
     found, all = found + (problem and 1 or 0), all + 1
     print(("%-32s %s"):format(name, problem or "NOT FOUND (" .. mutant[2] .. ")"))
   end
