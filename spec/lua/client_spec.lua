@@ -292,6 +292,8 @@ describe("a client of three nodes", function()
       cluster.sleep(100)
       c:kill(leader)
       cluster.eventually("another leader is told of", function()
+        -- The first election may end before the client has subscribed at another node.
+        client:admin("transfer", {})
         for _, event in ipairs(told) do
           local data = event.data or {}
           if data.leader ~= leader and data.leader ~= "" and data.leader then return true end
