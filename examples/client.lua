@@ -16,7 +16,7 @@ print("written at revision " .. written.revision)
 -- people.
 local done, err =
   client:propose("cas", { key = "greeting", expected = "bye", value = "good evening" })
-if not done then print("refused: " .. err.code .. ", it is " .. err.value) end
+if not done then print("rejected: " .. err.code .. ", it is " .. err.value) end
 
 -- A query reads the newest state. A stale query reads one node's state: it costs less, and may be
 -- older.

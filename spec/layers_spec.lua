@@ -524,7 +524,7 @@ describe("the rules for text", function()
     assert(#list == 0, report(list))
   end)
 
-  it("refuse a build without assertions", function()
+  it("reject a build without assertions", function()
     local output =
       lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
     assert.matches("remove %-DNDEBUG.*failed$", table.concat(output, "\n"))

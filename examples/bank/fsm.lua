@@ -1,4 +1,4 @@
--- Accounts and transfers, in whole cents. A command is atomic: if it is refused halfway, nothing
+-- Accounts and transfers, in whole cents. A command is atomic: if it is rejected halfway, nothing
 -- has changed.
 local fsm = { version = 1, commands = {}, queries = {} }
 
@@ -42,16 +42,16 @@ fsm.arguments = {
   statement = { account = ACCOUNT, before = { type = "integer", default = TOTAL_MAX } },
 }
 
-local function refuse(code, message) error { code = code, message = message } end
+local function reject(code, message) error { code = code, message = message } end
 
 local function balance(state, account)
   return state.balances[account]
-    or refuse("not_found", ("there is no account %s"):format(account))
+    or reject("not_found", ("there is no account %s"):format(account))
 end
 
 local function book(state, account, amount, other, ctx)
   local after = balance(state, account) + amount
-  if after < 0 then refuse("insufficient_funds", ("%s is %d short"):format(account, -after)) end
+  if after < 0 then reject("insufficient_funds", ("%s is %d short"):format(account, -after)) end
   state.balances[account] = after
   ctx.sql.put("ledger", {
     account = account,
@@ -67,9 +67,9 @@ end
 -- Opens an account with a first deposit.
 function fsm.commands.open(state, command, ctx)
   local account, amount = command.account, command.amount
-  if state.balances[account] then refuse("conflict", "this account exists") end
+  if state.balances[account] then reject("conflict", "this account exists") end
   if amount > TOTAL_MAX - state.total then
-    refuse("bad_request", "the amount is out of range")
+    reject("bad_request", "the amount is out of range")
   end
   state.balances[account], state.total = 0, state.total + amount
   return book(state, account, amount, nil, ctx)

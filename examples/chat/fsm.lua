@@ -37,18 +37,18 @@ fsm.arguments = {
   messages = { room = ROOM, before = BEFORE },
 }
 
-local function refuse(status, code, message)
+local function reject(status, code, message)
   error { status = status, code = code, message = message }
 end
 local function me(ctx)
-  return ctx.user and ctx.user.id or refuse(403, "no_user", "only a user can do this")
+  return ctx.user and ctx.user.id or reject(403, "no_user", "only a user can do this")
 end
 
 -- Returns a room of the caller. Somebody else's room looks like one that does not exist.
 local function my_room(state, id, ctx)
   local room = state.rooms[id]
   return room and room.members[me(ctx)] and room
-    or refuse(404, "no_room", "you are not in this room")
+    or reject(404, "no_room", "you are not in this room")
 end
 
 local function add_person(state, name, hash, ctx)
@@ -58,7 +58,7 @@ local function add_person(state, name, hash, ctx)
 end
 
 local function find_person(state, name)
-  return state.people[name] or refuse(404, "no_person", "nobody is called " .. name)
+  return state.people[name] or reject(404, "no_person", "nobody is called " .. name)
 end
 
 local function add_member(state, room, name, ctx)
@@ -66,9 +66,9 @@ local function add_member(state, room, name, ctx)
   person.rooms[room.id], room.members[name] = room.title, true
   ctx.sql.put("members", { room = room.id, name = name })
   if count(person.rooms) > ROOMS_MAX then
-    refuse(409, "full", name .. " is in too many rooms")
+    reject(409, "full", name .. " is in too many rooms")
   end
-  if count(room.members) > MEMBERS_MAX then refuse(409, "full", "this room is full") end
+  if count(room.members) > MEMBERS_MAX then reject(409, "full", "this room is full") end
 end
 
 local function remove_member(state, room, name, ctx)
@@ -80,13 +80,13 @@ local function remove_member(state, room, name, ctx)
 end
 
 function fsm.commands.sign_up(state, a, ctx)
-  if state.people[a.name] then refuse(409, "taken", "this name is taken") end
+  if state.people[a.name] then reject(409, "taken", "this name is taken") end
   add_person(state, a.name, a.hash, ctx)
 end
 
 local function count_attempt(state, counter, max, ctx)
   local used = state.attempts[counter] or 0
-  if used == max then refuse(429, "attempts", "too many attempts: wait for a minute") end
+  if used == max then reject(429, "attempts", "too many attempts: wait for a minute") end
   local ends = used > 0 and expires(state.attempts, counter) or ctx.time + 60 * 1000
   state.attempts[counter] = used + 1
   expire(state.attempts, counter, ends)
@@ -141,7 +141,7 @@ function fsm.commands.invite(state, a, ctx)
   local invited = state.people[me(ctx)].invited
   invited[a.name], guest.invitations[me(ctx)] = true, { room = room.id, title = room.title }
   if count(invited) > INVITED_MAX then
-    refuse(409, "full", "you have invited too many people")
+    reject(409, "full", "you have invited too many people")
   end
   expire(invited, a.name, ctx.time + WEEK_MS)
   expire(guest.invitations, me(ctx), ctx.time + WEEK_MS)
@@ -151,7 +151,7 @@ end
 function fsm.commands.join(state, a, ctx)
   local invitations = find_person(state, me(ctx)).invitations
   local room = invitations[a.from] and state.rooms[invitations[a.from].room]
-  if not (room and room.members[a.from]) then refuse(404, "no_room", "you are not invited") end
+  if not (room and room.members[a.from]) then reject(404, "no_room", "you are not invited") end
   invitations[a.from] = nil
   add_member(state, room, me(ctx), ctx)
   return room.id

@@ -11,7 +11,7 @@ end
 
 -- The model is one table: NAME counts a person's rooms, ROOM counts its messages, and key(ROOM,
 -- NAME) marks a member. Each rule changes it, and returns the result or nil, and the code of a
--- refusal.
+-- rejection.
 local rules = {}
 
 local function join(model, id, who)
@@ -33,8 +33,8 @@ function rules.join(model, caller, arguments)
   if not model[caller] then return nil, "no_person" end
   local id = model[key(arguments.from, caller)]
   if not (id and model[key(id, arguments.from)]) then return nil, "no_room" end
-  local _, refusal = join(model, id, caller)
-  if refusal then return nil, refusal end
+  local _, rejection = join(model, id, caller)
+  if rejection then return nil, rejection end
   model[key(arguments.from, caller)] = nil
   return id
 end
@@ -47,8 +47,8 @@ function rules.messages(model, _, arguments) return model[arguments.room] end
 -- If the answer was lost, there is no `id`. No client uses that room, but it counts for its owner.
 function rules.create(model, caller, _, id)
   if model[id or 0] then return nil, "the id is not new" end
-  local _, refusal = join(model, id or 0, caller)
-  if refusal then return nil, refusal end
+  local _, rejection = join(model, id or 0, caller)
+  if rejection then return nil, rejection end
   model[key(0, caller)] = nil
   if id then model[id] = 0 end
 end
@@ -60,20 +60,20 @@ end
 
 local function step(model, operation)
   local caller, id, result = operation.user.id, operation.arguments.room, operation.result
-  local wanted, refusal
+  local wanted, rejection
   if id and not model[key(id, caller)] then
     if operation.name == "messages" then
       wanted = 0
     else
-      refusal = "no_room"
+      rejection = "no_room"
     end
   elseif rules[operation.name] then
-    wanted, refusal = rules[operation.name](model, caller, operation.arguments, result)
+    wanted, rejection = rules[operation.name](model, caller, operation.arguments, result)
   end
   if operation.name == "messages" and result then
     result = result[1] and result[1].number or 0
   end
-  local right = refusal == (operation.error and operation.error.code)
+  local right = rejection == (operation.error and operation.error.code)
     and (not wanted or wanted == result)
   return operation.unknown or right
 end

@@ -144,6 +144,6 @@ func main() {
 
 	var failure *Failure
 	if errors.As(kv.Command("delete", Args{"key": "nothing"}, nil), &failure) {
-		fmt.Println("refused:", failure.Code)
+		fmt.Println("rejected:", failure.Code)
 	}
 }

@@ -66,4 +66,4 @@ for await (const item of kv.live("get", { key: "node" })) {
   await kv.command("append", { key: "node", value: " world" });
 }
 
-await kv.command("delete", { key: "nothing" }).catch((error) => console.log("refused:", error.code));
+await kv.command("delete", { key: "nothing" }).catch((error) => console.log("rejected:", error.code));

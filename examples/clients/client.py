@@ -77,4 +77,4 @@ if __name__ == "__main__":
     try:
         kv.command("delete", {"key": "nothing"})
     except Failure as failure:
-        print("refused:", failure.code)
+        print("rejected:", failure.code)

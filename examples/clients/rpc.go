@@ -60,7 +60,7 @@ func main() {
 		call("auth", token)
 	}
 
-	fmt.Println("refused:", kv.Call("delete", table{"key": "nothing"}, nil))
+	fmt.Println("rejected:", kv.Call("delete", table{"key": "nothing"}, nil))
 	tag := call("live/get", table{"key": "go-rpc"})["tag"]
 	key := make([]byte, 16)
 	_, err = rand.Read(key)

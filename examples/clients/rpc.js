@@ -7,7 +7,7 @@ const kv = new rpc.Client({ host, port });
 const call = async (method, ...params) => (await kv.request(method, ...params))[0];
 if (process.env.MOONCLAVE_TOKEN) await call("auth", process.env.MOONCLAVE_TOKEN);
 
-await call("delete", { key: "nothing" }).catch((error) => console.log("refused:", error.code));
+await call("delete", { key: "nothing" }).catch((error) => console.log("rejected:", error.code));
 
 const { tag } = await call("live/get", { key: "node-rpc" });
 const once = { key: randomUUID() };

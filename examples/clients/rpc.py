@@ -14,7 +14,7 @@ if token := os.getenv("MOONCLAVE_TOKEN"):
 try:
     kv.request("delete", {"key": "nothing"})
 except RuntimeError as error:
-    print("refused:", error)
+    print("rejected:", error)
 
 tag = kv.request("live/get", {"key": "python-rpc"})["tag"]
 once = {"key": str(uuid.uuid4())}

@@ -10,7 +10,7 @@ function fsm.init(config)
 end
 
 -- The arguments of queries and commands. In a URL everything is text: these types turn `?limit=10`
--- into a number. Mistyped names are refused.
+-- into a number. Mistyped names are rejected.
 fsm.arguments = {
   get = { key = { type = "string", required = true } },
   list = {
@@ -25,23 +25,23 @@ fsm.arguments = {
   delete = { key = { type = "string", required = true } },
 }
 
-local function refuse(code, message) return nil, { code = code, message = message } end
+local function reject(code, message) return nil, { code = code, message = message } end
 
 -- The item's revision is ctx.index, which grows with each command.
 local function write(state, key, value, ctx)
   if type(key) ~= "string" or key == "" then
-    return refuse("bad_request", "a key is a string that is not empty")
+    return reject("bad_request", "a key is a string that is not empty")
   end
   if #key > KEY_BYTES_MAX then
-    return refuse(
+    return reject(
       "too_large",
       ("a key has at most %d bytes, not %d"):format(KEY_BYTES_MAX, #key)
     )
   end
-  if type(value) ~= "string" then return refuse("bad_request", "a value is a string") end
+  if type(value) ~= "string" then return reject("bad_request", "a value is a string") end
   local max = state.value_bytes_max
   if #value > max then
-    return refuse(
+    return reject(
       "too_large",
       ("a value has at most %d bytes (value_bytes_max), not %d"):format(max, #value)
     )
@@ -73,7 +73,7 @@ function fsm.commands.cas(state, command, ctx)
 end
 
 function fsm.commands.delete(state, command, ctx)
-  if not state.items[command.key] then return refuse("not_found", "there is no such key") end
+  if not state.items[command.key] then return reject("not_found", "there is no such key") end
   state.items[command.key] = nil
   return { revision = ctx.index }
 end

@@ -22,7 +22,7 @@ fsm.arguments.send = {
   delay_ms = "integer",
 }
 
--- Queues a mail, and returns the id of its job. If the queue refuses it, the sender's quota is not
+-- Queues a mail, and returns the id of its job. If the queue rejects it, the sender's quota is not
 -- touched.
 function fsm.commands.send(state, mail)
   assert(quota.take { name = mail.from })

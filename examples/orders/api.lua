@@ -15,7 +15,7 @@ local function post(path, body, call)
     http.request { url = PAY .. path, json = body, headers = { ["idempotency-key"] = call.key } }
   )
   if reply.status // 100 == 2 then return reply end
-  if reply.status == 402 then error { code = "payment_refused" } end
+  if reply.status == 402 then error { code = "payment_rejected" } end
   error {
     code = "payment_unknown",
     status = 503, -- "try again"

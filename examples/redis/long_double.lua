@@ -96,7 +96,7 @@ end
 
 -- ---- for commands ----
 
--- Returns the number in a text, or nil if Redis would refuse the text.
+-- Returns the number in a text, or nil if Redis would reject the text.
 function long_double.read(text)
   local double = #text < 5120 and parse.strtod(text)
   if not double then return nil end

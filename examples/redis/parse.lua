@@ -104,7 +104,7 @@ function parse.strtod(text)
   return number and number * (sign == "-" and -1.0 or 1.0)
 end
 
--- Also refuses numbers that are too large or too small for a double.
+-- Also rejects numbers that are too large or too small for a double.
 function parse.float(text, message)
   if COMMON[text] then return COMMON[text] + 0.0 end
   local number = parse.strtod(text)

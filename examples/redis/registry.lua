@@ -7,7 +7,7 @@ local parse = require "parse"
 
 local registry = { commands = {} }
 
--- A full state refuses only the commands that have the flag `denyoom` in Redis. The others may add
+-- A full state rejects only the commands that have the flag `denyoom` in Redis. The others may add
 -- to the state here, so they get an overdraft (ctx.overdraw). Finding keys gets the larger one, so
 -- that expiries cannot use it up.
 local OVERDRAFTS = {}
@@ -41,7 +41,7 @@ local function adder(kind)
 end
 
 -- (NAME, arity, run, flags). The arity counts the name, and a negative one is a minimum. A query
--- cannot write. A row with the flag `dispatches` runs other rows, and must refuse those in
+-- cannot write. A row with the flag `dispatches` runs other rows, and must reject those in
 -- ctx.denied.
 registry.command = adder "command"
 registry.query = adder "query"

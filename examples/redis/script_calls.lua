@@ -28,9 +28,9 @@ local function line_of(text) return (parse.shown(text):gsub("[\r\n]", " ")) end
 
 local function trimmed(text) return (parse.shown(text):gsub("%f[\r\n][\r\n]+$", "")) end
 
-local function refusal(message) return { err = "ERR " .. message } end
+local function rejection(message) return { err = "ERR " .. message } end
 
-function calls.raise(message) error(refusal(message)) end
+function calls.raise(message) error(rejection(message)) end
 
 local raise = calls.raise
 
@@ -118,7 +118,7 @@ local function to_named(value, resp, depth)
   end
   if type(value.double) == "number" then return value.double end
   if type(value.double) == "table" and value.double.receivers_of_publish then
-    return refusal(NO_COUNT)
+    return rejection(NO_COUNT)
   end
   if type(value.big_number) == "string" then
     return { big_number = (value.big_number:gsub("[\r\n]", " ")) }
@@ -148,7 +148,7 @@ function to_reply(value, resp, depth)
   end
   if kind == "boolean" then return resp == 3 and { boolean = value } or value end
   if kind ~= "table" then return false end
-  if depth > DEPTH_MAX then return refusal "reached lua stack limit" end
+  if depth > DEPTH_MAX then return rejection "reached lua stack limit" end
   local named = (
     value.err
     or value.ok
@@ -309,10 +309,10 @@ redis.call = caller(error)
 
 function redis.error_reply(_, text, more)
   if type(text) ~= "string" or more ~= nil then
-    return refusal "wrong number or type of arguments"
+    return rejection "wrong number or type of arguments"
   end
   text = trimmed(text):gsub("^%-", "")
-  return text:find(" ", 1, true) and { err = text } or refusal(text)
+  return text:find(" ", 1, true) and { err = text } or rejection(text)
 end
 
 redis.pcall = caller(function(problem) return problem end)
@@ -342,7 +342,7 @@ end
 
 function redis.status_reply(_, text, more)
   return type(text) == "string" and more == nil and { ok = text }
-    or refusal "wrong number or type of arguments"
+    or rejection "wrong number or type of arguments"
 end
 
 calls.globals = lua51.globals { redis = redis }

@@ -28,7 +28,7 @@ local function pay(call)
     source = ltn12.source.string(body),
     sink = ltn12.sink.table(pieces),
   })
-  if status == 402 then return { error = { code = "payment_refused" } } end
+  if status == 402 then return { error = { code = "payment_rejected" } } end
   if status < 200 or status > 299 then
     local seconds =
       tonumber((headers and headers["retry-after"] or ""):match "^%d%d?%d?%d?$" or 0)

@@ -22,7 +22,7 @@ function post(url, body, headers, timeoutMs) {
 async function pay({ key, action, input }) {
   const response = await post(PAY_URL + PATHS[action], input, { "Idempotency-Key": key }, 5000);
   const text = await response.text();
-  if (response.status === 402) return { error: { code: "payment_refused" } };
+  if (response.status === 402) return { error: { code: "payment_rejected" } };
   if (!response.ok) {
     const seconds = /^\d{1,4}$/.exec(response.headers.get("Retry-After"))?.[0] ?? 0;
     return { failure: `the payment service answered ${response.status}`, retry_after_ms: 1000 * seconds };

@@ -43,7 +43,7 @@ def pay(call):
         body = post(PAY + PATHS[call["action"]], call["input"], {"Idempotency-Key": call["key"]}, 5)
     except urllib.error.HTTPError as error:
         if error.code == 402:
-            return {"error": {"code": "payment_refused"}}
+            return {"error": {"code": "payment_rejected"}}
         seconds = re.fullmatch(r"\d{1,4}", error.headers.get("Retry-After", ""))
         return {"failure": str(error), "retry_after_ms": 1000 * int(seconds[0]) if seconds else 0}
     if call["action"] == "refund":

@@ -27,14 +27,14 @@ local FIELDS = {
 
 local function fail(format, ...) error(format:format(...), 0) end
 
-local function is_refusal(result, err) return not result and err ~= nil end
+local function is_rejection(result, err) return not result and err ~= nil end
 
 -- ---- nested calls within a transaction ----
 
-local function refusal_of(err)
+local function rejection_of(err)
   if type(err) == "string" then return { code = err, message = err } end
   if type(err) ~= "table" then
-    fail("the error of a refused command is a string or a table, not a %s", type(err))
+    fail("the error of a rejected command is a string or a table, not a %s", type(err))
   end
   err = copy(err)
   err.code = err.code or "rejected"
@@ -43,7 +43,7 @@ end
 
 local function run(body, state, arguments, ctx)
   local result, err = body(state, arguments, ctx)
-  if is_refusal(result, err) then error(refusal_of(err)) end
+  if is_rejection(result, err) then error(rejection_of(err)) end
   return result
 end
 
@@ -57,7 +57,7 @@ end
 local function caught(err)
   local is_table = type(err) == "table"
   if is_table and (type(err.code) == "string" or type(err.status) == "number") then
-    return refusal_of(err)
+    return rejection_of(err)
   end
   return failure_of(tostring(is_table and err.message or err), debug.traceback(nil, 2))
 end
@@ -102,7 +102,7 @@ local function calls_of(host)
         true
     end
     result.message = result.message
-      or ("the %s `%s` has refused with `%s`"):format(kind, name, result.code)
+      or ("the %s `%s` has rejected with `%s`"):format(kind, name, result.code)
     return nil, result
   end
   local function hide_failure(name, ...)
@@ -273,7 +273,7 @@ end
 
 local function run_hook(hook, state, ctx)
   local result, err = (hook or function() end)(state, ctx)
-  err = is_refusal(result, err) and refusal_of(err)
+  err = is_rejection(result, err) and rejection_of(err)
   if err then fail("%s", err.message or err.code) end
 end
 

@@ -223,7 +223,7 @@ local function compare_columns(name, old, new, note)
       note("adds", "the column %s", path)
     elseif not was then
       note(
-        "refused",
+        "rejected",
         'the existing rows have no value for the new column %s: declare it as "%s?", '
           .. "or give it a default",
         path,
@@ -231,7 +231,7 @@ local function compare_columns(name, old, new, note)
       )
     elseif was.type ~= column.type or was.optional and not column.optional then
       note(
-        "refused",
+        "rejected",
         'the column %s cannot change from "%s" to "%s": add a column with another name',
         path,
         type_text(was),
@@ -247,7 +247,7 @@ end
 local function compare_tables(name, old, new, note)
   if table.concat(old.key, " ") ~= table.concat(new.key, " ") then
     return note(
-      "refused",
+      "rejected",
       "the key of the table %s cannot change: add a table with another name",
       name
     )
@@ -266,10 +266,10 @@ local function compare_tables(name, old, new, note)
   end
 end
 
--- Compares two schemas. Returns { adds, drops, refused }, which are lists of descriptions. `drops`
+-- Compares two schemas. Returns { adds, drops, rejected }, which are lists of descriptions. `drops`
 -- lists the changes that lose data.
 function M.compare(old, new)
-  local found = { adds = {}, drops = {}, refused = {} }
+  local found = { adds = {}, drops = {}, rejected = {} }
   local function note(kind, format, ...) table.insert(found[kind], format:format(...)) end
   for _, name in ipairs(names_of(new)) do
     if old[name] then
@@ -288,7 +288,7 @@ end
 -- schema may not replace the old.
 function M.admit(change)
   local found = M.compare(change[1], change[2])
-  if found.refused[1] then fail("sql", ": %s", found.refused[1]) end
+  if found.rejected[1] then fail("sql", ": %s", found.rejected[1]) end
   if found.drops[1] and not change[3] then
     error(
       (

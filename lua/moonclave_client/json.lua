@@ -80,7 +80,7 @@ end
 
 local function quoted(text) return '"' .. text:gsub('[%c"\\]', ESCAPED) .. '"' end
 
-local function refuse(path, why) error(path .. " " .. why, 0) end
+local function reject(path, why) error(path .. " " .. why, 0) end
 
 local function number_text(number, path)
   if number ~= number then return '{"$float":"nan"}' end
@@ -90,7 +90,7 @@ local function number_text(number, path)
   if number_type then
     if number_type(number) == "integer" then return ("%d"):format(number) end
   elseif math.abs(number) >= EXACT and math.abs(number) <= 2 ^ 63 then
-    refuse(
+    reject(
       path,
       "is 2^53 or more in size, so this Lua may have rounded it: send a string, "
         .. "or an int64_t of LuaJIT"
@@ -118,9 +118,9 @@ local function encode(value, path, depth)
   if kind == "cdata" and ffi.istype(int64, value) then
     return (tostring(value):gsub("LL$", ""))
   end
-  if kind ~= "table" then refuse(path, "is a " .. kind .. ", which cannot be sent") end
+  if kind ~= "table" then reject(path, "is a " .. kind .. ", which cannot be sent") end
   if depth == DEPTH_MAX then
-    refuse(path, ("is within %d tables, or contains itself"):format(DEPTH_MAX))
+    reject(path, ("is within %d tables, or contains itself"):format(DEPTH_MAX))
   end
   local parts, count = {}, 0
   for _ in pairs(value) do
@@ -136,7 +136,7 @@ local function encode(value, path, depth)
       or not is_utf8(key)
       or count == 1 and (key == "$bytes" or key == "$float")
     then
-      refuse(
+      reject(
         path,
         (
           "has the key %s, which JSON cannot carry: use a list without holes, "

@@ -52,7 +52,7 @@ local function connect(node, deadline)
     -- lua-nginx-module 0.10.23 may close the socket for a rejected certificate without returning an
     -- error.
     if fine and not self.socket:getreusedtimes() then
-      fine, why = nil, "its certificate was refused"
+      fine, why = nil, "its certificate was rejected"
     end
   end
   if fine then return self end

@@ -14,8 +14,8 @@ local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5 -- between rounds over all nodes; it doub
 local NODE_SHARE = 0.9
 
 -- Classifies a node's errors by status and code. "again" means that the request was not executed,
--- and "unknown" that it may have been; both are retried. "refused" is final, but says nothing about
--- earlier attempts.
+-- and "unknown" that it may have been; both are retried. "rejected" is final, but says nothing
+-- about earlier attempts.
 local MEANINGS = {
   ["503 unavailable"] = "again",
   ["503 not_leader"] = "again",
@@ -26,17 +26,17 @@ local MEANINGS = {
   ["504 timeout"] = "unknown",
   ["507 commit_unknown"] = "unknown",
   ["500 internal"] = "unknown",
-  ["401 unauthorized"] = "refused",
-  ["403 forbidden"] = "refused",
-  ["413 too_large"] = "refused",
-  ["500 script_error"] = "refused",
+  ["401 unauthorized"] = "rejected",
+  ["403 forbidden"] = "rejected",
+  ["413 too_large"] = "rejected",
+  ["500 script_error"] = "rejected",
 }
 
 -- Any other error is the call's outcome, unless it has a status for which the cluster does not
 -- store the reply under the idempotency key.
 local function meaning_of(err)
   return MEANINGS[err.status .. " " .. err.code]
-    or (err.status == 408 or err.status == 429 or err.status > 500) and "refused"
+    or (err.status == 408 or err.status == 429 or err.status > 500) and "rejected"
     or "outcome"
 end
 
@@ -119,14 +119,14 @@ function M.ask(client, call, timeout_s)
     local began, seconds = host.now(), math.min(attempt_s, left_s)
     local meaning, value = attempt(client, call, nodes[number], seconds)
     if meaning == "result" then return value end
-    if meaning == "outcome" or meaning == "refused" and not (maybe_done and call.key) then
+    if meaning == "outcome" or meaning == "rejected" and not (maybe_done and call.key) then
       return nil, value
     end
     -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
     local address = nodes[number].url
     reasons[address] = meaning == "again" and value == "timeout" and reasons[address] or value
     maybe_done = maybe_done or meaning == "unknown"
-    if meaning == "refused" then break end
+    if meaning == "rejected" then break end
     if host.now() - began >= seconds * NODE_SHARE then attempt_s = attempt_s * 2 end
     if client.current == number then client.current = number % #nodes + 1 end
     number = number % #nodes + 1

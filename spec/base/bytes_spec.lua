@@ -190,9 +190,9 @@ describe("a log line", function()
       "info",
       "info",
       "net",
-      'refused "a\n2026-01-01T00:00:00.000Z ERROR fake"\27[31m\n\n'
+      'rejected "a\n2026-01-01T00:00:00.000Z ERROR fake"\27[31m\n\n'
     )[1]
-    assert.equal('info net refused "a 2026-01-01T00:00:00.000Z ERROR fake" [31m', line)
+    assert.equal('info net rejected "a 2026-01-01T00:00:00.000Z ERROR fake" [31m', line)
   end)
 
   it("that is too long is truncated, and ends in an ellipsis", function()

@@ -173,7 +173,7 @@ describe("settings", function()
             assert.equal("usage", code)
             assert.is_nil(
               text:find("must be from", 1, true),
-              "refused by its limits, not by a combination"
+              "rejected by its limits, not by a combination"
             )
           end
         end

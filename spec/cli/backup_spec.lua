@@ -465,7 +465,7 @@ describe("backup and restore", function()
 
       -- A node makes at most two backups at once. When a client leaves, another backup can begin.
       local other, code, text = slow_reader(), nil, nil
-      cluster.eventually("a third is refused", function()
+      cluster.eventually("a third is rejected", function()
         code, text = moonclave("backup", c.folder .. "/third", "--addr", c:address "n1")
         return code == 1 and text:find "two backups of this node are being made already"
       end)

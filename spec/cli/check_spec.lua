@@ -560,7 +560,7 @@ return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true 
       .. 'code = "%s" } end } }'
     for _, code in ipairs { "forbidden", "bad_request" } do
       assert.matches(
-        "every query q is refused, 9 of 9: " .. code,
+        "every query q is rejected, 9 of 9: " .. code,
         expect.exit(0, check({ ["fsm.lua"] = fsm:format(code) }, "--entries 9"))[1]
       )
     end
@@ -577,7 +577,7 @@ function fsm.queries.get(state, query) return state.items[query.key] end
 return fsm]]
     local lines = expect.exit(1, check({ ["fsm.lua"] = fsm }, "--entries 60"))
     assert.matches(
-      "^app/fsm.lua: note: every command no is refused, (%d+) of %1: never. "
+      "^app/fsm.lua: note: every command no is rejected, (%d+) of %1: never. "
         .. "Its arguments are made up",
       lines[1]
     )

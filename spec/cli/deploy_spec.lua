@@ -120,7 +120,7 @@ describe("moonclave deploy", function()
         report = { warnings = {} },
         app = { bundle = bundle_with(from) },
         bundle = bundle_with(to),
-        trial = { refused = "only the files are compared" },
+        trial = { rejected = "only the files are compared" },
       }
       found.contents = fsm.files(found.bundle)
       report.complete(found)
@@ -232,7 +232,7 @@ describe("moonclave deploy", function()
     } do
       assert.is_truthy(printed:find(field, 1, true), field .. " in " .. printed)
     end
-    assert.is_nil(printed:find('"refused"', 1, true))
+    assert.is_nil(printed:find('"rejected"', 1, true))
   end)
 
   it("shortens long values in its text, but not in JSON", function()
@@ -421,7 +421,7 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     code, _, complaint = deploy(raises, "--no-dry-run", "-y") -- found by the cluster itself
     assert.equal(1, code)
     assert.matches(
-      "the app is refused, nothing has changed: migrate from version 2: fsm%.lua:5: not here",
+      "the app is rejected, nothing has changed: migrate from version 2: fsm%.lua:5: not here",
       complaint
     )
     local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")

@@ -45,7 +45,7 @@ function fsm.commands.shake(state)
   end
 end
 function fsm.commands.deep(state) state.moved.inner.n = 2.0 end
-function fsm.commands.refuse(state) state.undone = true return nil, "no" end
+function fsm.commands.reject(state) state.undone = true return nil, "no" end
 return fsm
 ]]
 
@@ -80,7 +80,7 @@ describe("moonclave inspect replay", function()
     send("add", '{"id":7,"by":10}', "once")
     ask("backup", folder .. backup)
     send("add", '{"id":7,"by":10}', "once")
-    for _, name in ipairs { "mix", "deep", "refuse" } do
+    for _, name in ipairs { "mix", "deep", "reject" } do
       send(name)
     end
     ask("deploy", app(2, 1000), "--yes", "--no-dry-run")

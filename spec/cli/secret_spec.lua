@@ -10,7 +10,7 @@ local function run(format, ...)
 end
 
 -- Runs `start` with these flags, which must end at once with a usage error. Returns its output.
-local function refused(format, ...)
+local function rejected(format, ...)
   local text = expect.exit(2, run("start --id n1 --data '%s/n1' " .. format, folder.path, ...))
   return (
     text:gsub(shell.program:gsub("%p", "%%%0"), "moonclave"):gsub("^moonclave: start: ", "")
@@ -125,15 +125,15 @@ describe("moonclave start", function()
   it("requires a secret if other machines can reach the node", function()
     assert.are.equal(
       "other machines can reach --addr 0.0.0.0:5001," .. cure,
-      refused "--addr 0.0.0.0:5001 --advertise 10.0.0.1:5001"
+      rejected "--addr 0.0.0.0:5001 --advertise 10.0.0.1:5001"
     )
     assert.are.equal(
       "other machines can reach --http 0.0.0.0:9091," .. cure,
-      refused "--addr 127.0.0.1:5001 --http 0.0.0.0:9091"
+      rejected "--addr 127.0.0.1:5001 --http 0.0.0.0:9091"
     )
     assert.are.equal(
       "other machines can reach --addr [::]:5001," .. cure,
-      refused "--addr '[::]:5001' --advertise a:1"
+      rejected "--addr '[::]:5001' --advertise a:1"
     )
   end)
 
@@ -147,7 +147,7 @@ describe("moonclave start", function()
       assert.matches(
         "stands for all addresses of this machine, and no other node can connect to it: "
           .. "add %-%-advertise HOST:PORT, the address at which others reach this node",
-        refused(flags)
+        rejected(flags)
       )
     end
   end)
@@ -157,15 +157,15 @@ describe("moonclave start", function()
     assert.matches(
       "the secret file open.secret is accessible to other users %(mode 644%): "
         .. "chmod 600 open.secret",
-      refused "--addr 127.0.0.1:5001 --secret-file open.secret"
+      rejected "--addr 127.0.0.1:5001 --secret-file open.secret"
     )
     assert.matches(
       "%-%-tls%-cert and %-%-tls%-key go together",
-      refused "--addr 127.0.0.1:5001 --tls-cert x.pem"
+      rejected "--addr 127.0.0.1:5001 --tls-cert x.pem"
     )
     assert.matches(
       "x.pem cannot be used for TLS",
-      refused "--addr 127.0.0.1:5001 --tls-cert x.pem --tls-key x.key"
+      rejected "--addr 127.0.0.1:5001 --tls-cert x.pem --tls-key x.key"
     )
   end)
 end)

@@ -451,7 +451,7 @@ describe("the chat example in Chromium #extra", function()
     for _, name in ipairs(c.names) do
       assert.equal(200, status(name, eve:eval "sessionStorage.token"))
       cluster.eventually(
-        name .. " refuses the old keys",
+        name .. " rejects the old keys",
         function() return status(name, anns) == 401 and status(name, bobs) == 401 end
       )
     end

@@ -85,7 +85,7 @@ describe("clients in other languages #extra", function()
           lossy_proxy(port, 'HTTP/1.1 504 Late\r\n\r\n{"error":{"code":"timeout"}}')
         local nodes = (" http://127.0.0.1:%d"):rep(4):format(down, cut.port, late.port, port)
         assert.equal(
-          "query: hello\nlive: hello\nlive: hello world\nrefused: not_found\n",
+          "query: hello\nlive: hello\nlive: hello world\nrejected: not_found\n",
           run(token .. program .. nodes)
         )
         assert.same({ 1, 1 }, { cut.dropped, late.dropped })
@@ -93,7 +93,7 @@ describe("clients in other languages #extra", function()
       end
       for _, program in ipairs { "/usr/bin/python3 rpc.py ", "node rpc.js ", "./rpc " } do
         assert.equal(
-          "refused: not_found\nquery: hello\nlive: hello\n",
+          "rejected: not_found\nquery: hello\nlive: hello\n",
           run(token .. program .. c:address "n1")
         )
       end

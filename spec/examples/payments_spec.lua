@@ -101,7 +101,7 @@ describe("examples/orders", function()
   it("fails an order whose card is declined, without a retry or a refund", function()
     local workflow, books = checkout({ ["/charges"] = { { status = 402, body = HTML } } }, 450)
     assert.same(
-      { "payment_refused", 1, 0 },
+      { "payment_rejected", 1, 0 },
       { workflow.error.code, #books["/charges"], #books["/refunds"] }
     )
   end)

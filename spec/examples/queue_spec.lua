@@ -27,7 +27,7 @@ describe("a queue", function()
     local function full(options)
       local app = queue(options, { state_bytes_max = 100000 })
       repeat
-        local code = app:refusal "jobs.push"
+        local code = app:rejection "jobs.push"
       until code and assert.equal("state_full", code)
       return app
     end

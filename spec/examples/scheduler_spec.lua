@@ -89,7 +89,7 @@ describe("the scheduler", function()
       function fsm.commands.work(state, how)
         state.runs = (state.runs or 0) + 1
         while how == "loops" do end
-        if how == "refuses" then return nil, "not today" end
+        if how == "rejects" then return nil, "not today" end
       end
       return fsm]]):format(options),
     }
@@ -117,20 +117,20 @@ describe("the scheduler", function()
         "needs the scheduler's option `webhooks`",
         set("a", nil, "http://a/").message
       )
-      for _, how in ipairs { "works", "loops", "refuses" } do
+      for _, how in ipairs { "works", "loops", "rejects" } do
         assert.equal(1000, set(how, "work"))
       end
       for i, time in ipairs { 1000, 1001, 2000, 2001 } do
         machine:advance { index = 2 + i, time = time }
       end
       local state = machine:state()
-      local works, loops, refuses =
-        state.s.schedules.works, state.s.schedules.loops, state.s.schedules.refuses
+      local works, loops, rejects =
+        state.s.schedules.works, state.s.schedules.loops, state.s.schedules.rejects
       assert.same(
         { 2, 2, 3000, "the command has not ended", "not today" },
-        { state.runs, works.calls, loops.time, loops.failure, refuses.failure, works.failure }
+        { state.runs, works.calls, loops.time, loops.failure, rejects.failure, works.failure }
       )
-      assert.same({ loops = 1000, refuses = 1000 }, state.s.failing)
+      assert.same({ loops = 1000, rejects = 1000 }, state.s.failing)
       for options, why in pairs {
         ["{ webhooks = true }"] = "no longer allow the schedule loops",
         ['{ commands = { "wrok" } }'] = "names wrok, which is not a command",

@@ -6,7 +6,7 @@ local read_file = require "support.cluster".read_file
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
-local function refusal(_, err) return err and err.code end
+local function rejection(_, err) return err and err.code end
 
 -- Returns a function that runs commands on the first state of an example. Each restore of that
 -- state has a higher `fence_offset`.
@@ -63,15 +63,15 @@ describe("the locks example", function()
       assert.equal(token, acquire "ann".token)
       c:crash(c:leader())
       c:run(15)
-      assert.equal("held", refusal(acquire "bob"))
+      assert.equal("held", rejection(acquire "bob"))
       assert.equal(
         "not_held",
-        refusal(c:propose("locks.release", { name = "a", owner = "bob" }))
+        rejection(c:propose("locks.release", { name = "a", owner = "bob" }))
       )
       c:run(7.5) -- The lease is longer by the time of the failover.
       assert.same({}, { c:query("locks.holder", { name = "a" }) })
       assert.is_true(acquire "bob".token > token)
-      assert.equal("bad_request", refusal(acquire(nil)))
+      assert.equal("bad_request", rejection(acquire(nil)))
     end
   )
 
@@ -97,12 +97,12 @@ describe("the bank example", function()
       for _, name in ipairs { "an", "ann" } do
         assert(c:propose("open", { account = name, amount = 10 }))
       end
-      assert.equal("insufficient_funds", refusal(transfer("ann", 11)))
-      assert.equal("bad_request", refusal(transfer("ann", -1)))
-      assert.equal("not_found", refusal(transfer("nobody", 1)))
+      assert.equal("insufficient_funds", rejection(transfer("ann", 11)))
+      assert.equal("bad_request", rejection(transfer("ann", -1)))
+      assert.equal("not_found", rejection(transfer("nobody", 1)))
       assert.equal(
         "bad_request",
-        refusal(c:propose("open", { account = "rich", amount = math.maxinteger }))
+        rejection(c:propose("open", { account = "rich", amount = math.maxinteger }))
       )
       assert.same({ 10, 0 }, { transfer("an", 10), transfer("ann", 10) })
       local amounts = {}
@@ -147,8 +147,8 @@ describe("the queue example", function()
       c:crash(c:leader())
       comes_after(10, 0, 1)
       comes_after(30 + 10, 2.5, 2)
-      assert.equal("not_taken", refusal(c:propose("queue.fail", { id = id, attempt = 1 })))
-      assert.equal("bad_request", refusal(c:propose("queue.end_lease", tostring(id))))
+      assert.equal("not_taken", rejection(c:propose("queue.fail", { id = id, attempt = 1 })))
+      assert.equal("bad_request", rejection(c:propose("queue.end_lease", tostring(id))))
       assert.equal("delayed", c:propose("queue.fail", { id = id, attempt = 2 }))
       comes_after(20, 5, 3)
       assert.equal("dead", c:propose("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
@@ -171,7 +171,7 @@ describe("the queue example", function()
       assert(c:propose("queue.renew", attempt))
     end
     c:run(6)
-    assert.equal("not_taken", refusal(c:propose("queue.renew", attempt)))
+    assert.equal("not_taken", rejection(c:propose("queue.renew", attempt)))
     assert.equal(1, c:query("queue.counts", {}).dead)
     assert(c:propose("queue.ack", attempt))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
@@ -180,7 +180,7 @@ describe("the queue example", function()
   it("discards a dead letter", function()
     local c <close> = sim.cluster { app = "examples/queue" }
     local id = c:propose("queue.push", { attempts = 1 })
-    assert.equal("not_found", refusal(c:propose("queue.discard", { id = id + 1 })))
+    assert.equal("not_found", rejection(c:propose("queue.discard", { id = id + 1 })))
     assert.equal(
       "dead",
       c:propose("queue.fail", { id = id, attempt = c:propose("queue.take", {}).attempt })
@@ -201,7 +201,7 @@ describe("the queue example", function()
     end
     assert.equal(
       "not_taken",
-      refusal(c:propose("queue.ack", { id = taken.id, attempt = taken.attempt }))
+      rejection(c:propose("queue.ack", { id = taken.id, attempt = taken.attempt }))
     )
     assert(c:propose("queue.release", { id = taken.id, attempt = taken.attempt }))
     assert.same({ pushed = 3, ready = 0, dead = 0, done = 3 }, c:query("queue.counts", {}))
@@ -235,10 +235,13 @@ describe("the mailer example", function()
       local function send(delay_ms)
         return c:propose("send", { from = "a", to = "b", text = "", delay_ms = delay_ms })
       end
-      assert.equal("bad_request", refusal(send(-1)))
+      assert.equal("bad_request", rejection(send(-1)))
       assert(send() and send() and send())
-      assert.equal("exhausted", refusal(send()))
-      assert.equal("bad_request", refusal(c:propose("quota.take", { name = "a", limit = 100 })))
+      assert.equal("exhausted", rejection(send()))
+      assert.equal(
+        "bad_request",
+        rejection(c:propose("quota.take", { name = "a", limit = 100 }))
+      )
       assert(
         c:propose("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" })
       )
@@ -320,7 +323,7 @@ describe("the rate limiter", function()
       assert.equal(409, c:request { path = "/relay", json = {}, headers = headers }.status)
     end
     assert.equal(1, (used()))
-    assert.equal("command_failed", refusal(c:propose("guess", { fails = true })))
+    assert.equal("command_failed", rejection(c:propose("guess", { fails = true })))
     c:propose("later", {})
     c:run(1)
     for _, path in ipairs { "/v1/command/guess", "/relay", "/raise" } do
@@ -332,7 +335,7 @@ describe("the rate limiter", function()
       )
     end
     c:run(61)
-    assert.equal("wrong_code wrong_code wrong_code exhausted", refusal(c:propose("many", {})))
+    assert.equal("wrong_code wrong_code wrong_code exhausted", rejection(c:propose("many", {})))
     assert.equal(3, c:query("tries.used", { name = "ann" }))
     assert.is_nil(c:state("n1").changed)
     assert.same({}, c:sql "SELECT id FROM rows")
@@ -353,7 +356,7 @@ describe("the rate limiter", function()
       { "command_failed", { bytes = 1 << 30 } },
       { "state_full", { bytes = 1 << 16 } },
     } do
-      assert.equal(case[1], (app:refusal("exceed", case[2])))
+      assert.equal(case[1], (app:rejection("exceed", case[2])))
       assert.equal(used, app:query("tries.used", { name = "ann" }))
     end
   end)

@@ -61,7 +61,7 @@ describe("the zones example", function()
 
   it("admits only servers with a zone label, up to nine", function()
     assert.are.equal(
-      "refuse it has no zone: start it with --label zone=NAME",
+      "reject it has no zone: start it with --label zone=NAME",
       decided(three(1), { server = server("n4", nil) })
     )
     assert.are.equal("admit learner", decided(three(1), { server = server("n4", "b") }))
@@ -70,7 +70,7 @@ describe("the zones example", function()
       more[#more + 1] = server("n" .. i, "d")
     end
     assert.are.equal(
-      "refuse the cluster has nine servers, which is enough",
+      "reject the cluster has nine servers, which is enough",
       decided(three(1, more), { server = server("n10", "b") })
     )
   end)

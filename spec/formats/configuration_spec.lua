@@ -256,7 +256,7 @@ describe("a configuration change", function()
   end)
 end)
 
-local function refusal(change)
+local function rejection(change)
   local decoded, code, text = formats.configuration_decode(encoded(change))
   assert.is_nil(decoded)
   return code .. ": " .. text
@@ -264,7 +264,7 @@ end
 
 describe("decoding a configuration", function()
   it("of a newer format level returns VERSION, whatever else it contains", function()
-    local text = refusal(function(map)
+    local text = rejection(function(map)
       map.version, map.servers = 2, "elsewhere"
     end)
     assert.matches("version: configuration: format level 2, but this program", text, 1, true)
@@ -273,19 +273,19 @@ describe("decoding a configuration", function()
   it("with an unknown key or role returns VERSION, and names it", function()
     assert.matches(
       'version: configuration: the key "quorum" is not known',
-      refusal(function(map) map.quorum = 3 end),
+      rejection(function(map) map.quorum = 3 end),
       1,
       true
     )
     assert.matches(
       'version: configuration: the server key "weight" is not known',
-      refusal(function(map) map.servers[1].weight = 3 end),
+      rejection(function(map) map.servers[1].weight = 3 end),
       1,
       true
     )
     assert.matches(
       "version: configuration: server n1 has role 3",
-      refusal(function(map) map.servers[1].role = 3 end),
+      rejection(function(map) map.servers[1].role = 3 end),
       1,
       true
     )
@@ -393,7 +393,9 @@ describe("decoding a configuration", function()
   for _, row in ipairs(broken) do
     it(
       "returns CORRUPT for: " .. row[1],
-      function() assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true) end
+      function()
+        assert.matches("corrupt: configuration: " .. row[3], rejection(row[2]), 1, true)
+      end
     )
   end
 

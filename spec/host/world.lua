@@ -479,8 +479,8 @@ function Node:persist()
 end
 
 -- Reports a full disk: the first pending write and all later ones are rolled back.
-function Node:refuse()
-  local write = assert(self.writes[1], "nothing to refuse")
+function Node:reject()
+  local write = assert(self.writes[1], "nothing to reject")
   self.writes = {}
   if write.configuration then
     self.host:bootstrapped("disk_full")
@@ -632,7 +632,7 @@ function World:hello(a, b, change)
     to.heard[a] = { id = hello.id, incarnation = hello.incarnation, cluster = hello.cluster }
     return true
   end
-  from.host:refused(b, code, text)
+  from.host:rejected(b, code, text)
   return nil, code, text
 end
 

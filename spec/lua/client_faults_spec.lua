@@ -179,7 +179,7 @@ describe("a silent node", function()
       end
       local answers = client:ask_each(addresses, "members", 0.3)
       assert.is_true(seconds() - began < 0.55)
-      assert.matches("^127.0.0.1:1: .*refused", answers[1].err.message)
+      assert.matches("^127.0.0.1:1: .*rejected", answers[1].err.message)
       for i = 2, 3 do
         assert.equal(addresses[i] .. ": it does not answer in time", answers[i].err.message)
       end
@@ -230,7 +230,7 @@ describe("a response", function()
         assert.are.equal(i, client:propose "add")
       end
       assert.are.equal(5, client:query "get")
-      local _, err = client:propose("add", { refuse = "conflict" })
+      local _, err = client:propose("add", { reject = "conflict" })
       assert.are.same({ "conflict", "as asked" }, { err.code, err.message })
     end)
   end)
@@ -421,7 +421,7 @@ describe("an error response", function()
           return { first = 0, after = "close" }
         end
         assert.are.equal(case[3], select(2, client:propose "add").code)
-        -- its only attempt was refused
+        -- its only attempt was rejected
         assert.are.equal(case[1], select(2, client:propose "add").code)
       end
     end)
@@ -439,7 +439,7 @@ describe("an error response", function()
       } do
         for _, options in ipairs { {}, { session = false } } do
           local before = #nodes[1].seen + #nodes[2].seen
-          local result, err = client:propose("add", { refuse = code }, options)
+          local result, err = client:propose("add", { reject = code }, options)
           assert.are.same({ nil, code, "as asked" }, { result, err.code, err.message })
           assert.are.equal(code .. ": as asked", tostring(err))
           assert.is_true(#nodes[1].seen + #nodes[2].seen - before <= 3, "asked again: " .. code)

@@ -17,7 +17,7 @@ function fsm.commands.add(state, command)
   state.total = state.total + (command.by or 1)
   return state.total
 end
-function fsm.commands.refuse(_, command) return nil, { code = command.code, message = "no", more = { 1, 2 } } end
+function fsm.commands.reject(_, command) return nil, { code = command.code, message = "no", more = { 1, 2 } } end
 function fsm.commands.partly() return nil, { code = "partly", rejected = { "b" } } end
 function fsm.commands.fail() error "on purpose" end
 function fsm.commands.echo(state, value)
@@ -213,7 +213,7 @@ describe("a client of three nodes", function()
       } do
         local began = seconds()
         local result
-        result, err = client:propose("refuse", { code = code })
+        result, err = client:propose("reject", { code = code })
         assert.are.same({ code, "no", { 1, 2 } }, { err.code, err.message, err.more })
         assert.is_nil(result)
         assert.is_true(err.rejected)
@@ -235,8 +235,8 @@ describe("a client of three nodes", function()
       )
       assert.are.equal(3, client:propose "add")
       assert.is_number(assert(client:admin("snapshot", nil, { node = "n2" })).index)
-      local _, refused = client:admin("remove", { id = "n9" })
-      assert.is_string(refused.code)
+      local _, rejected = client:admin("remove", { id = "n9" })
+      assert.is_string(rejected.code)
       assert.are.equal(3, #assert(client:call "members"))
       assert.are.equal("voter", assert(client:call("members", {}, { node = "n2" }))[1].role)
 
@@ -342,7 +342,7 @@ describe("a stock lua5.4", function()
       assert.are.equal(0, code, text)
       local expected = {
         "^written at revision %d+$",
-        "^refused: conflict, it is hello$",
+        "^rejected: conflict, it is hello$",
         "^read: hello$",
         "^the leader is " .. leader .. "$",
       }

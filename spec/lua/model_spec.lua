@@ -81,9 +81,9 @@ describe("the model checker", function()
   end)
 
   it("treats a command that returned an error as having changed nothing", function()
-    local refused = op("set", 2, 2, 3, { error = { code = "no" } })
-    good { op("set", 1, 0, 1), refused, op("get", 1, 4, 5) }
-    bad { op("set", 1, 0, 1), refused, op("get", 2, 4, 5) }
+    local rejected = op("set", 2, 2, 3, { error = { code = "no" } })
+    good { op("set", 1, 0, 1), rejected, op("get", 1, 4, 5) }
+    bad { op("set", 1, 0, 1), rejected, op("get", 2, 4, 5) }
   end)
 
   it("gives step a copy of the state that it may change in place", function()
@@ -196,7 +196,7 @@ the model's state is 1, which does not explain:
   end)
 end)
 
--- A counter with a limit: add answers the new sum or refuses, get shows it.
+-- A counter with a limit: add answers the new sum or rejects, get shows it.
 local counter = {
   init = function() return 0 end,
   step = function(sum, one)

@@ -1,10 +1,10 @@
 /*
  * native.core: the Raft core by itself, driven from Lua: one event table in, a list of effect
  * tables out. Names and units are those of raft/raft.h; types of events, effects and messages are
- * their names in lower case ("persist_refused", "read_log", "append_result").
+ * their names in lower case ("persist_rejected", "read_log", "append_result").
  *
  *   new{ id=, election_timeout_us=, ... } -> core       a setting not given has its default
- *   core:step(event) -> effects, code, text             code "ok", or why it was refused
+ *   core:step(event) -> effects, code, text             code "ok", or why it was rejected
  *   core:status() -> table      core:term(index) -> term       core:entry(index) -> entry or nil
  *   core:prepare(index) -> the meta of a snapshot to be taken there
  *   core:close()                                        drops every payload; the core is gone
@@ -14,8 +14,8 @@
  * configuration_index, configuration}, last_index, last_chain, last_time_ms, runs={{first, term}},
  * configurations={entry}}, seed, incarnation; receive: message; propose: entries (assigned fields
  * are written back); read: context, mode ("lease" or round), ask; configure: expected, wanted
- * (encoded), forced, time_ms (index, term and refusal are written back); transfer: target;
- * persisted, persist_refused: sequence; log_read: token, entries; applied: index; unreachable:
+ * (encoded), forced, time_ms (index, term and rejection are written back); transfer: target;
+ * persisted, persist_rejected: sequence; log_read: token, entries; applied: index; unreachable:
  * peer; snapshot_taken: snapshot (a
  * meta); chunk_read: token, bytes; chunk_written: token, offset; snapshot_installed,
  * snapshot_failed: token. A durable without `base` has a log that begins after its snapshot.
@@ -323,7 +323,7 @@ static void check_event(lua_State *L, int table, struct raft_event *event)
         {"propose", RAFT_EVENT_PROPOSE, check_propose},
         {"read", RAFT_EVENT_READ, check_read},
         {"persisted", RAFT_EVENT_PERSISTED, check_persisted},
-        {"persist_refused", RAFT_EVENT_PERSIST_REFUSED, check_persisted},
+        {"persist_rejected", RAFT_EVENT_PERSIST_REJECTED, check_persisted},
         {"log_read", RAFT_EVENT_LOG_READ, check_log_read},
         {"applied", RAFT_EVENT_APPLIED, check_applied},
         {"unreachable", RAFT_EVENT_UNREACHABLE, check_unreachable},
@@ -369,7 +369,7 @@ static void write_back_change(lua_State *L, int table, struct raft_configure *ch
     lua_pushvalue(L, table);
     set_u64(L, "index", change->index);
     set_u64(L, "term", change->term);
-    set_text(L, "refusal", refusal_name(change->refusal));
+    set_text(L, "rejection", rejection_name(change->rejection));
     lua_pop(L, 1);
     raft_configuration_deinit((struct raft_configuration *)change->wanted);
 }

@@ -458,14 +458,14 @@ static int receive_hello(lua_State *L)
     return push_code(world, code, &error);
 }
 
-/* host:refused(by, code, text) */
-static int refused(lua_State *L)
+/* host:rejected(by, code, text) */
+static int rejected(lua_State *L)
 {
     struct world *world = check_world(L);
     struct error error;
     enum error_code code = check_error(L, 3, &error);
     struct raft_id by = raft_id_of(luaL_checkstring(L, 2));
-    host_refused(world->host, &by, code, error.text);
+    host_rejected(world->host, &by, code, error.text);
     return finish(world, 0);
 }
 
@@ -688,7 +688,7 @@ static int clock_off(lua_State *L)
     return 2;
 }
 
-/* host:address_of(id): the member's address, and that of a refused copy */
+/* host:address_of(id): the member's address, and that of a rejected copy */
 static int address_of(lua_State *L)
 {
     struct world *world = check_world(L);
@@ -786,7 +786,7 @@ int luaopen_native_host(lua_State *L)
         {"disk_measured", disk_measured},
         {"log_read", log_read},
         {"hello", hello},
-        {"refused", refused},
+        {"rejected", rejected},
         {"receive_hello", receive_hello},
         {"receive", receive},
         {"forwarded", forwarded},

@@ -63,7 +63,7 @@ static int machine_has(lua_State *L)
     return 2;
 }
 
-/* machine:fail_allocation(nth): from that allocation on, the system refuses the VM memory; 0 turns
+/* machine:fail_allocation(nth): from that allocation on, the system rejects the VM memory; 0 turns
  * that off */
 static int machine_fail_allocation(lua_State *L)
 {

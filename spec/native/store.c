@@ -337,7 +337,7 @@ static int store_lua_counters(lua_State *L)
     set_u64(L, "writes", counters.writes);
     set_u64(L, "entries", counters.entries);
     set_u64(L, "bytes", counters.bytes);
-    set_u64(L, "refusals", counters.refusals);
+    set_u64(L, "rejections", counters.rejections);
     set_u64(L, "checkpoints", counters.checkpoints);
     set_u64(L, "trimmed", counters.trimmed);
     set_u64(L, "inserted", counters.inserted);

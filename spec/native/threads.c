@@ -276,7 +276,7 @@ static int counters(lua_State *L)
     lua_createtable(L, 0, 8);
     set_u64(L, "taken", files.taken);
     set_u64(L, "installed", files.installed);
-    set_u64(L, "refusals", files.refusals);
+    set_u64(L, "rejections", files.rejections);
     set_u64(L, "written_bytes", files.written_bytes);
     set_u64(L, "read_bytes", files.read_bytes);
     set_u64(L, "waiting", files.waiting);

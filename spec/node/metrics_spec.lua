@@ -321,7 +321,7 @@ describe("the metrics of the app", function()
 local fsm = { commands = {}, queries = {}, arguments = { add = { name = "string" } } }
 function fsm.init() return { items = { a = { 1 }, b = { 2 } }, count = 1 } end
 function fsm.commands.add(state, command) state[command.name] = { "x" } end
-function fsm.commands.refuse() return nil, "no" end
+function fsm.commands.reject() return nil, "no" end
 function fsm.commands.fail() error "wrong" end
 function fsm.commands.crawl() for _ = 1, 5000000 do end end
 function fsm.commands.later(_, _, ctx) ctx.after(0, "crawl") end
@@ -333,7 +333,7 @@ local cluster = require "moonclave.cluster"
 return { routes = {
   ["GET /status/:code"] = function(request) return tonumber(request.params.code) end,
   ["GET /raise"] = function() error "planted" end,
-  ["GET /relay"] = function() return cluster.relay "refuse" end,
+  ["GET /relay"] = function() return cluster.relay "reject" end,
 } }]]
   local c, folder
   setup(function()
@@ -357,7 +357,7 @@ return { routes = {
   local function get(path) return c:http("n1", "GET", path) end
   local function counts(families, kind, name)
     local found = {}
-    for i, what in ipairs { "calls", "errors", "refusals" } do
+    for i, what in ipairs { "calls", "errors", "rejections" } do
       found[i] =
         value(families, "moonclave_app_" .. what .. "_total", { kind = kind, name = name })
     end
@@ -385,7 +385,7 @@ return { routes = {
       local families = metrics(c, "n1")
       assert.same({ 2, 0, 1 }, counts(families, "command", "add"))
       assert.same({ 1, 1, 0 }, counts(families, "command", "fail"))
-      assert.same({ 1, 0, 1 }, counts(families, "command", "refuse"))
+      assert.same({ 1, 0, 1 }, counts(families, "command", "reject"))
       assert.same({ 0, 0, 0 }, counts(families, "command", "odd%22%5C%0A%25%FF"))
       assert.same({ 1, 0, 0 }, counts(families, "query", "peek"))
       assert.same({ 3, 1, 1 }, counts(families, "route", "GET /status/:code"))

@@ -88,9 +88,9 @@ describe("a node", function()
           class = { type = "string", enum = { "first", "second" }, default = "second" },
         },
       }, arguments(first.paths["/v1/command/book"].post))
-      local refused = c:http("n1", "POST", "/v1/command/book", '{"rows":[{}]}')
-      assert.equal(400, refused.status)
-      assert.matches("'rows[1].id' is missing", refused.body, 1, true)
+      local rejected = c:http("n1", "POST", "/v1/command/book", '{"rows":[{}]}')
+      assert.equal(400, rejected.status)
+      assert.matches("'rows[1].id' is missing", rejected.body, 1, true)
       assert.equal("a_b", first.paths["/v1/query/a%20b"].post.operationId)
       assert.matches("`timeout` (504)", json.encode(first.components.schemas.Failure), 1, true)
 

@@ -310,7 +310,7 @@ end)
 -- These specs submit one job at a time, because the lossy disk is not thread-safe.
 describe("a node's disk threads on a full disk", function()
   it("abandon a snapshot at whichever call fails, and take the next one", function()
-    local refusals, call, through = {}, 0, false
+    local rejections, call, through = {}, 0, false
     repeat
       call = call + 1
       local t <close> = open("/data", call)
@@ -326,7 +326,7 @@ describe("a node's disk threads on a full disk", function()
           break
         end
         assert.are.equal("disk_full", report.code, report.text)
-        refusals[report.kind] = (refusals[report.kind] or 0) + 1
+        rejections[report.kind] = (rejections[report.kind] or 0) + 1
         local late = ask(t, { kind = "write", bytes = "x" })
         assert.are.equal(report.kind == "finish" and "unavailable" or "disk_full", late.code)
       end
@@ -336,13 +336,13 @@ describe("a node's disk threads on a full disk", function()
       assert.are.equal(bytes_of(last, 150000), (read_all(t, last, 1 << 20)))
     until through
     assert.is_true(
-      refusals.write >= 10 and refusals.finish >= 20,
-      "finishing was refused in its file and in the log"
+      rejections.write >= 10 and rejections.finish >= 20,
+      "finishing was rejected in its file and in the log"
     )
   end)
 
   it("keep the received part of a snapshot, and resume from there", function()
-    local call, refused, through = 0, 0
+    local call, rejected, through = 0, 0
     repeat
       call = call + 1
       local t <close> = open("/data", call)
@@ -352,7 +352,7 @@ describe("a node's disk threads on a full disk", function()
       local function ask_or_again(job)
         local report = ask(t, job)
         if report.code == "disk_full" then
-          refused = refused + 1
+          rejected = rejected + 1
           local there = ok(ask(t, { kind = "receive", meta = meta })).offset
           return nil, there
         end
@@ -380,7 +380,7 @@ describe("a node's disk threads on a full disk", function()
       assert.are.same({ 500, 500 }, { t:durable().snapshot.index, t:durable().last_index })
       assert.are.equal(bytes, (read_all(t, 500, 1 << 20)))
     until through
-    assert.is_true(refused > 6, refused)
+    assert.is_true(rejected > 6, rejected)
   end)
 
   it("finish a snapshot although a log write was rejected", function()
@@ -389,10 +389,10 @@ describe("a node's disk threads on a full disk", function()
     ok(ask(t, { kind = "begin", meta = meta_of(last, chain) }))
     t:fail("full", 1)
     local sequence = t:append(10, 100)
-    local refusal = collect(t, 1)[1] -- once the failure is collected, writes are accepted again
+    local rejection = collect(t, 1)[1] -- once the failure is collected, writes are accepted again
     assert.are.same(
       { "persisted", "disk_full", sequence },
-      { refusal.what, refusal.code, refusal.sequence }
+      { rejection.what, rejection.code, rejection.sequence }
     )
     ok(ask(t, { kind = "finish", meta = meta_of(last, chain) }))
     assert(t:restart())

@@ -45,12 +45,12 @@ local function operate(c, server)
   local counts = c.counts
   if chance(12) then
     local status = server:status()
-    local code, refusal = server:configure(another(status.configuration), {
+    local code, rejection = server:configure(another(status.configuration), {
       forced = chance(25),
       expected = chance(95) and status.configuration_index or status.last_index,
     })
-    counts[code == "ok" and "changes" or refusal] = (
-      counts[code == "ok" and "changes" or refusal] or 0
+    counts[code == "ok" and "changes" or rejection] = (
+      counts[code == "ok" and "changes" or rejection] or 0
     ) + 1
     if code == "ok" and server:status().configuration.outgoing[1] then
       counts.joint = (counts.joint or 0) + 1

@@ -28,11 +28,11 @@ local function led(members, options)
   return c
 end
 
-local function refused(server, members, options)
+local function rejected(server, members, options)
   local before = server:status().last_index
-  local code, refusal = server:configure(members, options)
+  local code, rejection = server:configure(members, options)
   assert.equal(before, server:status().last_index)
-  return { code, refusal }
+  return { code, rejection }
 end
 
 describe("a membership change (§4.1)", function()
@@ -53,12 +53,12 @@ describe("a membership change (§4.1)", function()
 
   it("must name the configuration that it replaces, which its entry records", function()
     local c = led { "a", "b", "c" }
-    assert.same({ "conflict", "stale" }, refused(c.a, { "a", "b" }, { expected = 1 }))
+    assert.same({ "conflict", "stale" }, rejected(c.a, { "a", "b" }, { expected = 1 }))
     assert.equal("ok", (c.a:configure({ "a", "b" }, { expected = 0 })))
     c:settle()
     assert.same(
       { "conflict", "stale" },
-      refused(c.a, { "a", "b", "c" }, { expected = 0, forced = true })
+      rejected(c.a, { "a", "b", "c" }, { expected = 0, forced = true })
     )
     assert.equal(
       "ok",
@@ -84,31 +84,31 @@ describe("a membership change (§4.1)", function()
 
   it("is rejected by a follower, and by a server whose disk is full", function()
     local c = led { "a", "b", "c" }
-    assert.same({ "not_leader", "not_leader" }, refused(c.b, { "a", "b" }))
+    assert.same({ "not_leader", "not_leader" }, rejected(c.b, { "a", "b" }))
     c.a:propose "x"
-    c.a:refuse()
-    assert.same({ "disk_full", "disk_full" }, refused(c.a, { "a", "b" }))
+    c.a:reject()
+    assert.same({ "disk_full", "disk_full" }, rejected(c.a, { "a", "b" }))
   end)
 
   it("is rejected if it is malformed, changes nothing or leaves no voter", function()
     local c = led { "a", "b", "c" }
     assert.same(
       { "bad_request", "no_voters" },
-      refused(c.a, { voters = {}, learners = { "a", "b", "c" } })
+      rejected(c.a, { voters = {}, learners = { "a", "b", "c" } })
     )
-    assert.same({ "bad_request", "no_voters" }, refused(c.a, { voters = {} }))
-    assert.same({ "bad_request", "no_change" }, refused(c.a, { "a", "b", "c" }))
+    assert.same({ "bad_request", "no_voters" }, rejected(c.a, { voters = {} }))
+    assert.same({ "bad_request", "no_change" }, rejected(c.a, { "a", "b", "c" }))
     assert.same(
       { "bad_request", "malformed" },
-      refused(c.a, { voters = { "a", "b", "c" }, leaving = { "d" } })
+      rejected(c.a, { voters = { "a", "b", "c" }, leaving = { "d" } })
     )
     assert.same(
       { "bad_request", "malformed" },
-      refused(c.a, { voters = { "a", "b" }, incarnations = { b = 0 } })
+      rejected(c.a, { voters = { "a", "b" }, incarnations = { b = 0 } })
     )
     assert.same(
       { "bad_request", "incarnation" },
-      refused(c.a, { voters = { "a", "b", "c" }, incarnations = { b = 5 } })
+      rejected(c.a, { voters = { "a", "b", "c" }, incarnations = { b = 5 } })
     )
   end)
 
@@ -203,11 +203,11 @@ describe("a learner (§4.2.1)", function()
     end
     c:settle()
     -- not even a learner
-    assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
+    assert.same({ "unavailable", "not_caught_up" }, rejected(c.a, { "a", "b", "c", "d" }))
     c:cut("d", "a")
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, learners = { "d" } }))
     c:settle()
-    assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
+    assert.same({ "unavailable", "not_caught_up" }, rejected(c.a, { "a", "b", "c", "d" }))
     c:heal()
     c:advance(2 * HEARTBEAT)
     local d = c.a:status().peers.d
@@ -257,7 +257,7 @@ describe("a learner (§4.2.1)", function()
     )
     c:advance(3 * T)
     assert.same({ true, 2 }, { c.a:status().peers.d.stuck, c.a:status().commit_index })
-    assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
+    assert.same({ "unavailable", "not_caught_up" }, rejected(c.a, { "a", "b", "c", "d" }))
     assert.equal("ok", (c.a:configure { "a", "b", "c" })) -- it may go
     c:settle()
     assert.is_false(c.a:status().configuration_pending)
@@ -297,7 +297,7 @@ describe("a change of several voters at once (§4.3)", function()
       { joint.voters, joint.outgoing, joint.leaving }
     )
     assert.equal("127.0.0.1:" .. 5000 + ("b"):byte(), joint.addresses.b)
-    assert.same({ "unavailable", "pending" }, refused(c.a, { "a", "d" }))
+    assert.same({ "unavailable", "pending" }, rejected(c.a, { "a", "d" }))
     c:settle()
     local status = c.a:status()
     assert.same({ { "a", "d", "e" }, {}, {}, 3 }, {
@@ -424,8 +424,8 @@ local function teacher()
 end
 
 local function change(c, members, by, options)
-  local code, refusal = c.a:configure(members, options)
-  assert.equal("ok", code, refusal)
+  local code, rejection = c.a:configure(members, options)
+  assert.equal("ok", code, rejection)
   c.a:persist()
   for _, id in ipairs(by) do
     c:ack(id, "a", c.a:status().last_index)
@@ -450,8 +450,8 @@ describe("a learner", function()
       conflict_index = 1,
     }
     assert.same({ 0, false }, { peer(c, "d").rounds, peer(c, "d").caught_up })
-    local code, refusal = c.a:configure { "a", "b", "c", "d" }
-    assert.same({ "unavailable", "not_caught_up" }, { code, refusal })
+    local code, rejection = c.a:configure { "a", "b", "c", "d" }
+    assert.same({ "unavailable", "not_caught_up" }, { code, rejection })
     c:ack("d", "a", 7)
     assert.same({ 1, true }, { peer(c, "d").rounds, peer(c, "d").caught_up })
     assert.equal("ok", (c.a:configure { "a", "b", "c", "d" }))
@@ -542,7 +542,7 @@ describe("a server without an address", function()
     wanted.servers[4].addresses = {}
     local event =
       { type = "configure", wanted = formats.configuration_encode(wanted), expected = 0 }
-    assert.same({ "bad_request", "malformed" }, { c.a:event(event), event.refusal })
+    assert.same({ "bad_request", "malformed" }, { c.a:event(event), event.rejection })
     assert.equal(1, c.a:status().last_index)
     assert.equal("ok", (c.a:configure(with_d)))
   end)
@@ -592,8 +592,8 @@ describe("servers that are removed one after another", function()
     local c = leader()
     change(c, { "a", "b", "c", "d" }, { "b", "c", "e" })
     assert.same({ "departed", true }, { peer(c, "e").membership, peer(c, "e").caught_up })
-    local code, refusal = c.a:configure(FIVE)
-    assert.same({ "unavailable", "not_caught_up" }, { code, refusal })
+    local code, rejection = c.a:configure(FIVE)
+    assert.same({ "unavailable", "not_caught_up" }, { code, rejection })
   end)
 end)
 

@@ -191,7 +191,7 @@ describe("a full disk", function()
     c:ack("b", "a", 1)
     c.a:propose "x"
     c:take "b"
-    c.a:refuse()
+    c.a:reject()
     local status = c.a:status()
     assert.same(
       { "follower", 1, "", true },
@@ -208,16 +208,16 @@ describe("a full disk", function()
   it("keeps a server from campaigning until a retry succeeds", function()
     local c = played()
     c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-    c.a:refuse()
-    local refused_us = c.now_us
-    assert.equal(refused_us + RETRY, c.a.deadline_us)
-    c.now_us = refused_us + RETRY - 1
+    c.a:reject()
+    local rejected_us = c.now_us
+    assert.equal(rejected_us + RETRY, c.a.deadline_us)
+    c.now_us = rejected_us + RETRY - 1
     c.a:timer()
     assert.equal(0, #c.a.writes)
     for _ = 1, 5 do
       c.a:timer_after(2 * T)
       assert.equal("follower", c.a:role())
-      c.a:refuse()
+      c.a:reject()
     end
     c.a:timer_after(RETRY)
     c.a:persist()
@@ -233,7 +233,7 @@ describe("a full disk", function()
     c:append("b", "a", 2, log, 1, 2)
     c:append("b", "a", 2, log, 3, 1)
     assert.same({ 1, 2 }, sequences(c.a))
-    c.a:refuse()
+    c.a:reject()
     assert.equal(1, c.a:status().durable_index)
     c.a:timer_after(RETRY)
     local write = c.a.writes[1]
@@ -255,7 +255,7 @@ describe("a full disk", function()
     c:append("b", "a", 1, log, 0, 1)
     c:append("b", "a", 1, log, 1, 2)
     local second = table.remove(c.a.writes)
-    c.a:event { type = "persist_refused", sequence = second.sequence }
+    c.a:event { type = "persist_rejected", sequence = second.sequence }
     c.a:timer_after(RETRY)
     assert.same({ 1, 3 }, sequences(c.a))
     assert.same({ 2, 3 }, scenes.indexes(c.a.writes[2]))
@@ -263,16 +263,16 @@ describe("a full disk", function()
     assert.same({ 1, true }, { c.a:status().durable_index, c.a:status().disk_full })
     c.a:persist(1)
     assert.same({ 3, false }, { c.a:status().durable_index, c.a:status().disk_full })
-    c.a:event { type = "persist_refused", sequence = 2 } -- old news
+    c.a:event { type = "persist_rejected", sequence = 2 } -- old news
     assert.is_false(c.a:status().disk_full)
   end)
 
   it("delays held messages until the retry is durable", function()
     local c = played()
     c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
-    c.a:refuse()
+    c.a:reject()
     c.a:timer_after(RETRY)
-    c.a:refuse()
+    c.a:reject()
     assert.equal(0, #c:take "b")
     c.a:timer_after(RETRY)
     c.a:persist()
@@ -285,7 +285,7 @@ describe("a full disk", function()
     c:append("b", "a", 1, log, 0, 1)
     c.a:persist()
     c:append("b", "a", 1, log, 1, 1)
-    c.a:refuse()
+    c.a:reject()
     c:take "b"
     local bytes = c.a:status().tail_bytes
     for _ = 1, 20 do
@@ -307,7 +307,7 @@ describe("a full disk", function()
   it("holds only the newest response for a peer, however many appends arrive", function()
     local c = played()
     c:append("b", "a", 1, {}, 0, 0)
-    c.a:refuse()
+    c.a:reject()
     for round = 1, 100 do
       c:append("b", "a", 1, {}, 0, 0, { round = round })
     end
@@ -363,7 +363,7 @@ describe("a full disk", function()
     local c = Cluster.new { ids = { "a" } }
     c:settle()
     c.a:propose "x"
-    c.a:refuse()
+    c.a:reject()
     assert.same({ "follower", "disk_full" }, { c.a:role(), (c.a:propose "y") })
     c:advance(4 * T)
     assert.equal("leader", c.a:role())
@@ -505,7 +505,7 @@ describe("a full disk", function()
     c:append("b", "a", 1, log, 0, 1)
     c:append("b", "a", 1, log, 1, 1)
     local first = table.remove(c.a.writes, 1)
-    c.a:refuse() -- the second
+    c.a:reject() -- the second
     c.a.writes = { first }
     c.a:persist()
     assert.is_true(c.a:status().disk_full)
@@ -529,7 +529,7 @@ describe("a stale report from the disk", function()
     c.a:event { type = "persisted", sequence = 1 }
     assert.equal(0, #c:take "b")
     local d = scenes.leader()
-    d.a:event { type = "persist_refused", sequence = 1 }
+    d.a:event { type = "persist_rejected", sequence = 1 }
     assert.same({ "leader", false }, { d.a:role(), d.a:status().disk_full })
   end)
 end)

@@ -102,14 +102,14 @@ describe("the vote of a server that has dropped entries up to index 4 of term 2"
     }
     c:settle()
     local vote = c:take("c", "vote")[1]
-    return not vote.granted and (vote.unsure and "both" or "refused")
+    return not vote.granted and (vote.unsure and "both" or "rejected")
       or vote.unsure and "unsure"
       or "sure"
   end
 
   it("is sure only for a log that reaches that position", function()
     for _, row in ipairs {
-      { 0, 0, "refused" },
+      { 0, 0, "rejected" },
       { 1, 1, "unsure" },
       { 1, 9, "unsure" },
       { 2, 3, "unsure" },

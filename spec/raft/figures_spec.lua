@@ -239,17 +239,17 @@ describe("Figure 7:", function()
       c:isolate(id)
       c:elect "leader"
       c:heal()
-      local refusals = 0
+      local rejections = 0
       local queue = c.queue
       c.queue = function(self, server, message)
         if server.id == id and message.type == "append_result" and not message.success then
-          refusals = refusals + 1
+          rejections = rejections + 1
         end
         return queue(self, server, message)
       end
       c:advance(4 * Cluster.HEARTBEAT)
       assert.same({ 1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8 }, Cluster.terms(c[id].disk.log), id)
-      assert(refusals <= 3, ("%s: %d refusals"):format(id, refusals))
+      assert(rejections <= 3, ("%s: %d rejections"):format(id, rejections))
       c:close()
     end
   end)

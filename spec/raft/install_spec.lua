@@ -2,7 +2,7 @@
 -- handles late messages and disk reports.
 local Cluster = require "raft.support.cluster"
 local follower = require("raft.support.snapshot_scene").follower
-local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
+local WANTED, INSTALLED, REJECTED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REJECTED
 
 local MEMBERS = { "a", "b", "c" }
 local log = Cluster.log { 1, 1, 1, 2, 2, 2 }
@@ -333,7 +333,7 @@ describe("the install of a snapshot", function()
   it("waits until the log writes that a full disk rejected have been retried", function()
     local c = offered({}, { settings = { disk_retry_us = 1000 } })
     c:append("b", "a", 2, log, 0, 2)
-    c.a:refuse()
+    c.a:reject()
     c:chunk("b", "a", 2, snapshot, 1, 0, #snapshot.bytes)
     c.a:write_chunk()
     assert.same({ true, 0 }, { c.a:status().disk_full, #c.a.installs })
@@ -352,7 +352,7 @@ describe("the install of a snapshot", function()
     c.a:fail_install()
     local answer = answers(c)[1]
     assert.same(
-      { REFUSED, 5, 1, 0 },
+      { REJECTED, 5, 1, 0 },
       { answer.status, answer.index, answer.attempt, c.a:status().installing_index }
     )
     c:chunk("b", "a", 2, snapshot, 2)

@@ -31,7 +31,7 @@ local once = {
   },
   { "session_outlives", "host/sessions/sessions", "expires at the first entry" },
   { "keys_by_clock", "host/sessions/sessions", "survives a jump of the clock, which counts" },
-  { "refusal_for_all", "host/requests/retry", "has an unknown outcome if its session is" },
+  { "rejection_for_all", "host/requests/retry", "has an unknown outcome if its session is" },
   { "fence_ignored", "host/requests/retry", "is rejected after a stale leader has appended" },
   { "fence_any_term", "host/requests/retry", "is rejected by a node that is the leader" },
   {

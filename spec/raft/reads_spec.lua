@@ -335,7 +335,7 @@ describe("a follower that asks for a read index", function()
   it("times the read out on schedule while it retries a write to a full disk", function()
     local c = follower { disk_retry_us = HEARTBEAT }
     c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-    c.a:refuse()
+    c.a:reject()
     c.a:timer_after(HEARTBEAT)
     assert.equal(1, #c.a.writes) -- the retry, which takes long
     c.a:read(1, "round", true)

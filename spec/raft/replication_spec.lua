@@ -183,7 +183,7 @@ describe("a leader", function()
     end
     c:take "b"
     for prev = 2, 4 do
-      -- the append of entry 2 was lost; the two after it and a heartbeat are refused
+      -- the append of entry 2 was lost; the two after it and a heartbeat are rejected
       c.a:receive {
         type = "append_result",
         from = "b",
@@ -436,7 +436,7 @@ describe("a follower", function()
 
   it("rejects an append with a hint that lets the leader skip whole terms", function()
     local c = played { disks = { a = { log = Cluster.log { 1, 1, 2, 2, 2, 4, 4, 4 } } } }
-    local function refusal(prev, prev_term)
+    local function rejection(prev, prev_term)
       c.a:receive {
         type = "append",
         from = "b",
@@ -450,10 +450,10 @@ describe("a follower", function()
       assert.is_false(answer.success)
       return { answer.conflict_index, answer.conflict_term, answer.last_index }
     end
-    assert.same({ 9, 4, 8 }, refusal(20, 5)) -- too short
-    assert.same({ 6, 2, 8 }, refusal(8, 3)) -- terms above the leader's are passed over
-    assert.same({ 3, 1, 8 }, refusal(7, 1))
-    assert.same({ 9, 4, 8 }, refusal(8, 5))
+    assert.same({ 9, 4, 8 }, rejection(20, 5)) -- too short
+    assert.same({ 6, 2, 8 }, rejection(8, 3)) -- terms above the leader's are passed over
+    assert.same({ 3, 1, 8 }, rejection(7, 1))
+    assert.same({ 9, 4, 8 }, rejection(8, 5))
   end)
 
   it("needs few rejections to agree with its leader, whichever log has many terms", function()
@@ -478,16 +478,16 @@ describe("a follower", function()
       c:isolate "b"
       c:elect "a"
       c:heal()
-      local refusals, queue = 0, c.queue
+      local rejections, queue = 0, c.queue
       c.queue = function(self, server, message)
         if message.type == "append_result" and not message.success then
-          refusals = refusals + 1
+          rejections = rejections + 1
         end
         return queue(self, server, message)
       end
       c:advance(4 * HEARTBEAT)
       assert.same(Cluster.terms(c.a.disk.log), Cluster.terms(c.b.disk.log))
-      assert(refusals <= 4, refusals)
+      assert(rejections <= 4, rejections)
       table.remove(newest[2])
       c:close()
     end
@@ -588,7 +588,7 @@ describe("a log that begins after a snapshot", function()
         assert.not_equal("read_log", effect.type)
       end
     end
-    local function refuse(prev_index)
+    local function reject(prev_index)
       step {
         type = "receive",
         message = {
@@ -616,8 +616,8 @@ describe("a log that begins after a snapshot", function()
     }
     assert.equal("leader", a:status().role)
     sent = {}
-    refuse(5)
-    refuse(5)
+    reject(5)
+    reject(5)
     assert.equal(1, #sent)
     assert.same(
       { "install_snapshot", 5, "" },
@@ -679,7 +679,7 @@ describe("when a follower needs entries that are only on the leader's disk,", fu
     local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
     c:crown "a"
     c:take "b"
-    local function refuse(prev_index)
+    local function reject(prev_index)
       c.a:receive {
         type = "append_result",
         from = "b",
@@ -691,8 +691,8 @@ describe("when a follower needs entries that are only on the leader's disk,", fu
         conflict_term = 1,
       }
     end
-    refuse(4)
-    refuse(3)
+    reject(4)
+    reject(3)
     assert.same({ 1, 4 }, { #c.a.log_reads, c.a.log_reads[1].first })
     c.a:answer_log_read()
     assert.equal(0, #c:take "b")

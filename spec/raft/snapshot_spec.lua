@@ -6,7 +6,7 @@ local scene = require "raft.support.snapshot_scene"
 local scenes = require "raft.support.scenes"
 local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
-local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
+local WANTED, INSTALLED, REJECTED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REJECTED
 
 local MEMBERS, follower, applied, leader =
   scene.MEMBERS, scene.follower, scene.applied, scene.leader
@@ -311,7 +311,7 @@ describe("a leader whose follower needs compacted entries", function()
       type = "snapshot_result",
       from = "b",
       term = 1,
-      status = REFUSED,
+      status = REJECTED,
       index = 10,
       snapshot_term = 1,
       attempt = offer.attempt,
@@ -472,10 +472,10 @@ describe("a follower that is sent a snapshot", function()
     c:chunk("b", "a", 2, snapshot, 1)
     c.a:persist()
     c.a:fail_chunk()
-    assert.equal(REFUSED, answer(c).status)
+    assert.equal(REJECTED, answer(c).status)
     send_all(c, 2, snapshot, 2)
     c.a:fail_install()
-    assert.equal(REFUSED, answer(c).status)
+    assert.equal(REJECTED, answer(c).status)
     c:append("b", "a", 2, log, 0, 3) -- the log is not held up
     assert.equal(3, c.a:status().last_index)
     send_all(c, 2, snapshot, 3)
@@ -567,7 +567,7 @@ describe("a follower that is sent a snapshot", function()
   it("rejects a stale leader, and stops at a second leader of one term", function()
     local c = follower({}, { term = 9 })
     c:chunk("b", "a", 2, snapshot, 1)
-    assert.same({ REFUSED, 9 }, { answer(c).status, c.a:status().term })
+    assert.same({ REJECTED, 9 }, { answer(c).status, c.a:status().term })
     c:chunk("b", "a", 9, snapshot, 1)
     assert.equal("corrupt", (c:chunk("c", "a", 9, snapshot, 1)))
   end)
@@ -637,7 +637,7 @@ end
 
 -- The follower `from` rejects the append after `prev_index`, and asks for the entries from `index`
 -- on.
-local function refuse(c, from, prev_index, index)
+local function reject(c, from, prev_index, index)
   return c.a:receive {
     type = "append_result",
     from = from,
@@ -661,7 +661,7 @@ local function offers(c, id)
 end
 
 local function ask_for_offer(c, id)
-  refuse(c, id or "b", peer(c, id or "b").next - 1, 1)
+  reject(c, id or "b", peer(c, id or "b").next - 1, 1)
   return assert(offers(c, id)[1], "no snapshot is offered")
 end
 
@@ -901,7 +901,7 @@ describe("sending a snapshot", function()
     compact(c)
     c:ack("b", "a", 11)
     local probe = peer(c, "b").next - 1
-    refuse(c, "b", probe, 12)
+    reject(c, "b", probe, 12)
     assert.same({ "snapshot", 12 }, { peer(c, "b").progress, offers(c)[1].meta.index })
   end)
 
@@ -921,7 +921,7 @@ describe("sending a snapshot", function()
         { peer(c, "b").progress, peer(c, "b").next, c.a:status().first_index }
       )
       c:take "b"
-      refuse(c, "b", 12, wanted) -- what was on its way is lost
+      reject(c, "b", 12, wanted) -- what was on its way is lost
       assert.equal("snapshot", peer(c, "b").progress)
       assert.same({ 0, 1 }, { #c:take("b", "append"), #offers(c) })
       c:close()
@@ -934,7 +934,7 @@ describe("sending a snapshot", function()
     grow(c, 11)
     compact(c)
     c.a:unreachable "b"
-    refuse(c, "b", peer(c, "b").next - 1, 11)
+    reject(c, "b", peer(c, "b").next - 1, 11)
     assert.equal("snapshot", peer(c, "b").progress)
     while peer(c, "b").progress == "snapshot" do
       c:ack("c", "a", 11)
@@ -1069,7 +1069,7 @@ describe("sending a snapshot", function()
     compact(c) -- and its snapshot is gone
     c.a:timer()
     answer_offer(c, offer)
-    answer_offer(c, offer, { status = REFUSED })
+    answer_offer(c, offer, { status = REJECTED })
     assert.same({ "replicate", 0, 0 }, { peer(c, "b").progress, #c.a.chunk_reads, #offers(c) })
   end)
 

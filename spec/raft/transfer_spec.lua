@@ -86,8 +86,8 @@ describe("a leadership transfer", function()
     assert.equal("ok", (c.a:transfer "b"))
     local code, text = c.a:transfer "c"
     assert.same({ "unavailable", "leadership is being transferred to b" }, { code, text })
-    local changed, refusal = c.a:configure { "a", "b" }
-    assert.same({ "unavailable", "transfer" }, { changed, refusal })
+    local changed, rejection = c.a:configure { "a", "b" }
+    assert.same({ "unavailable", "transfer" }, { changed, rejection })
     local lone = Cluster.new { ids = { "a" } }
     lone:settle()
     assert.equal("unavailable", (lone.a:transfer()))
@@ -362,7 +362,7 @@ describe("TimeoutNow", function()
     local full =
       Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { disk_retry_us = T } }
     full:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-    full.a:refuse()
+    full.a:reject()
     full.a:receive { type = "timeout_now", from = "b", term = 1 }
     assert.same({ "follower", 1 }, { full.a:role(), full.a:status().term })
   end)

@@ -69,14 +69,14 @@ function Node:deploy(fields)
   )
 end
 
-local function refused(pattern, reply)
+local function rejected(pattern, reply)
   assert.matches(pattern, type(reply) == "table" and reply.err or "no error")
 end
 
 describe("a command that api.access protects", function()
   cluster.it("is not opened by a public rule for a command that runs others", function()
     local node <close> = start 'access = { EVAL = "public" }'
-    refused("^NOPERM", node:connect "read":call("EVAL", FLUSH, "0"))
+    rejected("^NOPERM", node:connect "read":call("EVAL", FLUSH, "0"))
   end)
 
   cluster.it("cannot be run through EXEC or a script over HTTP", function()
@@ -125,16 +125,16 @@ describe("a command that api.access protects", function()
         { "FCALL", "f", 0 },
         { "EVALSHA", client:call("SCRIPT", "LOAD", FLUSH), 0 },
       } do
-        refused("^NOPERM .* 'flushall' command", client:call(table.unpack(command)))
+        rejected("^NOPERM .* 'flushall' command", client:call(table.unpack(command)))
       end
       client:call "MULTI"
       client:call("EVAL", FLUSH, 0)
-      refused("^NOPERM", client:call "EXEC"[1])
+      rejected("^NOPERM", client:call "EXEC"[1])
       client:call "MULTI"
-      refused("needs the role admin", client:call "FLUSHALL")
-      refused("^EXECABORT", client:call "EXEC")
+      rejected("needs the role admin", client:call "FLUSHALL")
+      rejected("^EXECABORT", client:call "EXEC")
       local length = client:call("SCRIPT", "LOAD", "return redis.call('STRLEN', 'a')")
-      refused("^NOPERM", reader:call("EVALSHA_RO", length, 0))
+      rejected("^NOPERM", reader:call("EVALSHA_RO", length, 0))
       assert.equal(4, client:call("EVALSHA_RO", length, 0))
       assert.same(
         { resp.null, 1 },
@@ -158,7 +158,7 @@ describe("a command that api.access protects", function()
     assert.equal(1, code)
     assert.matches("nothing was sent: .*did you mean `FLUSHALL`", text)
     assert.equal(0, (node:deploy 'access = { FLUSHALL = "admin" }'))
-    refused("^NOPERM", client:call "EXEC")
+    rejected("^NOPERM", client:call "EXEC")
     assert.equal("kept", client:call("GET", "a"))
   end)
 end)
@@ -172,10 +172,10 @@ describe("pub/sub channels", function()
       { "PSUBSCRIBE", "*" },
       { "PUBSUB", "CHANNELS" },
     } do
-      refused("needs the role operate", reader:call(table.unpack(command)))
+      rejected("needs the role operate", reader:call(table.unpack(command)))
     end
     reader:call "MULTI"
-    refused("needs the role operate", reader:call("PUBSUB", "CHANNELS"))
+    rejected("needs the role operate", reader:call("PUBSUB", "CHANNELS"))
     assert.same({ "subscribe", "news", 1 }, node:connect "operate":call("SUBSCRIBE", "news"))
   end)
 
@@ -224,11 +224,11 @@ describe("a revoked token", function()
         200,
         node:http("admin", "POST", "/v1/admin/revoke", ('{"name":"%s"}'):format(name)).status
       )
-      refused("^NOAUTH", client:call("GET", "a"))
+      rejected("^NOAUTH", client:call("GET", "a"))
       admin:call("PUBLISH", "news", "private")
       admin:call("RPUSH", name, "job")
       assert.same({ nil, "closed" }, { subscriber:receive() })
-      refused("^NOAUTH", taker:receive() or { err = "NOAUTH: closed after its grace" })
+      rejected("^NOAUTH", taker:receive() or { err = "NOAUTH: closed after its grace" })
       cluster.eventually(
         "the item is in the list",
         function() return admin:call("LLEN", name) == 1 end

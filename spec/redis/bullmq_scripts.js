@@ -33,7 +33,7 @@ Redis.Command.prototype.toWritable = function (...rest) {
 };
 
 const connection = new Redis({ port: Number(process.argv[2]), maxRetriesPerRequest: null });
-const refused = (promise) => assert.rejects(promise);
+const rejected = (promise) => assert.rejects(promise);
 const evaluate = (name, keys, ...args) =>
   connection.eval(scripts.find((script) => script.name === name).content, keys.length, ...keys, ...args);
 
@@ -61,7 +61,7 @@ async function lives() {
   await queue.getJobs(["waiting", "delayed", "prioritized"], 0, 10, true);
   await queue.getRanges(["waiting", "delayed"], 0, 10);
   await late.promote();
-  await refused(late.promote());
+  await rejected(late.promote());
   await queue.pause();
   await take();
   await queue.resume();
@@ -72,7 +72,7 @@ async function lives() {
   await job.extendLock("token", HOUR);
   await worker.extendJobLocks([job.id, "none"], ["token", "token"], HOUR);
   await job.getState();
-  await refused(job.moveToCompleted(1, "other"));
+  await rejected(job.moveToCompleted(1, "other"));
   await job.moveToWait("token");
   await (await take()).moveToDelayed(now + 1000, "token");
   for (let round = 0; (job = await take()); round++, now += 45000) {
@@ -92,7 +92,7 @@ async function lives() {
   await queue.drain(true);
   await connection.hset("bull:lives:999", "name", "orphan");
   await queue.removeOrphanedJobs();
-  await refused(queue.obliterate());
+  await rejected(queue.obliterate());
   await queue.obliterate({ force: true, count: 2 });
 }
 

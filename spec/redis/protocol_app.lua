@@ -11,7 +11,7 @@ function commands.INCR(state)
   state.n = (state.n or 0) + 1
   return state.n
 end
-function commands.REFUSE(state, _, ctx)
+function commands.REJECT(state, _, ctx)
   state.n = -1
   ctx.publish("news", "never")
   error { code = "sold_out", message = "none\r\nleft" }
@@ -70,7 +70,7 @@ fsm.redis = {
   SET = { "command", arity = 3 },
   GET = { "query", arity = 2 },
   INCR = "command",
-  REFUSE = "command",
+  REJECT = "command",
   LOOP = "command",
   VALUE = "query",
   PUBLISH = "command",

@@ -36,7 +36,7 @@ local function connect(c, name)
   return assert(resp.connect(c.redis_port, c.nodes[name or "n1"].redis_host))
 end
 
-local function refused(pattern, reply) assert.matches(pattern, reply.err) end
+local function rejected(pattern, reply) assert.matches(pattern, reply.err) end
 
 local function resident_bytes(c) return tonumber(c:status "n1":match '"resident_bytes":(%d+)') end
 
@@ -120,15 +120,15 @@ describe("the Redis port of one node", function()
       local client <close> = connect(c)
       local before = client:call "INCR"
       client:write(
-        "INCR\r\nREFUSE\r\nINCR\r\nLOOP\r\nINCR\r\nVALUE nil+1\r\nNOPE a b\r\n"
+        "INCR\r\nREJECT\r\nINCR\r\nLOOP\r\nINCR\r\nVALUE nil+1\r\nNOPE a b\r\n"
           .. "GET\r\nINCR\r\n"
       )
       assert.equal(before + 1, (client:receive()))
       assert.same({ err = "SOLD_OUT none  left" }, (client:receive()))
       assert.equal(before + 2, (client:receive()))
-      refused("^BUSY .*config set command_steps_max=", client:receive())
+      rejected("^BUSY .*config set command_steps_max=", client:receive())
       assert.equal(before + 3, (client:receive()))
-      refused("^ERR .*arithmetic", client:receive())
+      rejected("^ERR .*arithmetic", client:receive())
       assert.same(
         { err = "ERR unknown command 'NOPE', with args beginning with: 'a' 'b' " },
         (client:receive())
@@ -161,7 +161,7 @@ describe("the Redis port of one node", function()
       assert.same({ err = "ERR Protocol error: invalid bulk length" }, (client:receive()))
       local before = client:call "INCR"
       client:send { "SET", ("INCR\r\n"):rep(1 << 20), "INCR" }
-      refused("^ERR the command has more than .*config set entry_bytes_max=", client:receive())
+      rejected("^ERR the command has more than .*config set entry_bytes_max=", client:receive())
       assert.equal(before + 1, client:call "INCR")
       local most = ("v"):rep(2097152 - 200)
       assert.same(OK, client:call("SET", "most", most))
@@ -244,9 +244,9 @@ describe("the Redis port of one node", function()
       "MULTI;SELECT;EXEC;",
       "WATCH bad;MULTI;EXEC;",
     } do
-      refused("^EXECABORT", last(commands))
+      rejected("^EXECABORT", last(commands))
     end
-    refused("^ERR EXEC without MULTI", client:call "EXEC")
+    rejected("^ERR EXEC without MULTI", client:call "EXEC")
     assert.same(
       { 0, OK, 3, { err = "ERR DB index is out of range" }, OK, 3, "ann" },
       last "MULTI;SESSION;SELECT 3;INCR;SELECT 16;CLIENT SETNAME ann;INCR;CLIENT GETNAME;EXEC;"
@@ -364,8 +364,8 @@ describe("the Redis port of one node", function()
       local reader <close>, writer = connect(c), connect(c)
       assert.same({ "subscribe", "news", 1 }, reader:call("SUBSCRIBE", "news"))
       assert.same({ "psubscribe", "n[a-e]*", 2 }, reader:call("PSUBSCRIBE", "n[a-e]*"))
-      refused("^ERR Can't execute 'get'", reader:call("GET", "a"))
-      writer:call "REFUSE"
+      rejected("^ERR Can't execute 'get'", reader:call("GET", "a"))
+      writer:call "REJECT"
       assert.equal(2, writer:call("PUBLISH", "news", "first"))
       assert.same({ "message", "news", "first" }, (reader:receive()))
       assert.same({ "pmessage", "n[a-e]*", "news", "first" }, (reader:receive()))
@@ -535,7 +535,7 @@ describe("the Redis port", function()
     client:receive()
     client:receive()
     local full = client:receive()
-    refused("max number of clients", full)
+    rejected("max number of clients", full)
     for _, other in ipairs(others) do
       other:close()
     end
@@ -544,7 +544,7 @@ describe("the Redis port", function()
       function() return client:call("GET", "a").err ~= full.err end
     )
     assert.same(QUEUED, client:call "INCR")
-    refused("^EXECABORT", client:call "EXEC")
+    rejected("^EXECABORT", client:call "EXEC")
     assert.matches(" db=1 ", client:call("CLIENT", "INFO"))
   end)
 
@@ -565,8 +565,8 @@ describe("the Redis port", function()
       end
     end
     fill()
-    refused("at most 32 commands.*Send INFO outside", client:call "INFO")
-    refused("^EXECABORT", client:call "EXEC")
+    rejected("at most 32 commands.*Send INFO outside", client:call "INFO")
+    rejected("^EXECABORT", client:call "EXEC")
     fill()
     -- The app's EXEC always gives two replies.
     for _ = 1, 2 do
@@ -583,8 +583,8 @@ describe("the Redis port", function()
       function() return resp.connect(c.redis_port, c.nodes.n1.redis_host) end
     )
     assert.same(OK, client:call "MULTI")
-    refused("^CLUSTERDOWN", client:call "INCR")
-    refused("^EXECABORT", client:call "EXEC")
+    rejected("^CLUSTERDOWN", client:call "INCR")
+    rejected("^EXECABORT", client:call "EXEC")
   end)
 
   cluster.it(
@@ -603,12 +603,12 @@ describe("the Redis port", function()
         0,
         (cluster.moonclave("token", "--revoke", "write", "--addr", c:address "n1", secret))
       )
-      cluster.eventually("it is refused", function() return other:call "INCR".err end)
+      cluster.eventually("it is rejected", function() return other:call "INCR".err end)
       pusher:call("PUSH", "job")
       local reply = taker:receive()
-      if reply then refused("^NOAUTH", reply) end -- or its grace period has ended, and it is closed
+      if reply then rejected("^NOAUTH", reply) end -- or its grace period has ended, and it is closed
       assert.same({ "job" }, pusher:call("TAKE", 1))
-      refused("^EXECABORT", other:call "EXEC")
+      rejected("^EXECABORT", other:call "EXEC")
       assert.same(OK, other:call("AUTH", token "admin"))
       other:close()
       pusher:close()
@@ -645,8 +645,8 @@ describe("the Redis port", function()
     assert.same({ "revision" }, { client:call("put", "key", "a", "value", "1")[1] })
     assert.matches("1", c:http("n1", "GET", "/kv/a").body)
     assert.equal("1", client:call("GET", "key", "a")[4])
-    refused("^ERR give the arguments as pairs", client:call("get", "a"))
-    refused("^ERR unknown command 'MULTI'", client:call "MULTI")
+    rejected("^ERR give the arguments as pairs", client:call("get", "a"))
+    rejected("^ERR unknown command 'MULTI'", client:call "MULTI")
   end)
 
   cluster.it(
@@ -654,7 +654,7 @@ describe("the Redis port", function()
     function()
       local c <close> = start(1)
       local client <close> = connect(c)
-      client:write "INCR\r\nREFUSE\r\nINCR\r\n"
+      client:write "INCR\r\nREJECT\r\nINCR\r\n"
       for _ = 1, 3 do
         client:receive()
       end
@@ -688,7 +688,7 @@ describe("the Redis port", function()
       function() return c:log("n1"):find "assertion failed", c:log "n1" end
     )
     local client <close> = connect(c)
-    refused("^ERR the app did not load", client:call "INCR")
+    rejected("^ERR the app did not load", client:call "INCR")
   end)
 
   cluster.it("buffers little input from clients that have no token and do not read", function()
@@ -726,19 +726,19 @@ describe("the Redis port", function()
       { "HELLO", 3 },
       { "SUBSCRIBE", "a" },
     } do
-      refused("^NOAUTH", client:call(table.unpack(command)))
+      rejected("^NOAUTH", client:call(table.unpack(command)))
     end
-    refused("more than 16384 bytes: send AUTH first", client:call("AUTH", ("x"):rep(20000)))
-    refused("^WRONGPASS", client:call("AUTH", "guess"))
+    rejected("more than 16384 bytes: send AUTH first", client:call("AUTH", ("x"):rep(20000)))
+    rejected("^WRONGPASS", client:call("AUTH", "guess"))
     assert.same(OK, client:call("AUTH", token "read"))
-    refused("^WRONGPASS", client:call("AUTH", "guess")) -- the previous token stays in force
+    rejected("^WRONGPASS", client:call("AUTH", "guess")) -- the previous token stays in force
     assert.equal(resp.null, client:call("get", "key", "a"))
-    refused("^NOPERM", client:call("put", "key", "a", "value", "1"))
+    rejected("^NOPERM", client:call("put", "key", "a", "value", "1"))
     assert.is_table(client:call("HELLO", 3, "AUTH", "default", token "write").map)
     assert.equal("revision", client:call("put", "key", "a", "value", "1").map[1])
     local bearer = { headers = { authorization = "Bearer " .. token "write" } }
     assert.equal(403, c:http("n1", "POST", "/v1/command/%24redis", "[0]", bearer).status)
     assert.same({ ok = "RESET" }, client:call "RESET")
-    refused("^NOAUTH", client:call("get", "key", "a"))
+    rejected("^NOAUTH", client:call("get", "key", "a"))
   end)
 end)

@@ -256,7 +256,7 @@ describe("an app's policy", function()
     view.server = server("04", "learner", { labels = { zone = "a" } })
     assert.are.equal("admit learner", (decided(vm, view)))
     view.server = server("04", "learner")
-    assert.are.equal("refuse 04 has no zone, and 01 leads", (decided(vm, view)))
+    assert.are.equal("reject 04 has no zone, and 01 leads", (decided(vm, view)))
   end)
 
   it("is replaced at a deploy, by the default if the new app has no policy", function()

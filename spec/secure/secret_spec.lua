@@ -12,7 +12,7 @@ end
 
 local function secrets_of(text) return assert(select(2, read(text))) end
 
-local function refused(text, mode)
+local function rejected(text, mode)
   local path, secrets, code, why = read(text, mode)
   assert.is_nil(secrets)
   return code, (why:gsub(path:gsub("%p", "%%%0"), "FILE"))
@@ -41,21 +41,21 @@ describe("a secret file", function()
       local secret = secure.make()
       assert.same(
         { "usage", "FILE is empty: `moonclave secret > FILE` makes a secret" },
-        { refused "# nothing\n" }
+        { rejected "# nothing\n" }
       )
       assert.same(
         { "usage", "FILE: line 2 is not a secret: `moonclave secret` makes one" },
-        { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") }
+        { rejected(secret .. "\n" .. secret:sub(1, -2) .. "\n") }
       )
       assert.same({
         "usage",
         "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE",
-      }, { refused(secret, "640") })
+      }, { rejected(secret, "640") })
       local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
       assert.equal(as_root, select(2, read(secret, "440")) ~= nil)
       assert.same(
         { "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },
-        { refused((secret .. "\n"):rep(9)) }
+        { rejected((secret .. "\n"):rep(9)) }
       )
       local _, code, why = secure.read "/nowhere/secret"
       assert.same({

@@ -101,7 +101,7 @@ describe("api.lua in the test kit", function()
     return { response.status, response:json() }
   end
 
-  local function refusal(c, request)
+  local function rejection(c, request)
     local response = assert(c:request(request))
     return response.status .. " " .. response:json().error.code
   end
@@ -128,10 +128,10 @@ describe("api.lua in the test kit", function()
       })
     )
     assert.same({ 200, 3 }, answer(c, { method = "POST", path = "/add/3" }))
-    assert.equal("400 bad_request", refusal(c, { method = "POST", path = "/add/three" }))
-    assert.equal("405 bad_request", refusal(c, { path = "/add/3" }))
-    assert.equal("404 not_found", refusal(c, { path = "/nothing" }))
-    assert.equal("500 internal", refusal(c, { path = "/broken" }))
+    assert.equal("400 bad_request", rejection(c, { method = "POST", path = "/add/three" }))
+    assert.equal("405 bad_request", rejection(c, { path = "/add/3" }))
+    assert.equal("404 not_found", rejection(c, { path = "/nothing" }))
+    assert.equal("500 internal", rejection(c, { path = "/broken" }))
     assert.matches("^n%d error: .*GET /broken failed: api.lua:14: ", c:log()[1])
     local large = ("x"):rep(900000)
     assert.is_true(
@@ -248,7 +248,7 @@ describe("api.lua in the test kit", function()
       assert.same({ 201, { total = 11 } }, answer(c, twice))
       assert.matches(
         "idempotency_conflict",
-        refusal(c, { method = "POST", path = "/add/1", headers = twice.headers })
+        rejection(c, { method = "POST", path = "/add/1", headers = twice.headers })
       )
       assert.same({ 200, 13 }, answer(c, { method = "POST", path = "/session" }))
     end
@@ -305,11 +305,11 @@ describe("api.lua in the test kit", function()
       )
       assert.equal(
         "403 forbidden",
-        refusal(c, { path = "/v1/query/total", token = signed.body })
+        rejection(c, { path = "/v1/query/total", token = signed.body })
       )
-      assert.equal("401 unauthorized", refusal(c, { path = "/v1/query/me" }))
+      assert.equal("401 unauthorized", rejection(c, { path = "/v1/query/me" }))
       c:run(120)
-      assert.equal("401 unauthorized", refusal(c, me))
+      assert.equal("401 unauthorized", rejection(c, me))
     end
   )
 
@@ -325,9 +325,12 @@ describe("api.lua in the test kit", function()
         { 200, { "anonymous", credentials } },
         answer(c, { path = "/hook", headers = headers })
       )
-      assert.equal("401 unauthorized", refusal(c, { path = "/v1/query/me", headers = headers }))
+      assert.equal(
+        "401 unauthorized",
+        rejection(c, { path = "/v1/query/me", headers = headers })
+      )
     end
-    assert.equal("401 unauthorized", refusal(c, { path = "/hook", token = "e30.e30.e30" }))
+    assert.equal("401 unauthorized", rejection(c, { path = "/hook", token = "e30.e30.e30" }))
   end)
 
   it("answers 400 if a handler passes an invalid JSON body straight to the cluster", function()
@@ -335,7 +338,7 @@ describe("api.lua in the test kit", function()
       return { routes = { ["POST /:verb"] = function(r) return cluster[r.params.verb]("reset", r:json()) end } }]]
     local c <close> = start(api, { nodes = 1 })
     for _, path in ipairs { "/relay", "/propose", "/query" } do
-      assert.equal("400 bad_request", refusal(c, { path = path, body = "{" }))
+      assert.equal("400 bad_request", rejection(c, { path = path, body = "{" }))
     end
   end)
 

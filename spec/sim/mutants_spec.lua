@@ -35,7 +35,7 @@ local LIKELY = {
   install_overtakes = { rule = 98, harm = 98 },
   keys_by_clock = { rule = 138, harm = 138 },
   keys_shared = { rule = 28, harm = 28 },
-  learner_refuses = { rule = 9, harm = 31 },
+  learner_rejects = { rule = 9, harm = 31 },
   lease_after_transfer = { rule = 5, harm = 43 },
   lease_in_transfer = { rule = 106, harm = 618 },
   migrate_half_kept = { rule = 9, harm = 9 },
@@ -89,14 +89,14 @@ local RULE_ONLY = {
   changed_too_early = "Ongaro's figure of 2015 has to happen to the letter",
   read_joins_round = "it takes a deposed leader that does not know it and late echoes of "
     .. "just that round",
-  silent_refusal = "someone else mostly can win, or the silent one's timer runs out "
+  silent_rejection = "someone else mostly can win, or the silent one's timer runs out "
     .. "with a better log",
-  own_leader_refused = "the follower's own timer ends it",
+  own_leader_rejected = "the follower's own timer ends it",
   no_stickiness = "pre-vote and the leader's next word stand behind it",
   vote_to_spare = "the term's leader has the votes of a majority: one more elects nobody",
   old_term_result = "acknowledged entries are mostly still there, "
     .. "and a new term begins with a probe",
-  stray_refusal = "a probe more, and what was sent is sent again",
+  stray_rejection = "a probe more, and what was sent is sent again",
   sent_snapshot_forgotten = "the transfer begins anew, with a newer one",
   full_disk_campaigns = "its vote requests wait for the disk",
   removed_leads_on = "it counts the others only, and those let it",
@@ -113,7 +113,7 @@ local unreached = {
   fence_ignored = "only tasks send a term, and the simulator does not run api.lua",
   fence_any_term = "the same",
   proposed_too_late = "a host looks at its role in the very turn in which it proposes",
-  transfer_to_learner = "the transfer is given up in the same step: only the refusal differs",
+  transfer_to_learner = "the transfer is given up in the same step: only the rejection differs",
   forgetting_believed = "a node whose disk has lost its end, and cannot tell, "
     .. "stays down (spec/native/sim/disk/rot.c)",
   older_snapshot_installed = "a leader whose snapshot is older does not send it: "

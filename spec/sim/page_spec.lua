@@ -132,7 +132,7 @@ describe("the record of a run", function()
 
   it("has as many events of each kind as the run's counters say", function()
     local seen =
-      { stops = 0, pauses = 0, duplicated = 0, refusals = 0, elections = 0, forwards = 0 }
+      { stops = 0, pauses = 0, duplicated = 0, rejections = 0, elections = 0, forwards = 0 }
     for _, seed in ipairs(seeds) do
       local result, events = run_of(seed)
       local met = result.coverage
@@ -174,7 +174,7 @@ describe("the record of a run", function()
         count(events, "impaired", function(event) return event.text == "paused" end)
       )
       assert.are.equal(
-        met.refusals,
+        met.rejections,
         count(events, "written", function(event) return event.text == "disk_full" end)
       )
       local answered = function(event) return event.outcome == 1 end

@@ -26,10 +26,10 @@ describe("a simulated cluster", function()
 
   it("carries out only the safe actions of a policy that asks for random changes", function()
     local met = sound "dice"
-    for _, name in ipairs { "promotions", "losses", "transfers", "refused", "failed" } do
+    for _, name in ipairs { "promotions", "losses", "transfers", "rejected", "failed" } do
       assert.is_true(met(name) > 0, name .. " was never met")
     end
-    assert.is_true(met "refused" > met "done")
+    assert.is_true(met "rejected" > met "done")
   end)
 
   it("calls no policy if the option `policy` is none", function()

@@ -30,16 +30,16 @@ describe("restores of backups #seeds", function()
   it("keep every invariant while nodes are killed, cut off and restarted", function()
     local sums = all { first = 1, last = SEEDS, jobs = 2, restores = true }
     print(
-      ("    %d seeds: %d restores begun, %d done, %d given up, %d refused for damage"):format(
+      ("    %d seeds: %d restores begun, %d done, %d given up, %d rejected for damage"):format(
         SEEDS,
         sums["coverage.restores_begun"],
         sums["coverage.restores_done"],
         sums["coverage.restores_aborted"],
-        sums["coverage.restores_refused"]
+        sums["coverage.restores_rejected"]
       )
     )
     if SEEDS < 100 then return end -- too few to reach everything
-    for _, what in ipairs { "begun", "done", "aborted", "left", "refused", "retried", "lost" } do
+    for _, what in ipairs { "begun", "done", "aborted", "left", "rejected", "retried", "lost" } do
       assert.is_true(sums["coverage.restores_" .. what] > 0, what .. " was never met")
     end
   end)

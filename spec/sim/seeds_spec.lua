@@ -109,7 +109,7 @@ describe("simulated clusters #seeds", function()
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))
       assert.is_true(found.sums["coverage.small_disk_trims"] > 0)
-      assert.is_true(found.sums["coverage.small_disk_refusals"] > 0)
+      assert.is_true(found.sums["coverage.small_disk_rejections"] > 0)
     end
   )
 

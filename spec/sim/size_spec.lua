@@ -7,9 +7,9 @@ local workload = require "moonclave.sim.workload"
 local SEEDS = 25
 
 -- Plays one seed, which must break no invariant. `configure` sets the limit in the options. Returns
--- how many operations were refused because the state was full, and how many commands were done.
+-- how many operations were rejected because the state was full, and how many commands were done.
 local function play(app, seed, configure)
-  local clients, refused, done = workload.new(app:scenario()), 0, 0
+  local clients, rejected, done = workload.new(app:scenario()), 0, 0
   local options = { bundle = app.bundle, seed = seed }
   clients:attach(options)
   configure(options)
@@ -18,7 +18,7 @@ local function play(app, seed, configure)
     if operation.outcome == "ok" and operation.kind == "command" then done = done + 1 end
     if operation.error and operation.error.code == "state_full" then
       assert.equal("failed", operation.outcome)
-      refused = refused + 1
+      rejected = rejected + 1
     end
     return ended(operation)
   end
@@ -27,30 +27,30 @@ local function play(app, seed, configure)
     violation,
     violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail)
   )
-  return refused, done
+  return rejected, done
 end
 
 describe("a state with a size limit #extra", function()
   it("stays below the limit and equal on all nodes, and all replies are true", function()
     local app = assert(apps.load "examples/kv")
-    local refused, done = 0, 0
+    local rejected, done = 0, 0
     for seed = 1, SEEDS do
-      local more_refused, more_done = play(
+      local more_rejected, more_done = play(
         app,
         seed,
         function(options) options.state_bytes_max = 1000 + seed * 30 end
       )
-      refused, done = refused + more_refused, done + more_done
+      rejected, done = rejected + more_rejected, done + more_done
     end
-    assert.is_true(refused > 50 and done > 50, ("%d refused, %d done"):format(refused, done))
+    assert.is_true(rejected > 50 and done > 50, ("%d rejected, %d done"):format(rejected, done))
   end)
 
   it("is limited by small disks, on every node alike, until they are enlarged", function()
     local app = assert(apps.load "examples/kv")
-    local refused = 0
+    local rejected = 0
     for seed = 1, SEEDS // 3 do
-      refused = refused + play(app, seed, function(options) options.small_disks = true end)
+      rejected = rejected + play(app, seed, function(options) options.small_disks = true end)
     end
-    assert.is_true(refused > 0)
+    assert.is_true(rejected > 0)
   end)
 end)

@@ -250,7 +250,7 @@ describe("a snapshot", function()
 end)
 
 describe("a restore", function()
-  local function refused(bytes, hash)
+  local function rejected(bytes, hash)
     for _, size in ipairs { 1, 3, #bytes + 1 } do
       local restore, tree, why = state.restore(), state.new(), nil
       local empty = tree:hash()
@@ -358,7 +358,7 @@ describe("a restore", function()
       ["hash is another"] = { "\x90", "\x91\1", "\x80" },
     } do
       for _, bytes in ipairs(cases) do
-        assert.matches(what, refused(bytes), 1, true)
+        assert.matches(what, rejected(bytes), 1, true)
       end
     end
   end)

@@ -309,13 +309,13 @@ end)
 both("a full disk at every write", function()
   it("rejects the write, which succeeds when it is retried with free space", function()
     local story = support.story()
-    local call, refused = 0, 0
+    local call, rejected = 0, 0
     repeat
       call = call + 1
       local disk = support.disk(call)
       disk:fail("full", call)
       local done, s, code = support.play(disk, story, function()
-        refused = refused + 1
+        rejected = rejected + 1
         return true
       end)
       local context = "full at call " .. call
@@ -326,20 +326,20 @@ both("a full disk at every write", function()
       support.assert_one_of(again, context, story[#story].state)
       again:close()
     until disk:counts() < call
-    assert.is_true(refused > 30)
+    assert.is_true(rejected > 30)
   end)
 
   it("leaves no trace of the rejected write, even if the process dies at once", function()
     local story = support.story()
     for _, ending in ipairs { "kill", "all", "some" } do
-      local call, refused = 0, 0
+      local call, rejected = 0, 0
       repeat
         call = call + 1
         local disk = support.disk(call)
         disk:fail("full", call)
         local done, s, code = support.play(disk, story)
         if code == "disk_full" and s then
-          refused = refused + 1
+          rejected = rejected + 1
           if ending == "kill" then
             disk:kill()
           else
@@ -353,14 +353,14 @@ both("a full disk at every write", function()
           s:close()
         end
       until disk:counts() < call
-      assert.is_true(refused > 20)
+      assert.is_true(rejected > 20)
     end
   end)
 
   it("neither stops nor corrupts the store if the disk stays full for a long time", function()
     local disk = support.disk(5)
     local s = assert(support.open(disk))
-    local state, refusals = support.uninitialized(), 0
+    local state, rejections = support.uninitialized(), 0
     disk:quota(40000)
     for round = 1, 300 do
       local writes = { { entries = support.entries(state, 1, { 100 + round % 7 * 90 }) } }
@@ -369,8 +369,8 @@ both("a full disk at every write", function()
         state = support.after(state, writes)
       else
         assert.are.equal("disk_full", code)
-        refusals = refusals + 1
-        if refusals % 20 == 0 then disk:quota(40000 + refusals * 600) end
+        rejections = rejections + 1
+        if rejections % 20 == 0 then disk:quota(40000 + rejections * 600) end
       end
       assert(s:maintain())
       if round % 50 == 0 then
@@ -384,7 +384,7 @@ both("a full disk at every write", function()
         support.assert_one_of(s, "round " .. round, state)
       end
     end
-    assert.is_true(refusals > 50)
+    assert.is_true(rejections > 50)
     assert.is_true(#state.log > 100)
     s:close()
   end)

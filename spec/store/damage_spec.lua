@@ -91,7 +91,7 @@ describe("a damaged WAL", function()
     "is rejected if an acknowledged byte is flipped, and opens if another one is #extra",
     function()
       local disk = support.disk(1)
-      local refused, intact = 0, 0
+      local rejected, intact = 0, 0
       for at = 0, #wal - 1 do
         for _, mask in ipairs { 1 << at % 8, 0xff } do
           local found, code, text =
@@ -104,7 +104,7 @@ describe("a damaged WAL", function()
               text:find(support.WAL, 1, true) and text:find("offset %d+"),
               context
             )
-            refused = refused + 1
+            rejected = rejected + 1
           else
             assert(found, context)
             assert.is_nil(support.difference(found, last), context)
@@ -112,7 +112,7 @@ describe("a damaged WAL", function()
           end
         end
       end
-      assert.is_true(refused > 5000 and intact > 5000)
+      assert.is_true(rejected > 5000 and intact > 5000)
     end
   )
 
@@ -213,7 +213,7 @@ describe("a damaged database file", function()
       local image, state = checkpointed()
       local bytes = image[support.DATABASE]
       local disk = support.disk(1)
-      local refused, intact = {}, 0
+      local rejected, intact = {}, 0
       local writes = {
         {
           hard_state = { term = 8, vote = "n1" },
@@ -242,13 +242,13 @@ describe("a damaged database file", function()
           )
           assert.is_truthy(text:find(support.DATABASE, 1, true), text)
           assert.is_nil(text:find("\n", 1, true), text)
-          refused[code] = (refused[code] or 0) + 1
+          rejected[code] = (rejected[code] or 0) + 1
         end
       end
-      assert.is_true(refused.corrupt > 1000 and intact > 100)
+      assert.is_true(rejected.corrupt > 1000 and intact > 100)
       -- Damage to an entry's version byte, or to the file's format level or magic number, looks
       -- like a file of another version.
-      assert.is_true(refused.version < refused.corrupt / 10)
+      assert.is_true(rejected.version < rejected.corrupt / 10)
     end
   )
 

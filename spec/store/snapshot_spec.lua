@@ -328,7 +328,7 @@ support.both(describe, setup, teardown)("a series of snapshots and compactions",
   end)
 
   it("leaves no trace of a step that a full disk rejected, at any call", function()
-    local story, call, refused = make_story(), 0, 0
+    local story, call, rejected = make_story(), 0, 0
     repeat
       call = call + 1
       local disk = support.disk(call)
@@ -342,7 +342,7 @@ support.both(describe, setup, teardown)("a series of snapshots and compactions",
       )
       if code then
         assert.equal("disk_full", code, context)
-        refused = refused + 1
+        rejected = rejected + 1
       end
       if s then s:close() end
       disk:kill()
@@ -350,7 +350,7 @@ support.both(describe, setup, teardown)("a series of snapshots and compactions",
       assert_one_of(again, context, (states(story, done)))
       again:close()
     until done == #story and disk:counts() < call
-    assert.is_true(refused > 60, refused)
+    assert.is_true(rejected > 60, rejected)
   end)
 end)
 
@@ -462,19 +462,19 @@ describe("a local snapshot", function()
     s:close()
     local image = disk:image()
     local name = support.FOLDER .. "/snapshot-0"
-    local refused_at_open, refused_at_reading = 0, 0
+    local rejected_at_open, rejected_at_reading = 0, 0
     for bit, changed in require "support.bytes".flips(image[name]) do
       disk:restore(image)
       disk:write(name, changed)
       local again, code = open(disk)
       if not again then
         assert(code == "corrupt" or code == "version", code)
-        refused_at_open = refused_at_open + 1
+        rejected_at_open = rejected_at_open + 1
       else
         local read, why, text = again:snapshot_read(5, 0)
         assert(read == nil or read == bytes, "bit " .. bit)
         if not read then
-          refused_at_reading = refused_at_reading + 1
+          rejected_at_reading = rejected_at_reading + 1
           assert.equal("corrupt", why)
           assert.matches("snapshot-0: offset", text, 1, true)
           assert.is_nil((again:snapshot_read(5, 0)), "it stays broken")
@@ -482,7 +482,7 @@ describe("a local snapshot", function()
         again:close()
       end
     end
-    assert.equal(#image[name] * 8, refused_at_open + refused_at_reading)
+    assert.equal(#image[name] * 8, rejected_at_open + rejected_at_reading)
   end)
 
   it("is rejected at open if its format level is lower or higher", function()

@@ -164,12 +164,12 @@ function M.story()
   return steps
 end
 
--- Plays a story on a disk. When the disk is full, the step is retried if on_refused(s) returns
+-- Plays a story on a disk. When the disk is full, the step is retried if on_rejected(s) returns
 -- true. Returns the number of acknowledged steps, the store (nil if it did not open), and the code
 -- and message of the error, if any.
-function M.play(disk, story, on_refused, from, changes)
+function M.play(disk, story, on_rejected, from, changes)
   local s, code, text = M.open(disk, changes)
-  while not s and code == "disk_full" and on_refused and on_refused() do
+  while not s and code == "disk_full" and on_rejected and on_rejected() do
     s, code, text = M.open(disk, changes)
   end
   if not s then return from and from - 1 or 0, nil, code, text end
@@ -181,7 +181,7 @@ function M.play(disk, story, on_refused, from, changes)
       s:close()
       s, code, text = M.open(disk, changes)
       if not s then
-        if not (code == "disk_full" and on_refused and on_refused()) then
+        if not (code == "disk_full" and on_rejected and on_rejected()) then
           return number - 1, nil, code, text
         end
         s, code, text = M.open(disk, changes)
@@ -196,7 +196,7 @@ function M.play(disk, story, on_refused, from, changes)
     end
     if ok then
       number = number + 1
-    elseif not (code == "disk_full" and on_refused and on_refused(s)) then
+    elseif not (code == "disk_full" and on_rejected and on_rejected(s)) then
       return number - 1, s, code, text
     end
   end

@@ -53,8 +53,8 @@ end
 -- Returns the result, or nil and an error.
 function machine:command(arguments, options)
   local function act()
-    if arguments.refuse then
-      return base.null, { code = arguments.refuse, message = "as asked", rejected = true }
+    if arguments.reject then
+      return base.null, { code = arguments.reject, message = "as asked", rejected = true }
     end
     return self:add(arguments.by)
   end

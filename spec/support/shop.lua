@@ -19,7 +19,7 @@ local WORKERS = {
 }
 local AGENTS = { LuaSocket = "Lua", Python = "Python", node = "Node", undici = "Node" }
 local FATES =
-  { [3] = "payment_refused", [7] = "approved", [11] = "not_approved", [13] = "sold_out" }
+  { [3] = "payment_rejected", [7] = "approved", [11] = "not_approved", [13] = "sold_out" }
 
 -- By the order's number modulo 20: the status and the headers of a response, and its body.
 local MISHAPS = {
@@ -59,7 +59,7 @@ function shop:book(path, body)
   local number = tonumber((body.id or body.receipt):match "%d+")
   local keys = self.keys[path]
   keys[number] = (keys[number] or 0) + 1
-  if fate_of(number) == "payment_refused" then return 402, "{}", number end
+  if fate_of(number) == "payment_rejected" then return 402, "{}", number end
   self.cents = self.cents + (path == "/charges" and body.cents or -body.cents)
   if path == "/refunds" then return 204, "", number end
   return 201, json.encode { receipt = "r" .. number, cents = body.cents }, number

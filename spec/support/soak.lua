@@ -83,7 +83,7 @@ function soak:write(number, writers)
     local key = ("%016x-%d-%d"):format(math.random(0), number, count)
     local answer = self:ask(client, "POST", "/v1/command/transfer", body, key)
     while answer.status ~= 200 do
-      self:fail("%s refused a write: %s", client.node, answer.body)
+      self:fail("%s rejected a write: %s", client.node, answer.body)
       cluster.sleep(100)
       answer = self:ask(client, "POST", "/v1/command/transfer", body, key)
     end
@@ -109,7 +109,7 @@ function soak:audit()
   if client.http then client.http:close() end
 end
 
--- Opens a connection, and sends a GET request. Returns the socket, or nil if the node refuses the
+-- Opens a connection, and sends a GET request. Returns the socket, or nil if the node rejects the
 -- connection.
 function soak:open(name, path)
   local socket = uv.new_tcp()

@@ -263,7 +263,7 @@ describe("a workflow's call", function()
     for i, call in ipairs(app:take "x") do
       answers[i] = { key = call.key, attempt = call.attempt }
     end
-    assert.equal("command_failed", app:refusal("flows.work", { answers = answers }))
+    assert.equal("command_failed", app:rejection("flows.work", { answers = answers }))
     app:must("flows.work", { answers = answers, careful = true })
     app:pass(0, true)
     assert.same({ "parked", "done" }, { app:get "bad".status, app:get "good".status })

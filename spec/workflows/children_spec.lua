@@ -96,7 +96,7 @@ describe("flow:child", function()
       { "no", "failed", "cancelled", id },
       { app:notes(), run.status, run.error.code, run.error.child }
     )
-    assert.equal("ended", app:refusal("flows.retry", { id = id }))
+    assert.equal("ended", app:rejection("flows.retry", { id = id }))
   end)
 
   it("waits for a child that is suspended, and for one that restarts", function()
@@ -106,7 +106,7 @@ describe("flow:child", function()
     local app = started(apps.new(SOURCE:format "n.x"))
     local child = app:get(app:get "w".waits[1].children[1])
     assert.same({ "running", "parked" }, { app:get "w".status, child.status })
-    assert.equal("conflict", app:refusal("flows.delete", { id = child.id }))
+    assert.equal("conflict", app:rejection("flows.delete", { id = child.id }))
     assert(app:deploy(SOURCE:format "n"))
     assert.equal(3, settle(app):get "w".result)
   end)
@@ -224,7 +224,7 @@ describe("flow:child", function()
       local call = app:take "work"[1]
       answer(app, call, {})
       app:pass(5000)
-      assert.equal("conflict", app:refusal("flows.delete", { id = call.id }))
+      assert.equal("conflict", app:rejection("flows.delete", { id = call.id }))
       app:signal("w", "approved", is_approved)
       assert.same(
         is_approved and { "done", "" } or { "cancelled", "undo-a" },
@@ -262,11 +262,11 @@ describe("flow:child", function()
         flow:child "bad"
         error { code = "no" }
       end
-      function flows.define.bad(flow) flow:undo("note", { text = "", refuse = "stuck" }) end]]
+      function flows.define.bad(flow) flow:undo("note", { text = "", reject = "stuck" }) end]]
     )
     local id = app:get "w".waits[1].children[1]
     assert.same({ "undoing", "parked" }, { app:get "w".status, app:get(id).status })
-    assert.equal("conflict", app:refusal("flows.retry", { id = "w", skip = true }))
+    assert.equal("conflict", app:rejection("flows.retry", { id = "w", skip = true }))
     app:must("flows.retry", { id = id, skip = true })
     assert.same({ "failed", "parent" }, { settle(app):get "w".status, app:notes() })
   end)

@@ -29,7 +29,7 @@ describe("api.actions", function()
         raises = function() error "oh" end,
         busy = function() return nil, { code = "busy", status = 503 } end,
         host = function() return cluster.propose "missing" end,
-        refuses = function() return cluster.propose("note", { text = "a", refuse = "no" }) end,
+        rejects = function() return cluster.propose("note", { text = "a", reject = "no" }) end,
         large = function() return ("x"):rep(300000) end,
         long = function(call) sleep(3000) return call.attempt end,
         slow = function() running = running + 1 sleep(1000) return running end,
@@ -41,7 +41,7 @@ describe("api.actions", function()
       cluster:start_propose("flows.start", { id = id, name = "main", input = kind })
     end
     local function get(id) return cluster:query("flows.get", { id = id }) end
-    for _, kind in ipairs { "raises", "busy", "host", "refuses", "large", "long" } do
+    for _, kind in ipairs { "raises", "busy", "host", "rejects", "large", "long" } do
       start(kind, kind)
     end
     for i = 1, 20 do
@@ -58,7 +58,7 @@ describe("api.actions", function()
     end
     assert.same(
       { "no", 1, 20 },
-      { get "refuses".error.code, get "long".result, get "slow1".result }
+      { get "rejects".error.code, get "long".result, get "slow1".result }
     )
   end)
 end)

@@ -125,7 +125,7 @@ return fsm]]
         app:start("w" .. i)
       end
       local notes = app:notes()
-      assert.equal("conflict", app:refusal("flows.retry", { id = "w1", accept = { "note" } }))
+      assert.equal("conflict", app:rejection("flows.retry", { id = "w1", accept = { "note" } }))
       assert(app:deploy((source:gsub('ed"', 'ed!"'):gsub("paid", "PAID"))))
       assert.equal(
         "parked",

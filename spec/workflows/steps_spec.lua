@@ -37,16 +37,16 @@ describe("a workflow", function()
     )
     local again = { id = "w", name = "main", input = "b" }
     app:start("w", "a")
-    assert.equal("already_started", app:refusal("flows.start", again))
+    assert.equal("already_started", app:rejection("flows.start", again))
     app:signal("w", "go", 7)
     assert.equal(7, select(2, app:command("flows.start", again)).workflow.result)
     app:pass(1000)
     app:must("flows.start", again)
     assert.equal("a b", app:notes())
-    assert.equal("bad_request", app:refusal("flows.start", { id = "x", name = "other" }))
+    assert.equal("bad_request", app:rejection("flows.start", { id = "x", name = "other" }))
     assert.equal(
       "too_large",
-      app:refusal("flows.start", { id = "x", name = "main", input = ("x"):rep(300000) })
+      app:rejection("flows.start", { id = "x", name = "main", input = ("x"):rep(300000) })
     )
   end)
 
@@ -61,15 +61,15 @@ describe("a workflow", function()
     app:must("join", {})
     app:start "w"
     local call = app:take "x"[1]
-    local function refusal()
+    local function rejection()
       return (select(2, app:command("forget", { id = "ann" })) or {}).message
     end
-    assert.matches("cancel it first", refusal() or "none")
+    assert.matches("cancel it first", rejection() or "none")
     app:must("flows.cancel", { id = "w" })
-    assert.matches("is being cancelled: try again when it has ended", refusal())
+    assert.matches("is being cancelled: try again when it has ended", rejection())
     app:answer(call, { result = 1 })
     assert.is_true(app:must("forget", { id = "ann" }))
-    assert.equal("not_found", app:refusal("flows.delete", { id = "w" }))
+    assert.equal("not_found", app:rejection("flows.delete", { id = "w" }))
   end)
 
   it("can be deleted once it has ended, which frees its id", function()
@@ -79,10 +79,10 @@ describe("a workflow", function()
     )
     app:start("w", "a")
     local call = app:take "x"[1]
-    assert.equal("conflict", app:refusal("flows.delete", { id = "w" }))
+    assert.equal("conflict", app:rejection("flows.delete", { id = "w" }))
     assert.equal("cancelled", app:must("flows.cancel", { id = "w", force = true }).status)
     assert.is_true(app:must("flows.delete", { id = "w" }))
-    assert.equal("not_found", app:refusal("flows.delete", { id = "w" }))
+    assert.equal("not_found", app:rejection("flows.delete", { id = "w" }))
     app:start("w", "b")
     app:answer(call, { result = 1 })
     app:pass(2000)
@@ -105,9 +105,9 @@ describe("a workflow", function()
       function flows.define.main(flow) flow:command("note", { text = flow.id }) flow:call "x" end
       function fsm.commands.begin(_, given)
         assert(flows.start { id = given.id, name = "main" })
-        if given.refuse then error { code = "no" } end
+        if given.reject then error { code = "no" } end
       end]]
-    assert.equal("no", app:refusal("begin", { id = "a", refuse = true }))
+    assert.equal("no", app:rejection("begin", { id = "a", reject = true }))
     app:must("begin", { id = "b" })
     assert.same({ "b", 1, 1 }, { app:notes(), app:query "flows.counts".running, #app:take "x" })
   end)
@@ -173,7 +173,7 @@ describe("a workflow", function()
     } do
       assert.equal(
         "bad_request",
-        app:refusal("flows.start", { id = "w", name = "main", input = input })
+        app:rejection("flows.start", { id = "w", name = "main", input = input })
       )
     end
     app:start("w", deep)
@@ -194,8 +194,8 @@ describe("a workflow", function()
     "that fails by a rejected command names that command in its error",
     function()
       assert.same(
-        { code = "taken", message = "the command `note` has refused with `taken`" },
-        main 'flow:command("note", { refuse = "taken" })':start "w".error
+        { code = "taken", message = "the command `note` has rejected with `taken`" },
+        main 'flow:command("note", { reject = "taken" })':start "w".error
       )
     end
   )
@@ -211,7 +211,7 @@ describe("a workflow", function()
 
   it("can catch a rejection with pcall, which does not intercept a wait", function()
     local app = main [[
-      local fine, err = pcall(flow.command, flow, "note", { text = "refused", refuse = "no" })
+      local fine, err = pcall(flow.command, flow, "note", { text = "rejected", reject = "no" })
       local _ <close> = setmetatable({}, { __close = function() flow:command("note", { text = "closed" }) end })
       local waited, value = pcall(function() return select(2, xpcall(flow.wait, print, flow, "go")) end)
       return { fine, err.code, waited, value }]]
@@ -282,7 +282,7 @@ describe("a workflow's signals", function()
           .. [[50) or "none" }]]
       )
       local signal = { id = "w", name = "a" }
-      assert.equal("not_found", app:refusal("flows.signal", signal))
+      assert.equal("not_found", app:rejection("flows.signal", signal))
       assert.equal("not_found", select(2, app:query("flows.get", { id = "w" })).code)
       has(
         select(2, app:command("flows.cancel", { id = "w" })).message,
@@ -299,7 +299,7 @@ describe("a workflow's signals", function()
         { { false, "second", "none" }, 1 },
         { app:get "w".result, app:get "w".unread }
       )
-      assert.equal("ended", app:refusal("flows.signal", signal))
+      assert.equal("ended", app:rejection("flows.signal", signal))
     end
   )
 
@@ -376,7 +376,7 @@ describe("a workflow's signals", function()
     for _ = 1, 100 do
       app:signal("w", "other")
     end
-    assert.equal("overloaded", app:refusal("flows.signal", { id = "w", name = "other" }))
+    assert.equal("overloaded", app:rejection("flows.signal", { id = "w", name = "other" }))
     assert.is_true(app:signal("w", "go").result)
   end)
 end)
@@ -527,7 +527,7 @@ describe("compensations", function()
       { "undoing", "last" },
       { app:signal("w", "approved", false).status, app:notes() }
     )
-    assert.equal("ended", app:refusal("flows.signal", { id = "w", name = "approved" }))
+    assert.equal("ended", app:rejection("flows.signal", { id = "w", name = "approved" }))
     local refund = app:take "refund"[1]
     app:answer(refund, {})
     assert.same(
@@ -545,7 +545,7 @@ describe("compensations", function()
       { "cancelled", "first" },
       { app:must("flows.cancel", { id = "w" }).status, app:notes() }
     )
-    assert.equal("ended", app:refusal("flows.cancel", { id = "w" }))
+    assert.equal("ended", app:rejection("flows.cancel", { id = "w" }))
     app:assert_no_calls()
   end)
 

@@ -13,7 +13,7 @@ local flows = fsm.use("flows", require "moonclave.workflows", %s); %s
 function fsm.init() return { notes = moonclave.array {} } end
 function fsm.commands.note(state, note)
   table.insert(state.notes, note.text)
-  if note.refuse then error { code = note.refuse } end
+  if note.reject then error { code = note.reject } end
   return #state.notes
 end
 function fsm.queries.notes(state) return state.notes end
@@ -76,7 +76,9 @@ end
 function M:must(name, arguments) return must(self:command(name, arguments)) end
 
 ---Returns the code with which a command is rejected.
-function M:refusal(name, arguments) return (select(2, self:command(name, arguments)) or {}).code end
+function M:rejection(name, arguments)
+  return (select(2, self:command(name, arguments)) or {}).code
+end
 
 ---Starts the workflow `main`.
 function M:start(id, input)

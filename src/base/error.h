@@ -21,7 +21,7 @@
  * message. */
 #define ERROR_TABLE(X) \
     X(OK,                    0, "ok",                   200, DEFINITE, "done") \
-    X(REJECTED,              1, "rejected",             409, DEFINITE, "the state machine refused the command") \
+    X(REJECTED,              1, "rejected",             409, DEFINITE, "the state machine rejected the command") \
     X(NOT_LEADER,            2, "not_leader",           503, DEFINITE, "this node does not lead and knows no leader") \
     X(TIMEOUT,               3, "timeout",              504, UNKNOWN,  "no outcome in time: it may or may not have been done") \
     X(UNAVAILABLE,           4, "unavailable",          503, DEFINITE, "the cluster cannot serve this now: try again") \

@@ -13,7 +13,7 @@
  *                           time.
  *   load:close() -> state   Requests without an answer count as errors.
  *
- * A state is { connected, filled, why, server, refused, wrong_protocol, put = figures, get =
+ * A state is { connected, filled, why, server, rejected, wrong_protocol, put = figures, get =
  * figures, errors = { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms,
  * p99_9_ms, max_ms }.
  */
@@ -200,7 +200,7 @@ static int push_state(lua_State *L, const struct load_state *state)
     set_u64(L, "filled", state->filled);
     set_text(L, "why", state->why);
     set_u64(L, "server", state->server + 1);
-    set_boolean(L, "refused", state->refused);
+    set_boolean(L, "rejected", state->rejected);
     set_boolean(L, "wrong_protocol", state->wrong_protocol);
     set_figures(L, "put", &state->figures[LOAD_PUT]);
     set_figures(L, "get", &state->figures[LOAD_GET]);

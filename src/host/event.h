@@ -15,7 +15,7 @@
     /* name, text, what its data has */ \
     X(STARTED,             "started",             "the process has started: {address, id, lua, version}") \
     X(READY,               "ready",               "the node has become ready for requests, or is no longer ready: {ready}") \
-    X(DENIED,              "denied",              "a request was refused because its client lacks a role: {address, asked, identity}") \
+    X(DENIED,              "denied",              "a request was rejected because its client lacks a role: {address, asked, identity}") \
     X(AUDIT,               "audit",               "a request of the role operate or admin was accepted: {address, asked, identity}") \
     X(STOPPING,            "stopping",            "a graceful stop has begun: {}") \
     X(ROLE,                "role",                "this node's role has changed: {leader, role, term}") \
@@ -32,8 +32,8 @@
     X(SLOW_APPLY,          "slow_apply",          "applying an entry took longer than slow_apply_ms; a second event follows once it is fast again: {command, count, index, longest_ms, slow}") \
     X(DIVERGENCE,          "divergence",          "this node's state is disputed, has diverged, is repaired, or is consistent again: {cause, index, key, ours, consistency, theirs}") \
     X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
-    X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or refused; at most ten events a second: {code, command, due, index, message, timer}") \
-    X(DISK_FULL,           "disk_full",           "a write was refused because the disk is full: {}") \
+    X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or rejected; at most ten events a second: {code, command, due, index, message, timer}") \
+    X(DISK_FULL,           "disk_full",           "a write was rejected because the disk is full: {}") \
     X(DISK_RECOVERED,      "disk_recovered",      "the disk has space again: {}")
 /* clang-format on */
 

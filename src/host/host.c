@@ -87,7 +87,7 @@ static void report_disk(struct host *host, uint64_t sequence)
 /* The core must learn of the failed write before any other event, so that no new write follows a
  * write that was rolled back. Earlier writes that are durable (persist_noted) are reported at the
  * end of the iteration as usual. */
-static void refuse_disk(struct host *host, uint64_t sequence)
+static void reject_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return;
     if (!host->disk_full) {
@@ -101,7 +101,7 @@ static void refuse_disk(struct host *host, uint64_t sequence)
     monitor_write_ended(host);
     if (!host_runs(host)) return;
     host_step(host,
-              &(struct raft_event){.type = RAFT_EVENT_PERSIST_REFUSED, .persisted = sequence});
+              &(struct raft_event){.type = RAFT_EVENT_PERSIST_REJECTED, .persisted = sequence});
     /* Otherwise a new write would overtake the writes that were rolled back. */
     assert(host->persist_done == host->persist_given);
 }
@@ -114,7 +114,7 @@ void host_persisted(struct host *host, uint64_t sequence, enum error_code code,
     if (code == ERROR_OK) {
         report_disk(host, sequence);
     } else if (code == ERROR_DISK_FULL) {
-        refuse_disk(host, sequence);
+        reject_disk(host, sequence);
     } else {
         host_fatal(host, error);
     }
@@ -130,7 +130,7 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
     } else if (code == ERROR_DISK_FULL) {
         host_log(host, LOG_LEVEL_WARN,
                  "the disk is full: the first configuration cannot be stored; retrying");
-        host->bootstrap->stage = BOOTSTRAP_REFUSED;
+        host->bootstrap->stage = BOOTSTRAP_REJECTED;
         host->bootstrap->retry_us = host_now(host) + host->settings.disk_retry_ms * 1000;
     } else {
         host_fatal(host, error);
@@ -246,8 +246,8 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     return code;
 }
 
-void host_refused(struct host *host, const struct raft_id *by, enum error_code code,
-                  const char *text)
+void host_rejected(struct host *host, const struct raft_id *by, enum error_code code,
+                   const char *text)
 {
     if (!enter(host)) return;
     /* An initialized node ignores WIPED, and an uninitialized node ignores REMOVED. */
@@ -560,7 +560,7 @@ static void finish(struct host *host)
     assert(host->apply->reported <= host->applied);
     assert(!host->restoring || !machine_busy(host));
     stop_poll(host);
-    submit_send_refusals(host);
+    submit_send_rejections(host);
     update_ready(host);
     monitor_poll(host);
     limits_poll(host);

@@ -347,11 +347,11 @@ void host_hello(struct host *host, struct hello *hello);
  * be used. Otherwise reject it with `error`, whose text is for the logs of both sides. */
 enum error_code host_receive_hello(struct host *host, const struct hello *hello,
                                    struct error *error);
-/* A peer rejected this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the
- * cluster, unless it may join: then it keeps asking until the server that had its id is removed. A
- * member ignores WIPED. */
-void host_refused(struct host *host, const struct raft_id *by, enum error_code code,
-                  const char *text);
+/* A peer rejected this node (HELLO_REJECTED). After WIPED an uninitialized node takes no part in
+ * the cluster, unless it may join: then it keeps asking until the server that had its id is
+ * removed. A member ignores WIPED. */
+void host_rejected(struct host *host, const struct raft_id *by, enum error_code code,
+                   const char *text);
 /* These take messages from a peer whose hello was accepted. `from` is the identity in that
  * hello. */
 void host_receive(struct host *host, const struct identity *from,
@@ -544,7 +544,7 @@ struct host_counters {
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
     /* views given to the policy and views on which it failed; actions carried out and actions
      * rejected */
-    uint64_t policy_asked, policy_failed, policy_done, policy_refused;
+    uint64_t policy_asked, policy_failed, policy_done, policy_rejected;
 };
 struct host_counters host_counters(const struct host *host);
 

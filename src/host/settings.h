@@ -27,7 +27,7 @@
     X(heartbeat_ms,            100, 1, 60000, "ms", NODE, false, "how often an idle leader sends heartbeats; at most a third of election_timeout_ms") \
     X(append_bytes_max,        1048576, 1024, 67108864, "bytes", NODE, false, "maximum size of the entries in one append message") \
     X(append_window,           128, 1, 4096, "messages", NODE, true, "maximum number of append messages in flight to one follower") \
-    X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, "maximum size of the entries that are not yet committed; further commands wait, and are refused if commits make no room") \
+    X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, "maximum size of the entries that are not yet committed; further commands wait, and are rejected if commits make no room") \
     X(log_cache_bytes_max,     67108864, 0, 1073741824, "bytes", NODE, true, "memory for the newest log entries, so that followers catch up without disk reads") \
     X(leases,                  0, 0, 1, "0 or 1", NODE, false, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
     X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, "maximum error of any node's clock rate; a higher value shortens leases") \
@@ -49,7 +49,7 @@
     X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long running actions may go on after SIGTERM or a deploy, and then how long a graceful stop may take") \
     X(stop_delay_ms,           0, 0, 600000, "ms", NODE, true, "after SIGTERM the node fails /readyz but serves for this long, and then until the cluster keeps its majority without it; 0: it stops at once") \
     X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
-    X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are refused") \
+    X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are rejected") \
     X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, "memory for the requests and unsent answers of all clients; one connection may hold an eighth of it, and one user a quarter. By default at most an eighth of the node's memory") \
     X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "maximum number of client connections; above this only operators' requests are served") \
     X(user_body_bytes_max,     65536, 1024, 1073741824, "bytes", NODE, true, "maximum size of the body of a request from a user or an anonymous client, after decompression") \
@@ -82,7 +82,7 @@
     X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, "every idempotency key is kept for at least this long") \
     X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, "while there is room, an idempotency key is kept for this long") \
     X(idempotency_bytes_max,   167772160, 1024, 17179869184, "bytes", REPLICATED, true, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
-    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "maximum memory for the app's state; commands that would exceed it are refused. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
+    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "maximum memory for the app's state; commands that would exceed it are rejected. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
 /* clang-format on */
 
 enum setting_scope { SETTING_NODE, SETTING_REPLICATED };

@@ -79,7 +79,7 @@ void stop_poll(struct host *host)
     bool drained = host->persist_done == host->persist_given && host->apply->token == 0 &&
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
-        submit_send_refusals(host);
+        submit_send_rejections(host);
         background_abandon(host);
         if (host->timers_firing) report_applying(host, 0);
         stop->stage = STOP_DONE;

@@ -280,7 +280,7 @@ static void unreachable(void *context, const char *why)
     struct load *load = connection->load;
     if (load->phase == LOAD_CONNECT && load->state->connected == 0 &&
         ++connection->failures >= load->options.server_count) {
-        load->state->refused = true;
+        load->state->rejected = true;
         load->state->server = connection->server;
         snprintf(load->state->why, LOAD_WHY_MAX, "%s", why);
     }
@@ -300,7 +300,7 @@ static void open_connection(struct connection *connection)
 static bool is_over(const struct load *load)
 {
     const struct load_state *state = load->state;
-    return state->refused || state->wrong_protocol ||
+    return state->rejected || state->wrong_protocol ||
            (load->phase == LOAD_CONNECT && state->connected == load->options.clients) ||
            (load->phase == LOAD_FILL && state->filled == load->options.keys) ||
            (load->phase == LOAD_DRAIN && load->in_flight == 0);

@@ -90,7 +90,7 @@ struct load_state {
     } errors[LOAD_ERRORS_MAX];
     size_t error_count;
     /* Fatal errors: no server accepts connections, or a server does not speak the protocol. */
-    bool refused, wrong_protocol;
+    bool rejected, wrong_protocol;
     size_t server;          /* the server that caused either */
     char why[LOAD_WHY_MAX]; /* the last failure while connecting or filling */
 };

@@ -280,7 +280,7 @@ static bool votes_in(const struct raft *raft, const struct raft_configuration *c
  *   must not use that vote. */
 bool raft_may_campaign(const struct raft *raft)
 {
-    if (raft_log_frozen(raft) || raft->gate.refused) return false;
+    if (raft_log_frozen(raft) || raft->gate.rejected) return false;
     if (votes_in(raft, raft_effective(raft))) return true;
     raft_index index;
     raft_log_configuration(&raft->log, &index);

@@ -194,7 +194,7 @@ static enum error_code take_entries(struct raft *raft, const struct raft_append 
     size_t known = 0;
     enum error_code code = skip_known(raft, append, &known);
     *taken = known;
-    if (code || known == append->entry_count || raft->gate.refused) return code;
+    if (code || known == append->entry_count || raft->gate.rejected) return code;
     raft_index from = append->entries[known].index;
     if (from <= raft->log.last_index) {
         assert(raft->role == RAFT_FOLLOWER && !raft_log_frozen(raft));

@@ -39,7 +39,7 @@ bool raft_gate_idle(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
     /* The last flush has emitted everything that was unwritten. */
-    return gate->write_count == 0 && !gate->refused;
+    return gate->write_count == 0 && !gate->rejected;
 }
 
 /* ---- writing: the difference between the core's memory and what was emitted before ---- */
@@ -156,7 +156,7 @@ void raft_gate_flush(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
     assert(!gate->retry_due || has_unwritten(raft)); /* a rejected write is still unwritten */
-    if (has_unwritten(raft) && (!gate->refused || gate->retry_due)) emit_persist(raft);
+    if (has_unwritten(raft) && (!gate->rejected || gate->retry_due)) emit_persist(raft);
     number_fresh(raft);
     release(raft);
 }
@@ -180,17 +180,17 @@ bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now
     memmove(gate->writes, gate->writes + done, gate->write_count * sizeof *gate->writes);
     gate->took_us = now_us - gate->waiting_us;
     gate->waiting_us = now_us;
-    if (gate->retrying && gate->write_count == 0) gate->refused = gate->retrying = false;
+    if (gate->retrying && gate->write_count == 0) gate->rejected = gate->retrying = false;
     return true;
 }
 
-bool raft_gate_refused(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us)
+bool raft_gate_rejected(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us)
 {
     size_t before = gate->write_count;
     while (gate->write_count > 0 && gate->writes[gate->write_count - 1].sequence >= sequence)
         drop_entries(&gate->writes[--gate->write_count]);
     if (gate->write_count == before) return false;
-    gate->refused = true;
+    gate->rejected = true;
     gate->retrying = false;
     gate->retry_us = retry_us;
     return true;

@@ -55,7 +55,7 @@ struct raft_gate {
     uint64_t persisted;           /* the sequence of the last write reported as durable */
     uint64_t hard_state_sequence; /* of the write that holds the present hard state */
 
-    bool refused;      /* the disk is full: only a retry is written */
+    bool rejected;     /* the disk is full: only a retry is written */
     bool retry_due;    /* the next flush emits a retry */
     bool retrying;     /* a retry is outstanding */
     uint64_t retry_us; /* when the next retry is due */
@@ -83,9 +83,9 @@ bool raft_gate_idle(const struct raft *raft);
 void raft_gate_installed(struct raft_gate *gate, raft_index index);
 /* Handles PERSISTED. Returns false if the report covers no outstanding write. */
 bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now_us);
-/* Handles PERSIST_REFUSED, with the result of raft_gate_persisted. Nothing else is written until a
+/* Handles PERSIST_REJECTED, with the result of raft_gate_persisted. Nothing else is written until a
  * retry succeeds. */
-bool raft_gate_refused(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us);
+bool raft_gate_rejected(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us);
 /* Returns true if writes are outstanding, and none has completed for an election timeout. */
 bool raft_gate_stalled(const struct raft *raft);
 bool raft_gate_hard_state_durable(const struct raft *raft);

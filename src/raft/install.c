@@ -244,7 +244,7 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
         result->offset > raft_snapshots_find(raft, sending->index)->size) {
         return ERROR_OK;
     }
-    if (result->status == RAFT_SNAPSHOT_REFUSED) {
+    if (result->status == RAFT_SNAPSHOT_REJECTED) {
         raft_sending_interrupted(raft, peer);
     } else {
         adapt_timeout(raft, sending);
@@ -383,7 +383,7 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
     if (message->term < raft->hard_state.term) {
         answer(raft, &message->from, meta,
                (struct raft_snapshot_result){.attempt = install->attempt,
-                                             .status = RAFT_SNAPSHOT_REFUSED});
+                                             .status = RAFT_SNAPSHOT_REJECTED});
         return ERROR_OK;
     }
     if (!well_formed(message)) return ERROR_OK;
@@ -491,7 +491,7 @@ enum error_code raft_snapshot_failed(struct raft *raft, const struct raft_event 
     struct raft_incoming *incoming = &raft->incoming;
     if (event->chunk.token < incoming->offer_token) return ERROR_OK;
     if (incoming->complete && event->chunk.token != incoming->token) return ERROR_OK;
-    answer_progress(raft, RAFT_SNAPSHOT_REFUSED, 0);
+    answer_progress(raft, RAFT_SNAPSHOT_REJECTED, 0);
     raft_incoming_forget(incoming);
     return ERROR_OK;
 }

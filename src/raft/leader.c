@@ -115,7 +115,7 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
 {
     struct raft_entry *entries = event->propose.entries;
     size_t count = event->propose.entry_count;
-    if (raft->gate.refused)
+    if (raft->gate.rejected)
         return error_set(raft->error, ERROR_DISK_FULL, "%s", error_help(ERROR_DISK_FULL));
     if (raft->role != RAFT_LEADER) {
         bool known = !raft_id_none(&raft->leader);

@@ -129,27 +129,27 @@ bool raft_stuck(const struct raft *raft, const struct raft_peer *peer)
 static const struct {
     enum error_code code;
     const char *text;
-} refusals[] = {
-    [RAFT_REFUSAL_NOT_LEADER] = {ERROR_NOT_LEADER, "this node does not lead"},
-    [RAFT_REFUSAL_DISK_FULL] = {ERROR_DISK_FULL, "the disk is full"},
-    [RAFT_REFUSAL_PENDING] = {ERROR_UNAVAILABLE,
-                              "another change of membership is not complete yet"},
-    [RAFT_REFUSAL_TOO_EARLY] = {ERROR_UNAVAILABLE,
-                                "this leader has not committed an entry of its term yet"},
-    [RAFT_REFUSAL_TRANSFER] = {ERROR_UNAVAILABLE, "a leadership transfer is in progress"},
-    [RAFT_REFUSAL_STALE] = {ERROR_CONFLICT, "the membership is not the expected one any more"},
-    [RAFT_REFUSAL_MALFORMED] = {ERROR_BAD_REQUEST,
-                                "the servers must be sorted by id, none twice, each a voter or a "
-                                "learner with an incarnation and an address"},
-    [RAFT_REFUSAL_NO_VOTERS] = {ERROR_BAD_REQUEST, "no voter would be left"},
-    [RAFT_REFUSAL_NO_CHANGE] = {ERROR_BAD_REQUEST, "that changes nothing"},
-    [RAFT_REFUSAL_INCARNATION] = {ERROR_BAD_REQUEST,
-                                  "a server that lost its disk is to be removed, then added"},
-    [RAFT_REFUSAL_NOT_CAUGHT_UP] = {ERROR_UNAVAILABLE,
-                                    "a new voter must be a learner that has caught up"},
+} rejections[] = {
+    [RAFT_REJECTION_NOT_LEADER] = {ERROR_NOT_LEADER, "this node does not lead"},
+    [RAFT_REJECTION_DISK_FULL] = {ERROR_DISK_FULL, "the disk is full"},
+    [RAFT_REJECTION_PENDING] = {ERROR_UNAVAILABLE,
+                                "another change of membership is not complete yet"},
+    [RAFT_REJECTION_TOO_EARLY] = {ERROR_UNAVAILABLE,
+                                  "this leader has not committed an entry of its term yet"},
+    [RAFT_REJECTION_TRANSFER] = {ERROR_UNAVAILABLE, "a leadership transfer is in progress"},
+    [RAFT_REJECTION_STALE] = {ERROR_CONFLICT, "the membership is not the expected one any more"},
+    [RAFT_REJECTION_MALFORMED] = {ERROR_BAD_REQUEST,
+                                  "the servers must be sorted by id, none twice, each a voter or a "
+                                  "learner with an incarnation and an address"},
+    [RAFT_REJECTION_NO_VOTERS] = {ERROR_BAD_REQUEST, "no voter would be left"},
+    [RAFT_REJECTION_NO_CHANGE] = {ERROR_BAD_REQUEST, "that changes nothing"},
+    [RAFT_REJECTION_INCARNATION] = {ERROR_BAD_REQUEST,
+                                    "a server that lost its disk is to be removed, then added"},
+    [RAFT_REJECTION_NOT_CAUGHT_UP] = {ERROR_UNAVAILABLE,
+                                      "a new voter must be a learner that has caught up"},
 };
 
-static enum raft_refusal check_servers(const struct raft_configuration *wanted)
+static enum raft_rejection check_servers(const struct raft_configuration *wanted)
 {
     size_t voters = 0;
     for (size_t i = 0; i < wanted->server_count; i++) {
@@ -158,41 +158,42 @@ static enum raft_refusal check_servers(const struct raft_configuration *wanted)
         bool known = server->role == RAFT_VOTER || server->role == RAFT_LEARNER;
         if (!sorted || !known || !id_valid(server->id.text) || server->incarnation == 0 ||
             server->address_count == 0)
-            return RAFT_REFUSAL_MALFORMED;
+            return RAFT_REJECTION_MALFORMED;
         if (server->role == RAFT_VOTER) voters++;
     }
-    return voters > 0 ? RAFT_REFUSAL_NONE : RAFT_REFUSAL_NO_VOTERS;
+    return voters > 0 ? RAFT_REJECTION_NONE : RAFT_REJECTION_NO_VOTERS;
 }
 
-static enum raft_refusal check_difference(const struct raft *raft,
-                                          const struct raft_configure *change)
+static enum raft_rejection check_difference(const struct raft *raft,
+                                            const struct raft_configure *change)
 {
     const struct raft_configuration *now = raft_effective(raft);
     const struct raft_configuration *wanted = change->wanted;
     for (size_t i = 0; i < wanted->server_count; i++) {
         const struct raft_server *server = &wanted->servers[i];
         const struct raft_server *before = raft_configuration_find(now, &server->id);
-        if (before && before->incarnation != server->incarnation) return RAFT_REFUSAL_INCARNATION;
+        if (before && before->incarnation != server->incarnation) return RAFT_REJECTION_INCARNATION;
         if (change->forced || server->role != RAFT_VOTER) continue;
         if (before && before->role == RAFT_VOTER) continue;
         const struct raft_peer *peer = raft_peers_find(&raft->peers, &server->id);
-        if (!before || !peer || !raft_caught_up(raft, peer)) return RAFT_REFUSAL_NOT_CAUGHT_UP;
+        if (!before || !peer || !raft_caught_up(raft, peer)) return RAFT_REJECTION_NOT_CAUGHT_UP;
     }
-    return raft_configuration_same(now, wanted) ? RAFT_REFUSAL_NO_CHANGE : RAFT_REFUSAL_NONE;
+    return raft_configuration_same(now, wanted) ? RAFT_REJECTION_NO_CHANGE : RAFT_REJECTION_NONE;
 }
 
-static enum raft_refusal refusal_of(const struct raft *raft, const struct raft_configure *change)
+static enum raft_rejection rejection_of(const struct raft *raft,
+                                        const struct raft_configure *change)
 {
     raft_index index;
     raft_log_configuration(&raft->log, &index);
-    if (raft->gate.refused) return RAFT_REFUSAL_DISK_FULL;
-    if (raft->role != RAFT_LEADER) return RAFT_REFUSAL_NOT_LEADER;
-    if (raft_transferring(raft)) return RAFT_REFUSAL_TRANSFER;
-    if (raft->commit_index < raft->term_start) return RAFT_REFUSAL_TOO_EARLY;
-    if (raft_configuration_pending(raft)) return RAFT_REFUSAL_PENDING;
-    if (change->expected != index) return RAFT_REFUSAL_STALE;
-    enum raft_refusal refusal = check_servers(change->wanted);
-    return refusal ? refusal : check_difference(raft, change);
+    if (raft->gate.rejected) return RAFT_REJECTION_DISK_FULL;
+    if (raft->role != RAFT_LEADER) return RAFT_REJECTION_NOT_LEADER;
+    if (raft_transferring(raft)) return RAFT_REJECTION_TRANSFER;
+    if (raft->commit_index < raft->term_start) return RAFT_REJECTION_TOO_EARLY;
+    if (raft_configuration_pending(raft)) return RAFT_REJECTION_PENDING;
+    if (change->expected != index) return RAFT_REJECTION_STALE;
+    enum raft_rejection rejection = check_servers(change->wanted);
+    return rejection ? rejection : check_difference(raft, change);
 }
 
 /* The new configuration is in force at once, for as long as its entry is in the log. */
@@ -212,10 +213,10 @@ static void append_configuration(struct raft *raft, struct raft_configuration *n
 enum error_code raft_configure(struct raft *raft, const struct raft_event *event)
 {
     struct raft_configure *change = event->configure;
-    change->refusal = refusal_of(raft, change);
-    if (change->refusal)
-        return error_set(raft->error, refusals[change->refusal].code, "%s",
-                         refusals[change->refusal].text);
+    change->rejection = rejection_of(raft, change);
+    if (change->rejection)
+        return error_set(raft->error, rejections[change->rejection].code, "%s",
+                         rejections[change->rejection].text);
     raft_index previous;
     const struct raft_configuration *from = raft_log_configuration(&raft->log, &previous);
     struct raft_configuration next = {0};

@@ -17,7 +17,7 @@
 
 #include <assert.h>
 
-static raft_event_handler on_start, on_timer, on_receive, on_persisted, on_persist_refused,
+static raft_event_handler on_start, on_timer, on_receive, on_persisted, on_persist_rejected,
     on_applied;
 static void finish(struct raft *raft);
 static void arena_reset(struct raft_arena *arena);
@@ -69,7 +69,7 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event,
         [RAFT_EVENT_PROPOSE] = raft_propose,
         [RAFT_EVENT_READ] = raft_read,
         [RAFT_EVENT_PERSISTED] = on_persisted,
-        [RAFT_EVENT_PERSIST_REFUSED] = on_persist_refused,
+        [RAFT_EVENT_PERSIST_REJECTED] = on_persist_rejected,
         [RAFT_EVENT_LOG_READ] = raft_log_was_read,
         [RAFT_EVENT_APPLIED] = on_applied,
         [RAFT_EVENT_UNREACHABLE] = raft_unreachable,
@@ -135,7 +135,7 @@ static enum error_code on_timer(struct raft *raft, const struct raft_event *even
     (void)event;
     raft->emitted.deadline_us = 0;
     struct raft_gate *gate = &raft->gate;
-    if (gate->refused && !gate->retrying && raft->now_us >= gate->retry_us) gate->retry_due = true;
+    if (gate->rejected && !gate->retrying && raft->now_us >= gate->retry_us) gate->retry_due = true;
     if (raft->role == RAFT_LEADER) {
         raft_leader_timer(raft);
     } else {
@@ -148,10 +148,10 @@ static enum error_code on_timer(struct raft *raft, const struct raft_event *even
 static enum error_code on_persisted(struct raft *raft, const struct raft_event *event)
 {
     assert(event->persisted <= raft->gate.sequence);
-    bool was_refused = raft->gate.refused;
+    bool was_rejected = raft->gate.rejected;
     if (raft_gate_stalled(raft)) raft->gate.stalled_us = raft->now_us;
     if (!raft_gate_persisted(&raft->gate, event->persisted, raft->now_us)) return ERROR_OK;
-    if (was_refused && !raft->gate.refused) raft_restart_election_timeout(raft);
+    if (was_rejected && !raft->gate.rejected) raft_restart_election_timeout(raft);
 
     /* A candidate's own vote counts once it is durable; so do a leader's own entries. */
     if (raft->role == RAFT_CANDIDATE && !raft->own_vote && raft_gate_hard_state_durable(raft)) {
@@ -169,10 +169,10 @@ static enum error_code on_persisted(struct raft *raft, const struct raft_event *
 /* A server that cannot write must not remain the leader, because it would delay the others. It
  * tells the best follower to campaign, so that the cluster need not wait for an election
  * timeout. */
-static enum error_code on_persist_refused(struct raft *raft, const struct raft_event *event)
+static enum error_code on_persist_rejected(struct raft *raft, const struct raft_event *event)
 {
     uint64_t retry_us = raft->now_us + raft->settings.disk_retry_us;
-    if (!raft_gate_refused(&raft->gate, event->persisted, retry_us)) return ERROR_OK;
+    if (!raft_gate_rejected(&raft->gate, event->persisted, retry_us)) return ERROR_OK;
     if (raft->role == RAFT_LEADER) raft_transfer_at_once(raft, raft->commit_index);
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, raft->hard_state.term, NULL);
     return ERROR_OK;
@@ -293,7 +293,7 @@ static void emit_deadline(struct raft *raft)
     uint64_t deadline_us = leads ? raft_leader_deadline(raft) : raft_election_deadline(raft);
     if (raft->asking.identity != 0)
         deadline_us = raft_min_deadline(deadline_us, raft_asking_deadline(raft));
-    if (gate->refused && !gate->retrying)
+    if (gate->rejected && !gate->retrying)
         deadline_us = raft_min_deadline(deadline_us, gate->retry_us);
     uint64_t emitted_us = raft->emitted.deadline_us;
     if (deadline_us == 0 || (emitted_us != 0 && emitted_us <= deadline_us)) return;
@@ -317,7 +317,7 @@ static void check_invariants(const struct raft *raft)
     if (raft->role != RAFT_LEADER) return;
     assert(raft->asking.identity == 0);
     assert(raft_gate_hard_state_durable(raft));
-    assert(!raft->gate.refused);
+    assert(!raft->gate.rejected);
     for (size_t i = 0; i < raft->peers.count; i++) {
         assert(raft->peers.peers[i].match < raft->peers.peers[i].next);
         assert(raft->peers.peers[i].match <= raft->log.last_index);

@@ -69,7 +69,7 @@ enum raft_event_type {
     RAFT_EVENT_READ,
     RAFT_EVENT_PERSISTED,
     /* The disk is full: this write and every later outstanding write were rolled back. */
-    RAFT_EVENT_PERSIST_REFUSED,
+    RAFT_EVENT_PERSIST_REJECTED,
     RAFT_EVENT_LOG_READ,    /* answers READ_LOG */
     RAFT_EVENT_APPLIED,     /* the machine has applied up to index */
     RAFT_EVENT_UNREACHABLE, /* the connection to a peer broke: messages may be lost */
@@ -98,23 +98,23 @@ enum raft_read_mode {
 };
 
 /* Why a change of membership was rejected. Nothing was appended. */
-enum raft_refusal {
-    RAFT_REFUSAL_NONE,
-    RAFT_REFUSAL_NOT_LEADER,
-    RAFT_REFUSAL_DISK_FULL,
-    RAFT_REFUSAL_PENDING, /* another change is not committed yet, or still needs two majorities */
+enum raft_rejection {
+    RAFT_REJECTION_NONE,
+    RAFT_REJECTION_NOT_LEADER,
+    RAFT_REJECTION_DISK_FULL,
+    RAFT_REJECTION_PENDING, /* another change is not committed yet, or still needs two majorities */
     /* The leader has not committed an entry of its term yet (Ongaro 2015). Try again soon. */
-    RAFT_REFUSAL_TOO_EARLY,
-    RAFT_REFUSAL_TRANSFER, /* leadership is being transferred */
-    RAFT_REFUSAL_STALE,    /* the configuration has changed since: read it again */
+    RAFT_REJECTION_TOO_EARLY,
+    RAFT_REJECTION_TRANSFER, /* leadership is being transferred */
+    RAFT_REJECTION_STALE,    /* the configuration has changed since: read it again */
     /* An id is invalid, duplicated or out of order, a server lacks an address or an incarnation, or
      * a server has the role LEAVING. */
-    RAFT_REFUSAL_MALFORMED,
-    RAFT_REFUSAL_NO_VOTERS, /* no voter would be left */
-    RAFT_REFUSAL_NO_CHANGE,
-    RAFT_REFUSAL_INCARNATION, /* a known id with another incarnation: remove it, then add it */
+    RAFT_REJECTION_MALFORMED,
+    RAFT_REJECTION_NO_VOTERS, /* no voter would be left */
+    RAFT_REJECTION_NO_CHANGE,
+    RAFT_REJECTION_INCARNATION, /* a known id with another incarnation: remove it, then add it */
     /* a new voter is not a learner that has caught up (`forced` skips this check) */
-    RAFT_REFUSAL_NOT_CAUGHT_UP,
+    RAFT_REJECTION_NOT_CAUGHT_UP,
 };
 
 /*
@@ -131,11 +131,11 @@ enum raft_refusal {
 struct raft_configure {
     raft_index expected; /* in: the index of the configuration it replaces (compare-and-set) */
     const struct raft_configuration *wanted;
-    bool forced;               /* in: new voters need not have caught up */
-    uint64_t time_ms;          /* in: the entry's time */
-    raft_index index;          /* out */
-    raft_term term;            /* out */
-    enum raft_refusal refusal; /* out: the reason, when the step does not return OK */
+    bool forced;                   /* in: new voters need not have caught up */
+    uint64_t time_ms;              /* in: the entry's time */
+    raft_index index;              /* out */
+    raft_term term;                /* out */
+    enum raft_rejection rejection; /* out: the reason, when the step does not return OK */
 };
 
 struct raft_event {
@@ -166,7 +166,7 @@ struct raft_event {
             /* a follower may ask its leader for an index; otherwise the read fails at once */
             bool ask;
         } read;
-        uint64_t persisted; /* PERSISTED, PERSIST_REFUSED: the write's sequence number */
+        uint64_t persisted; /* PERSISTED, PERSIST_REJECTED: the write's sequence number */
         struct {
             uint64_t token;
             /* The entries from `first` on, as many as fit. None if they have left the log. */
@@ -195,7 +195,7 @@ enum raft_role { RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER 
 const char *raft_role_name(enum raft_role role);
 
 enum raft_effect_type {
-    /* Write to the disk, and later report PERSISTED or PERSIST_REFUSED with the sequence number.
+    /* Write to the disk, and later report PERSISTED or PERSIST_REJECTED with the sequence number.
      * After any other failure of a write or a sync the process must stop, without asking the
      * core. */
     RAFT_EFFECT_PERSIST,
@@ -309,7 +309,7 @@ void raft_adjust(struct raft *raft, const struct raft_settings *settings);
  *   (leadership is being transferred; try again, here or on another server, after ROLE or
  *   TRANSFER_FAILED). Nothing was appended.
  * - For CONFIGURE: NOT_LEADER, DISK_FULL, UNAVAILABLE (try again soon), CONFLICT (`expected` is
- *   stale) or BAD_REQUEST. Nothing was appended, and configure->refusal gives the reason.
+ *   stale) or BAD_REQUEST. Nothing was appended, and configure->rejection gives the reason.
  * - For TRANSFER: NOT_LEADER, UNAVAILABLE (no voter is suitable, or a transfer is under way) or
  *   NOT_FOUND (the target is not another voter).
  * - CORRUPT, if the input contradicts committed entries or the hash chain. The node must stop.

@@ -205,9 +205,10 @@ enum error_code raft_receive_read_index(struct raft *raft, const struct raft_mes
 {
     const struct raft_read_index *request = &message->read_index;
     if (message->term != raft->hard_state.term || raft->role != RAFT_LEADER) {
-        struct raft_message refusal = raft_message_to(raft, RAFT_READ_INDEX_RESULT, &message->from);
-        refusal.read_index_result.identity = request->identity;
-        raft_gate_hold(raft, &refusal);
+        struct raft_message rejection =
+            raft_message_to(raft, RAFT_READ_INDEX_RESULT, &message->from);
+        rejection.read_index_result.identity = request->identity;
+        raft_gate_hold(raft, &rejection);
     } else if (request->lease && raft->now_us < raft_lease_until(raft)) {
         complete_read(raft, &(struct raft_context){request->identity, message->from},
                       raft->commit_index);

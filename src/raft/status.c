@@ -56,7 +56,7 @@ void raft_status(const struct raft *raft, struct raft_status *status)
         .persist_sequence = raft->gate.sequence,
         .uncommitted_bytes = raft->uncommitted_bytes,
         .tail_bytes = raft->log.tail_bytes,
-        .disk_full = raft->gate.refused,
+        .disk_full = raft->gate.rejected,
         .configuration_pending = raft_configuration_pending(raft),
         .transfer_target = raft->transfer.target,
         .lease_until_us = raft_lease_until(raft),

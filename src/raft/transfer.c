@@ -264,7 +264,7 @@ static bool stalled_recently(const struct raft *raft)
 
 bool raft_declines(const struct raft *raft)
 {
-    return raft->gate.refused || stalled_recently(raft);
+    return raft->gate.rejected || stalled_recently(raft);
 }
 
 /* A TIMEOUT_NOW of an older term is ignored. The sender may not know everything about this server:

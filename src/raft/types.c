@@ -93,7 +93,7 @@ static const struct field message_fields[][17] =
                 MESSAGE_FIELD(snapshot_result, attempt),
                 {.name = "status",
                  FIELD_PLAIN(struct raft_message, snapshot_result.status),
-                 .max = RAFT_SNAPSHOT_REFUSED},
+                 .max = RAFT_SNAPSHOT_REJECTED},
                 MESSAGE_FIELD(snapshot_result, offset),
                 MESSAGE_FIELD(snapshot_result, match),
             },

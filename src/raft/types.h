@@ -362,7 +362,7 @@ struct raft_install_snapshot {
 enum raft_snapshot_status {
     RAFT_SNAPSHOT_WANTED = 0,    /* send the bytes from `offset` on */
     RAFT_SNAPSHOT_INSTALLED = 1, /* the receiver durably has the log up to `match` */
-    RAFT_SNAPSHOT_REFUSED = 2,   /* the receiver's disk is full, or the term is stale */
+    RAFT_SNAPSHOT_REJECTED = 2,  /* the receiver's disk is full, or the term is stale */
 };
 
 struct raft_snapshot_result {

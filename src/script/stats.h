@@ -13,7 +13,7 @@ enum stat_field {
     STAT_CALLS,
     STAT_ERRORS,
     STAT_LONGEST_NS,
-    STAT_REFUSALS,
+    STAT_REJECTIONS,
     STAT_TIME_NS,
     STAT_FIELDS
 };
@@ -38,7 +38,7 @@ static inline void stats_add(struct stats *stats, enum stat_field field, uint64_
 static inline void stats_end(struct stats *stats, uint64_t took_ns, bool failed, bool rejected)
 {
     stats_add(stats, STAT_TIME_NS, took_ns);
-    if (failed || rejected) stats_add(stats, failed ? STAT_ERRORS : STAT_REFUSALS, 1);
+    if (failed || rejected) stats_add(stats, failed ? STAT_ERRORS : STAT_REJECTIONS, 1);
     if (took_ns > stats->of[STAT_LONGEST_NS]) stats->of[STAT_LONGEST_NS] = took_ns;
 }
 

@@ -24,7 +24,7 @@ struct tls {
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
-    bool refused; /* the other side's key was not accepted here */
+    bool rejected; /* the other side's key was not accepted here */
 };
 
 /* ---- OpenSSL reads the caller's memory, so that it keeps no bytes that it does not use ---- */
@@ -101,8 +101,8 @@ static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSIO
 {
     struct tls *tls = SSL_get_app_data(ssl);
     *session = NULL;
-    tls->refused = !tls->find(tls->context, slice_of(name, size), &tls->credential);
-    if (tls->refused) return 1; /* without a key and a certificate the handshake fails */
+    tls->rejected = !tls->find(tls->context, slice_of(name, size), &tls->credential);
+    if (tls->rejected) return 1; /* without a key and a certificate the handshake fails */
     *session = session_of(ssl, &tls->credential);
     return *session != NULL;
 }
@@ -273,8 +273,8 @@ static enum error_code fail(struct tls *tls, struct error *error)
 {
     int reason = ERR_GET_REASON(ERR_peek_last_error());
     bool keys =
-        tls->refused || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
-                                             reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR));
+        tls->rejected || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
+                                              reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR));
     const char *why = ERR_reason_error_string(ERR_peek_last_error());
     ERR_clear_error();
     tls->failed = true;

@@ -358,12 +358,12 @@ static enum error_code check_page(const struct server *server, struct principal 
     if (has_cookie && !page.with_cookies)
         return error_set(
             error, ERROR_FORBIDDEN,
-            "cross-site request refused, because it has a cookie: to allow that site, list it in "
+            "cross-site request rejected, because it has a cookie: to allow that site, list it in "
             "api.cors with credentials = true. " PASS_HOST);
     if (page.by_app) return ERROR_OK;
     return error_set(
         error, ERROR_FORBIDDEN,
-        "cross-site request refused: list that site in api.cors, or start the node with "
+        "cross-site request rejected: list that site in api.cors, or start the node with "
         "--http-origins. " PASS_HOST);
 }
 

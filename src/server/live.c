@@ -146,9 +146,9 @@ static void make_event(struct live_event *event, struct slice reply)
     event->value = (struct slice){0};
     bool failed = mp_map_get(reply, "error", &value);
     if (!failed && !mp_map_get(reply, "result", &value)) return;
-    bool refused = json_has_too_many_floats(value);
-    buffer_append_format(&event->text, "%sdata: ", failed || refused ? "event: failed\n" : "");
-    if (refused)
+    bool rejected = json_has_too_many_floats(value);
+    buffer_append_format(&event->text, "%sdata: ", failed || rejected ? "event: failed\n" : "");
+    if (rejected)
         buffer_append_text(&event->text,
                            "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
     else if (value.size >= LARGE_RESULT_BYTES)
@@ -214,7 +214,7 @@ bool live_is_stream(const struct http_request *http)
     return how.streams;
 }
 
-void web_refuse(struct web_connection *connection, const struct http_request *http,
+void web_reject(struct web_connection *connection, const struct http_request *http,
                 enum error_code code, const char *message)
 {
     if (!is_transient(code) || !live_is_stream(http)) {
@@ -320,15 +320,15 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
     for (uint32_t position = 1; code == ERROR_OK && mp_skip(&reader, &item); position++) {
         struct live_options how = {.streams = true, .position = position};
         struct request query = *options;
-        struct error refusal;
+        struct error rejection;
         (void)read_one(item, &body, &how, error);
-        const bool allowed = connection_prepare_call(base, &query, &body, &refusal) == ERROR_OK;
+        const bool allowed = connection_prepare_call(base, &query, &body, &rejection) == ERROR_OK;
         struct live_query *live = live_new(base, 0, &query, &how);
         if (!connection->endless) web_begin_events(connection);
         if (allowed)
             submit(live);
         else
-            stream_failure(live, server_error(base->server, refusal.code, refusal.text));
+            stream_failure(live, server_error(base->server, rejection.code, rejection.text));
     }
     connection->live = code == ERROR_OK;
     buffer_deinit(&body);

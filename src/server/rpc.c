@@ -349,7 +349,7 @@ static bool is_wrong_cluster(const struct rpc_client *client, const struct opera
 }
 
 /* The field `cluster` tells this error from others with the same code. */
-static enum error_code refuse_wrong_cluster(struct rpc_client *client, uint64_t id)
+static enum error_code reject_wrong_cluster(struct rpc_client *client, uint64_t id)
 {
     uint64_t own = host_cluster(client->base.server->host);
     char text[128] = "the node at this address does not belong to a cluster yet";
@@ -372,7 +372,7 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
 {
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
-    if (is_wrong_cluster(client, operation)) return refuse_wrong_cluster(client, id);
+    if (is_wrong_cluster(client, operation)) return reject_wrong_cluster(client, id);
     /* This port serves only tokens. connection_may_call applies api.access to commands and queries.
      */
     bool has_rule = operation == NULL ||

@@ -180,11 +180,11 @@ struct sim_options {
     X(dropped) X(duplicated) X(chunks_lost) X(late) /* delayed beyond an election timeout */ \
     X(across_restarts) /* messages that outlived their sender's or receiver's process */ \
     X(with_slow_links) X(slow_packets) /* took longer than an election timeout on a slow link */ \
-    X(hellos) X(hellos_refused) X(resets) X(leaders_gone) X(leaders_thought_gone) \
+    X(hellos) X(hellos_rejected) X(resets) X(leaders_gone) X(leaders_thought_gone) \
     X(partitions) X(one_way_partitions) X(bridges) X(stranded) \
     /* disks */ \
     X(persists) X(persisted_entries) X(truncations) X(log_reads) X(compactions) \
-    X(slow_disks) X(full_disks) X(refusals) X(snapshot_refusals) X(disk_errors) \
+    X(slow_disks) X(full_disks) X(rejections) X(snapshot_rejections) X(disk_errors) \
     X(lost_writes) /* queued, and not durable when the node crashed */ \
     X(kept_writes) /* durable when the node crashed, and not reported yet */ \
     X(snapshots_taken) X(snapshots_abandoned) X(snapshots_installed) \

@@ -230,7 +230,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
             return store_fail_sql(store, "cannot be rolled back", undone, error);
     }
     store->journal.map = store->journal.before;
-    store->counters.refusals++;
+    store->counters.rejections++;
     struct error failure;
     if (journal_free_space(store, &failure)) return store_fail(store, &failure, error);
     return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written",

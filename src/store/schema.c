@@ -177,7 +177,7 @@ static enum error_code enter_wal_mode(struct store *store, const struct store_op
     if (result != SQLITE_ROW || finished != SQLITE_OK)
         return store_fail_sql(store, "WAL mode", result == SQLITE_ROW ? finished : result, error);
     if (!wal)
-        return error_set(error, ERROR_INTERNAL, "%s: SQLite refuses WAL mode",
+        return error_set(error, ERROR_INTERNAL, "%s: SQLite rejects WAL mode",
                          store->names.database);
     uint64_t page_size = options->page_size ? options->page_size : STORE_PAGE_SIZE;
     char sql[128];

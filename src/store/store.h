@@ -175,11 +175,11 @@ bool store_empty_folder(const char *path);
 
 /* Counters since open, for specs and metrics. */
 struct store_counters {
-    uint64_t commits;  /* transactions and batches that were synced */
-    uint64_t writes;   /* raft_persist done */
-    uint64_t entries;  /* entries appended */
-    uint64_t bytes;    /* entry bytes appended */
-    uint64_t refusals; /* transactions that a full disk rejected */
+    uint64_t commits;    /* transactions and batches that were synced */
+    uint64_t writes;     /* raft_persist done */
+    uint64_t entries;    /* entries appended */
+    uint64_t bytes;      /* entry bytes appended */
+    uint64_t rejections; /* transactions that a full disk rejected */
     uint64_t checkpoints;
     uint64_t trimmed;  /* entries deleted after a snapshot */
     uint64_t inserted; /* entries that became rows of the database */

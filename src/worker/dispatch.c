@@ -110,12 +110,12 @@ static bool job_drop_orphan(struct job *job)
 }
 
 /* Frees the job, and rejects its request, which has had no effect. */
-static void job_refuse(struct job *job, enum error_code code, const char *message)
+static void job_reject(struct job *job, enum error_code code, const char *message)
 {
     struct link_request request;
     job_detach(job);
     link_read_request(slice_of(job->request, job->size), &request);
-    web_refuse(job->connection, &request.http, code, message);
+    web_reject(job->connection, &request.http, code, message);
     memory_free(job);
 }
 
@@ -134,7 +134,7 @@ static void job_fail(const struct worker *worker, struct job *job)
         return;
     }
     if (job->authenticates) {
-        job_refuse(job, ERROR_UNAVAILABLE,
+        job_reject(job, ERROR_UNAVAILABLE,
                    "api.authenticate did not finish, because its worker has stalled or ended: see "
                    "the node's log");
         return;
@@ -180,7 +180,7 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
         next = TAILQ_NEXT(job, link);
         if (job->authenticates && ++job->ticks > ticks_max) {
             job_cancel_handler(job);
-            job_refuse(job, ERROR_UNAVAILABLE,
+            job_reject(job, ERROR_UNAVAILABLE,
                        "api.authenticate did not answer within api_stall_ms: try again");
         } else if (job->connection == NULL && ++job->ticks > ORPHAN_STALLS * ticks_max) {
             log_write(LOG_LEVEL_ERROR, "app",
@@ -194,13 +194,13 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
     }
 }
 
-void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message)
+void dispatch_waiting(struct workers *pool, enum error_code rejection, const char *message)
 {
     struct link_request request;
     for (size_t left = pool->waiting.count; left > 0 && pool->waiting.count > 0; left--) {
         struct job *job = TAILQ_FIRST(&pool->waiting.all);
-        if (refusal != ERROR_OK) {
-            job_refuse(job, refusal, message);
+        if (rejection != ERROR_OK) {
+            job_reject(job, rejection, message);
             continue;
         }
         job_detach(job);
@@ -231,11 +231,11 @@ void dispatch_serve(void *context, struct web_connection *connection,
     struct worker *worker = pool->app->api_loading ? NULL : least_busy(pool);
     struct buffer *head = &pool->scratch;
     if (pool->draining && !isolated_any_held(pool)) { /* New handlers must not delay the stop. */
-        web_refuse(connection, http, ERROR_SHUTTING_DOWN, error_help(ERROR_SHUTTING_DOWN));
+        web_reject(connection, http, ERROR_SHUTTING_DOWN, error_help(ERROR_SHUTTING_DOWN));
         return;
     }
     if (pool->must_finish >= pool->settings->clients_max) {
-        web_refuse(connection, http, ERROR_OVERLOADED,
+        web_reject(connection, http, ERROR_OVERLOADED,
                    "too many handlers are running (clients_max): try again");
         return;
     }
@@ -244,7 +244,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
         struct error error;
         error_set(&error, ERROR_OVERLOADED, "too many requests wait for api.lua. %s",
                   limit_way_out(LIMIT_CLIENT_MEMORY));
-        web_refuse(connection, http, error.code, error.text);
+        web_reject(connection, http, error.code, error.text);
         return;
     }
     buffer_clear(head);

@@ -129,7 +129,7 @@ void dispatch_serve(void *pool, struct web_connection *connection, const struct 
                     size_t literals, bool authenticates);
 /* Rejects the jobs that wait for a worker. With ERROR_OK it routes each of them again, because
  * routes and roles may have changed meanwhile. */
-void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message);
+void dispatch_waiting(struct workers *pool, enum error_code rejection, const char *message);
 /* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another
  * worker. Ends its streams, whose clients connect again. */
 void dispatch_recall(struct worker *worker);

@@ -37,7 +37,7 @@ function resume(name) {
 const home = new URL(import.meta.url).origin
 const app = connect({
   addresses: [home, ...config.nodes.filter(node => node !== home)],
-  token: ({ refused }) => refused ? signInAgain() : token,
+  token: ({ rejected }) => rejected ? signInAgain() : token,
   onStatus: connected => { $("#status").textContent = connected ? "" : "Connecting…" },
 })
 

@@ -12,7 +12,7 @@ local USER_BYTES_MAX, ID_BYTES_MAX = 4096, 255
 -- Maps the code of an error from api.authenticate to the code with which the client is rejected.
 -- The function may pass on a transient error of the cluster or of moonclave.http. The client's
 -- request has not begun at that point, so the client may try another node.
-local REFUSALS = { unauthorized = "unauthorized" }
+local REJECTIONS = { unauthorized = "unauthorized" }
 for _, code in ipairs {
   "unavailable",
   "timeout",
@@ -24,7 +24,7 @@ for _, code in ipairs {
   "http_failed",
   "http_timeout",
 } do
-  REFUSALS[code] = "unavailable"
+  REJECTIONS[code] = "unavailable"
 end
 
 -- All headers that any call has read. With one list for all calls, the node finds a cached answer
@@ -104,8 +104,8 @@ local function answer(authenticate, request)
   }
 end
 
-local function refusal(err)
-  local code = type(err) == "table" and REFUSALS[err.code]
+local function rejection(err)
+  local code = type(err) == "table" and REJECTIONS[err.code]
   if code and err.code:find "^http_" then -- The message may name a private address.
     log("warn", "a request of api.authenticate failed:", err.message)
     return { code = code, message = "api.authenticate cannot reach a service: try again" }
@@ -117,7 +117,7 @@ local function refusal(err)
     }
   end
   if type(err) == "table" and err.code then
-    err = ('%s: %s (to refuse a client, use the code "unauthorized")'):format(
+    err = ('%s: %s (to reject a client, use the code "unauthorized")'):format(
       err.code,
       err.message
     )
@@ -137,6 +137,6 @@ end
 -- Returns the handler that the node calls.
 return function(authenticate)
   return function(request)
-    return 200, (select(2, xpcall(answer, refusal, authenticate, request)))
+    return 200, (select(2, xpcall(answer, rejection, authenticate, request)))
   end
 end

@@ -46,7 +46,7 @@ local function again(self, name, arguments, options)
         return nil,
           failure(
             "timeout",
-            "no attempt had an outcome, and the last was refused: " .. tostring(err)
+            "no attempt had an outcome, and the last was rejected: " .. tostring(err)
           )
       end
       return result, err

@@ -69,7 +69,7 @@ end
 
 -- Returns the error `unauthorized` of a connection to `address`, with advice if the command has no
 -- credentials at all.
-function cluster.explain_refusal(err, address)
+function cluster.explain_rejection(err, address)
   if credentials.given() then return err end
   return errors.new(
     err.code,

@@ -71,7 +71,7 @@ function M.consequence(doing, id, members)
       false
   end
   if voters == 1 then
-    return ("%s %s leaves no voter: the cluster will refuse"):format(doing, id), false
+    return ("%s %s leaves no voter: the cluster will reject"):format(doing, id), false
   end
   local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)

@@ -77,14 +77,14 @@ end
 --   "outcome"  the request's final result
 --   "again"    not executed; retry on another node, or later
 --   "unknown"  may have been executed
---   "refused"  this attempt was not executed, and the client does not retry
+--   "rejected"  this attempt was not executed, and the client does not retry
 function M.meaning(err)
   local code = err.code
-  if err.rejected ~= nil then return means_retry(err) and "refused" or "outcome" end
+  if err.rejected ~= nil then return means_retry(err) and "rejected" or "outcome" end
   if OUTCOME[code] then return "outcome" end
   if AGAIN[code] then return "again" end
   if UNKNOWN[code] then return "unknown" end
-  if FINAL[code] then return "refused" end
+  if FINAL[code] then return "rejected" end
   return "outcome"
 end
 

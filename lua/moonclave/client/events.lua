@@ -114,7 +114,7 @@ local function poll(self, address, deadline)
   end
   self.address = nil
   local meaning = err and errors.meaning(err)
-  if meaning == "outcome" or meaning == "refused" then return nil, err end
+  if meaning == "outcome" or meaning == "rejected" then return nil, err end
   return true
 end
 

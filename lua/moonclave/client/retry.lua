@@ -112,7 +112,7 @@ end
 local function handle_error(client, call, address, err)
   local meaning = errors.meaning(err)
   if meaning == "outcome" then return true, err end
-  if meaning == "refused" or call.target then
+  if meaning == "rejected" or call.target then
     return true,
       call.maybe_done and unknown(call, call.maybe_done .. "; then: " .. tostring(err)) or err
   end

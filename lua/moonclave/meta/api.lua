@@ -50,7 +50,7 @@ a node's own rocks.
 ---commands logs a copy.
 ---@class moonclave.user
 ---@field id string         1 to 255 bytes
----@field expires? integer in milliseconds since 1970: the user's requests and streams are refused
+---@field expires? integer in milliseconds since 1970: the user's requests and streams are rejected
 ---  from then on
 
 ---Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait
@@ -69,7 +69,8 @@ a node's own rocks.
 ---status, the status is that of cluster.http_status. So assert(cluster.propose(...)) passes errors
 ---on. Any other error is 500, and is logged. Below the role operate, a client gets no text or
 ---traceback of a command_failed: they are logged, too.
----@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string, string|number|string[]>?
+---@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string,
+---  string|number|string[]>?
 
 ---A task starts when its node leads and is ready, in one worker. It is cancelled where it waits:
 ---when the node no longer leads, at a deploy, when its worker is replaced and when the node stops.

@@ -19,12 +19,12 @@ local fsm = {}
 ---  module's exports
 function fsm.use(name, module, options) end
 
----Runs a command of the app or of a module, in the current transaction. If it refuses, only its own
+---Runs a command of the app or of a module, in the current transaction. If it rejects, only its own
 ---changes are undone. If it fails, the error is raised again.
 ---@param name string
 ---@param arguments? any  copied, and checked like those of a client
 ---@return any result
----@return table? err  the refusal, with its `code`; also bad_request and no_such_command
+---@return table? err  the rejection, with its `code`; also bad_request and no_such_command
 function fsm.call(name, arguments) end
 
 ---Works like fsm.call, but a failure is returned too, as a command_failed. Its `traceback` has one
@@ -34,7 +34,7 @@ function fsm.call(name, arguments) end
 ---@param arguments? any
 ---@return any result
 ---@return table? err
----@return true? has_failed  the command has raised an error that is not a refusal
+---@return true? has_failed  the command has raised an error that is not a rejection
 function fsm.try(name, arguments) end
 
 ---Works like fsm.call, for a query that is not a SELECT.

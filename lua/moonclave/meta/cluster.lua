@@ -60,7 +60,7 @@ function cluster.relay(command, arguments, options) end
 ---  default 3
 
 ---A session: each of its commands is done once, however often it is sent. Handlers can keep and
----share a session. With more than `window` pending commands it refuses (overloaded). It expires if
+---share a session. With more than `window` pending commands it rejects (overloaded). It expires if
 ---it is not used for `timeout` seconds of the replicated clock (session_expired): then open a new
 ---one. It belongs to the app: no client can use it.
 ---@class moonclave.session
@@ -118,8 +118,8 @@ function cluster.query(query, arguments, options) end
 function cluster.sql(statement, arguments, options) end
 
 ---Iterates over the results of a query: the first at once, then each that differs. A nil result is
----`null`; a refusal by the query is `null, err`. Other errors are raised, `unavailable` after three
----times request_timeout_ms.
+---`null`; a rejection by the query is `null, err`. Other errors are raised, `unavailable` after
+---three times request_timeout_ms.
 ---
 ---With `timeout`, the loop ends after so many seconds without a new result. With `prompt`, there is
 ---no minimum interval after a run of less than 1 ms, so the query may run after every command. That

@@ -32,13 +32,13 @@ The sandbox has these parts of Lua 5.4:
 ---If the new `version` is lower, the running app converts the state instead: `rollback[3]` undoes
 ---version 3, and returns the state of version 2. The deploy is rejected if a step is missing.
 ---
----To refuse, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a
+---To reject, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a
 ---table with a `code`, which is sent to the client as it is, with `message`, `status` (for HTTP,
 ---from 400 to 599) and any other fields. A returned string is both code and message. The code
 ---"bad_request" is for wrong arguments. Any other raised error is a failure: `command_failed`.
 ---
 ---`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to =
----"integer" } }`. Other names and types are then refused (bad_request), and text is converted to a
+---"integer" } }`. Other names and types are then rejected (bad_request), and text is converted to a
 ---number or boolean: `?from=10` gives 10. A table in place of a type says more: see
 ---moonclave.argument. Null counts as absent, unless the type is "any". The arguments of a command
 ---or query that is not listed are not checked.
@@ -49,8 +49,10 @@ The sandbox has these parts of Lua 5.4:
 ---@field rollback? table<integer, fun(state: table, ctx: moonclave.context): table> undoes each
 ---  version
 ---@field init? fun(config: table, ctx: moonclave.context): table                the first state
----@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
----@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
+---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any,
+---  any>
+---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any,
+---  any>
 ---@field arguments? table<string, table<string, moonclave.type|moonclave.argument>> of commands and
 ---  queries
 ---@field redis? table<string, "command"|"query"|table> the names that the Redis port serves:
@@ -58,7 +60,7 @@ The sandbox has these parts of Lua 5.4:
 ---@field sql? moonclave.sql tables on disk, and the SELECTs that read them:
 ---  `moonclave help guide/sql`
 ---@field on_deploy? fun(state: table, ctx: moonclave.context): any, any in an app with
----  [modules](modules.md): runs after init and in each deploy, which it may refuse
+---  [modules](modules.md): runs after init and in each deploy, which it may reject
 ---@field health? fun(state: table, ctx: moonclave.context): moonclave.problem[]? returns the app's
 ---  [own problems](monitoring.md#the-apps-own-problems). It is read-only, and may take
 ---  100,000 steps
@@ -94,13 +96,13 @@ The sandbox has these parts of Lua 5.4:
 ---One argument in `fsm.arguments`: `{ type = "integer", default = 10, min = 1, max = 100 }`.
 ---@class moonclave.argument
 ---@field type moonclave.type
----@field required? boolean  a call without it is refused
+---@field required? boolean  a call without it is rejected
 ---@field default? any       its value if a call has none
 ---@field min? number the lowest number, or the least characters of a string or items of a list
 ---@field max? number        the highest number, or the most characters or items
 ---@field one_of? (string|integer)[]  the only values of a string or an integer
 ---@field fields? table<string, moonclave.type|moonclave.argument> of a table; other names are
----  refused
+---  rejected
 ---@field items? moonclave.type|moonclave.argument                  what each item of a list must be
 
 ---The entry that is being applied: the same on every node.
@@ -243,8 +245,8 @@ function ctx.random(m, n) end
 ---@field prefix? string
 ---@field limit? integer
 ---@field reverse? boolean
----@field fields? (string|integer)[] up to 15 keys: `range` returns these fields of each value instead
----  of the value. A missing field is nil. A value that is not a table raises an error
+---@field fields? (string|integer)[] up to 15 keys: `range` returns these fields of each value
+---  instead of the value. A missing field is nil. A value that is not a table raises an error
 
 ---JSON's null: a value within tables and lists, in the state and in results. It equals itself, and
 ---conditions treat it as true.

@@ -9,18 +9,19 @@ An app may have a policy, which decides about members. Without one, the default 
 ---What policy.lua returns: who may be a member, and who votes. It runs on the leader, every
 ---policy_interval_ms and for each server that asks to join. For functions that it does not define,
 ---the default policy applies, which it can also call: require "moonclave.policy". If it returns
----other fields, the app is refused.
+---other fields, the app is rejected.
 ---
 ---All its information is in the view: it has no files, clock, network or random numbers, and tables
 ---are iterated in order. It may use 500,000 steps for a view. If it raises an error, uses more
 ---steps, or returns an invalid answer, nothing changes, and the log and GET /v1/status
----(policy.problem) say so. The leader checks each answer, and [refuses unsafe
+---(policy.problem) say so. The leader checks each answer, and [rejects unsafe
 ---changes](operating.md#the-membership-policy). It makes one change at a time; the next view shows
 ---the result.
 ---@class moonclave.policy
----@field admit? fun(server: moonclave.policy.server, view: moonclave.policy.view): "learner"|"voter"|nil, string?
----  may this server join, and as what? Or nil and the reason, which the server is told. "voter": it
----  votes as soon as it has caught up. For a server that an operator adds, only yes or no counts
+---@field admit? fun(server: moonclave.policy.server, view: moonclave.policy.view):
+---  "learner"|"voter"|nil, string? may this server join, and as what? Or nil and the reason, which
+---  the server is told. "voter": it votes as soon as it has caught up. For a server that an
+---  operator adds, only yes or no counts
 ---@field promote? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
 ---       should this learner vote? Called only for learners that are promotable
 ---@field demote? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
@@ -74,7 +75,7 @@ An app may have a policy, which decides about members. Without one, the default 
 ---@field stable_for number    policy_stable_ms in seconds
 ---@field dead_after number    policy_dead_ms in seconds
 ---@field lag_max integer      policy_lag_max
----@field voters_min integer policy_voters_min: the host refuses to remove a vote if fewer voters
+---@field voters_min integer policy_voters_min: the host rejects to remove a vote if fewer voters
 ---  would be left
 
 ---Writes a line to the node's log, as in fsm.lua. `print` does the same.

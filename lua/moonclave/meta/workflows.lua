@@ -64,19 +64,19 @@ through a step are JSON of at most 256 KiB.
 ---  rollback lowers it to that of the running code
 local flow = {}
 
----Runs a command of the app exactly once, and returns its result. Raises its refusal.
+---Runs a command of the app exactly once, and returns its result. Raises its rejection.
 ---@param name string
 ---@param arguments? any
 ---@return any
 function flow:command(name, arguments) end
 
----Runs a query of the app, and returns its result. Raises its refusal.
+---Runs a query of the app, and returns its result. Raises its rejection.
 ---@param name string
 ---@param arguments? any
 ---@return any
 function flow:query(name, arguments) end
 
----Has a worker run an action at least once, and returns its result. Raises its refusal, or
+---Has a worker run an action at least once, and returns its result. Raises its rejection, or
 ---`call_failed`.
 ---@param action string
 ---@param input? any

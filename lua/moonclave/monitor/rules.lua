@@ -122,7 +122,7 @@ return {
   end },
   { "copied", "server", "degrades", function(_, server)
     return when(server.duplicate_address,
-      "runs twice: another process with this id, at %s, was refused", server.duplicate_address)
+      "runs twice: another process with this id, at %s, was rejected", server.duplicate_address)
   end },
   { "foreign", "node", "degrades", function(s)
     return when(s.foreign_address,
@@ -204,7 +204,7 @@ return {
       and "may have lost the end of its log: if no leader is elected, start all voters"
   end },
   { "disputed", "node", "disables", function(s)
-    return when(s.consistency == "disputed", "refuses requests: states differ at entry %d and no "
+    return when(s.consistency == "disputed", "rejects requests: states differ at entry %d and no "
       .. "majority agrees (`moonclave help repair choose`)", s.divergence.index)
   end },
   { "diverged", "node", "disables", function(s)

@@ -70,7 +70,7 @@ local function open(view)
   end
 end
 
-local function refuse(name, expected, got)
+local function reject(name, expected, got)
   local shown = type(got) == "string" and '"' .. got .. '"'
     or got == nil and "nil"
     or "a " .. type(got)
@@ -88,9 +88,9 @@ local function admit(view)
   add_zone(view.server)
   local role, reason = policy.admit(view.server, view)
   if role == "learner" or role == "voter" then return { { "admit", role } } end
-  if role then refuse("admit", expected, role) end
-  if type(reason) ~= "string" then refuse("admit", expected, reason) end
-  return { { "refuse", reason } }
+  if role then reject("admit", expected, role) end
+  if type(reason) ~= "string" then reject("admit", expected, reason) end
+  return { { "reject", reason } }
 end
 
 -- Calls a policy function for every server in the list except the leader, which runs this code.
@@ -105,7 +105,7 @@ local function ask(name, servers, view, actions)
     then
       local answer = policy[name](server, view)
       if answer ~= nil and type(answer) ~= "boolean" then
-        refuse(name, "true or false", answer)
+        reject(name, "true or false", answer)
       end
       if answer then actions[#actions + 1] = { name, server.id } end
     end
@@ -123,7 +123,7 @@ local function decide(view)
   ask("demote", view.voters, view, actions)
   local leader = policy.prefer_leader(view)
   if leader and type(leader) ~= "string" then
-    refuse("prefer_leader", "a server's id or nil", leader)
+    reject("prefer_leader", "a server's id or nil", leader)
   end
   if leader then actions[#actions + 1] = { "leader", leader } end
   return actions

@@ -9,7 +9,7 @@ local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
 -- moonclave.http have a status from 500 on. For the app's own commands, 409 is the usual status of
 -- a rejection.
 local function is_final(err)
-  local kind = values.is_refusal(err) and ((getmetatable(err) or {}).__name or "plain")
+  local kind = values.is_rejection(err) and ((getmetatable(err) or {}).__name or "plain")
   if not kind or kind == "moonclave.error" then return false end
   local status = tonumber(err.status)
   if not status or status == 409 and kind == "moonclave.rejection" then return true end
@@ -22,7 +22,7 @@ local function retry_after_of(err)
 end
 
 local function text_of(err)
-  if not values.is_refusal(err) then return tostring(err) end
+  if not values.is_rejection(err) then return tostring(err) end
   return err.message and ("%s: %s"):format(err.code, err.message) or err.code
 end
 

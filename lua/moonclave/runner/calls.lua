@@ -445,7 +445,7 @@ local function is_well_formed(answer)
     + (answer.failure and 1 or 0)
     + (answer.renew and 1 or 0)
     + (answer.release and 1 or 0)
-  return given <= 1 and (not answer.error or values.is_refusal(answer.error))
+  return given <= 1 and (not answer.error or values.is_rejection(answer.error))
 end
 
 local function is_success(answer)

@@ -51,7 +51,7 @@ function M.decode(text) return text and (json.decode(text)) end
 
 ---Returns true for an error with a code: a rejection, which a workflow may handle. Any other error
 ---is a bug.
-function M.is_refusal(err) return type(err) == "table" and type(err.code) == "string" end
+function M.is_rejection(err) return type(err) == "table" and type(err.code) == "string" end
 
 ---Shortens a message, but never within a character.
 function M.cut(text)

@@ -35,7 +35,7 @@ local ARGUMENTS = {
   remove = { name = TEXT },
 }
 
-local function refuse(message) error { code = "bad_request", message = message } end
+local function reject(message) error { code = "bad_request", message = message } end
 
 local function is_allowed(options, command)
   for _, allowed in ipairs(options.commands or {}) do
@@ -134,31 +134,31 @@ end
 -- time of its next call. If the cron line and the time zone stay the same, so does that time.
 function commands.set(state, command, ctx)
   if (command.url == nil) == (command.command == nil) then
-    refuse "a schedule has either a command or a url"
+    reject "a schedule has either a command or a url"
   end
   if command.command and not is_allowed(ctx.options, command.command) then
-    refuse(
+    reject(
       ("no schedule may run %s: list it in the scheduler's option `commands`"):format(
         command.command
       )
     )
   end
   if command.url and not ctx.options.webhooks then
-    refuse "a url needs the scheduler's option `webhooks`"
+    reject "a url needs the scheduler's option `webhooks`"
   end
   if command.url and not command.url:find "^https?://" then
-    refuse "the url must begin with http:// or https://"
+    reject "the url must begin with http:// or https://"
   end
   if command.url and command.arguments ~= nil then
-    refuse "only a command has arguments, a url has none"
+    reject "only a command has arguments, a url has none"
   end
   local starts_workflow = workflows.module_of(command.command, ctx)
   if command.overlap and not starts_workflow then
-    refuse "only a schedule that starts a workflow has `overlap`: other runs never overlap"
+    reject "only a schedule that starts a workflow has `overlap`: other runs never overlap"
   end
   local objection = objection_to_zone(command.timezone, ctx)
     or starts_workflow and workflows.objection_to(command.arguments)
-  if objection then refuse(objection) end
+  if objection then reject(objection) end
   local schedule = state.schedules[command.name]
   if
     not schedule
@@ -196,7 +196,7 @@ end
 function commands.wake(state, command, ctx)
   local schedule = ctx.timer and state.schedules[command.name]
   if not schedule or schedule.timer ~= ctx.timer then
-    refuse "only the timer of a schedule calls this command"
+    reject "only the timer of a schedule calls this command"
   end
   if not runs_now(state, command.name, schedule, ctx) then return end
   if schedule.url then
@@ -213,7 +213,7 @@ end
 
 -- The second timer, which runs the schedule's command. Its ctx.due is the time of the run.
 function commands.run(state, command, ctx)
-  if not ctx.timer then refuse "only the timer of a schedule calls this command" end
+  if not ctx.timer then reject "only the timer of a schedule calls this command" end
   local schedule = state.schedules[command.name]
   if not schedule or not schedule.command then return end
   local _, err

@@ -121,7 +121,7 @@ local function print_never_done(options, app, state)
       ("%s: every %s %s, %d of %d: %s%s"):format(
         options.app,
         one.what,
-        one.raised and "fails" or "is refused",
+        one.raised and "fails" or "is rejected",
         one.tried,
         one.tried,
         one.text,

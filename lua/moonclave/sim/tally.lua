@@ -6,14 +6,14 @@ local M = {}
 
 local TRIES_MIN = 5 -- a request with fewer attempts is not reported as always failing
 -- The message that the host adds to an error without one.
-local NO_MESSAGE = "the state machine refused the command"
+local NO_MESSAGE = "the state machine rejected the command"
 local RAISED = { command_failed = true, bad_request = true }
 
 ---@class moonclave.sim.tried
 ---@field tried integer
 ---@field done integer
 ---@field raised? string   the first error that was not a rejection by the app
----@field refused? string  the first rejection by the app
+---@field rejected? string  the first rejection by the app
 ---@field status? any       the first invalid HTTP status in an error of the app
 
 ---Records one outcome. Errors of the cluster (no leader, timeout) do not count.
@@ -32,7 +32,8 @@ function M.note(tally, kind, name, err)
   elseif RAISED[err.code] and err.rejected == nil then
     one.raised = one.raised or tostring(err.message or err.code)
   else
-    one.refused = one.refused or tostring(err.message ~= NO_MESSAGE and err.message or err.code)
+    one.rejected = one.rejected
+      or tostring(err.message ~= NO_MESSAGE and err.message or err.code)
   end
   local status = err and err.status
   if
@@ -48,7 +49,7 @@ function M.add(sums, more)
     local sum = sums[key] or { tried = 0, done = 0 }
     sums[key] = sum
     sum.tried, sum.done = sum.tried + one.tried, sum.done + one.done
-    sum.raised, sum.refused = sum.raised or one.raised, sum.refused or one.refused
+    sum.raised, sum.rejected = sum.raised or one.raised, sum.rejected or one.rejected
   end
 end
 
@@ -63,7 +64,7 @@ function M.never_done(tally)
         what = key,
         tried = one.tried,
         raised = one.raised ~= nil,
-        text = one.raised or one.refused,
+        text = one.raised or one.rejected,
       }
     end
   end

@@ -14,17 +14,17 @@ local clients, timers = {}, {}
 local SIGNALS_MAX, SIGNALS_FROM_WORKFLOWS_MAX = 100, 10000 -- unread signals for one workflow
 local PARK_BATCH = 100 -- how many workflows one timer parks or wakes
 
-local function refuse(code, format, ...) error { code = code, message = format:format(...) } end
+local function reject(code, format, ...) error { code = code, message = format:format(...) } end
 
 local function encode(value, what)
   local text, wrong, code = values.encode(value)
-  if wrong then refuse(code, "%s %s", what, wrong) end
+  if wrong then reject(code, "%s %s", what, wrong) end
   return text
 end
 
 local function find_open(world, id)
   local run = runs.get(world.state, id)
-  if run.ended then refuse("ended", "the workflow %s has ended (%s)", id, run.status) end
+  if run.ended then reject("ended", "the workflow %s has ended (%s)", id, run.status) end
   return run
 end
 
@@ -41,7 +41,7 @@ end
 function clients.start(world, command)
   local id, name = command.id, command.name
   if not world.define[name] then
-    refuse("bad_request", "the app defines no workflow %s", name)
+    reject("bad_request", "the app defines no workflow %s", name)
   end
   local other = runs.find(world.state, id)
   if other then
@@ -102,7 +102,7 @@ end
 function clients.signal(world, command)
   local run = find_open(world, command.id)
   if run.error then
-    refuse("ended", "the workflow %s is undoing its steps, and takes no signals", run.id)
+    reject("ended", "the workflow %s is undoing its steps, and takes no signals", run.id)
   end
   check_capacity(world, run, command.name)
   local value = command.value == nil and "true" or encode(command.value, "the value")
@@ -118,7 +118,7 @@ end
 
 local function skip_undo(world, run)
   if not run.error or run.ended or world.state.busy then
-    refuse("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
+    reject("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
   end
   if run.looks_ahead then -- leave out the compensations in doubt that are not accepted
     run.looks_ahead = "skip"
@@ -128,7 +128,7 @@ local function skip_undo(world, run)
   for i = #steps, 1, -1 do
     local step = steps[i]
     if children.is_step(step) and children.progress(world.state, run, step) then
-      refuse(
+      reject(
         "conflict",
         "the workflow %s waits for its children: skip the child's undo",
         run.id
@@ -145,7 +145,7 @@ end
 -- Lets the steps with these names have another input in the workflow's next wake-up.
 local function accept_inputs(run, names)
   if run.status ~= "parked" then
-    refuse(
+    reject(
       "conflict",
       "the workflow %s is not parked (%s): leave out accept",
       run.id,
@@ -161,10 +161,10 @@ end
 
 local function retry_all(world, command)
   if command.id or command.skip or not command.name then
-    refuse("bad_request", "give either the `id` of a workflow, or a `name` without `skip`")
+    reject("bad_request", "give either the `id` of a workflow, or a `name` without `skip`")
   end
   if not world.define[command.name] then
-    refuse("bad_request", "the app defines no workflow %s", command.name)
+    reject("bad_request", "the app defines no workflow %s", command.name)
   end
   world.ctx.after(0, "unpark", { name = command.name, accept = command.accept })
   return true
@@ -174,10 +174,10 @@ function clients.retry(world, command)
   if command.name or not command.id then return retry_all(world, command) end
   local run = runs.get(world.state, command.id)
   if run.status == "done" then
-    refuse("ended", "the workflow %s is done: start another", run.id)
+    reject("ended", "the workflow %s is done: start another", run.id)
   end
   if run.ended and run.parent then
-    refuse(
+    reject(
       "ended",
       "the workflow %s has reported its end to its parent: retry %s instead",
       run.id,
@@ -198,20 +198,20 @@ end
 function clients.delete(world, command)
   local run = runs.get(world.state, command.id)
   if not run.ended and run.cancel and run.status ~= "parked" then
-    refuse(
+    reject(
       "conflict",
       "the workflow %s is being cancelled: try again when it has ended",
       run.id
     )
   elseif not run.ended then
-    refuse(
+    reject(
       "conflict",
       "the workflow %s has not ended (%s): cancel it first",
       run.id,
       run.status
     )
   elseif run.held then
-    refuse(
+    reject(
       "conflict",
       "the workflow %s keeps its undos for its parent: delete it when %s has ended",
       run.id,

@@ -178,7 +178,7 @@ end
 
 -- Returns true if an error is a gap. A rejection is none in a workflow that has failed anyway: the
 -- code would have rejected a real result in the same way, without further compensations.
-local function is_gap(search, err) return search.is_cancelled or not values.is_refusal(err) end
+local function is_gap(search, err) return search.is_cancelled or not values.is_rejection(err) end
 
 local function give_up(search, why)
   search.gap = why
@@ -196,7 +196,7 @@ local function run_branches(search, step, branches)
     if errors[i] then
       results[i] = PLACEHOLDER
       -- The rejection that has decided the step is part of the history.
-      local is_recorded = step.decided == i and values.is_refusal(errors[i])
+      local is_recorded = step.decided == i and values.is_rejection(errors[i])
       if not is_recorded and is_gap(search, errors[i]) then
         note_gap(search, search.branch .. search.position + 1, RAISED)
       end

@@ -55,7 +55,7 @@ end
 -- or nil if the function stopped.
 local function attempt(pass, body, ...)
   local ended, result, err = moonclave.stoppable(purely, function(raised)
-    if not values.is_refusal(raised) then
+    if not values.is_rejection(raised) then
       note_bug(
         pass,
         type(raised) == "table" and "a table without a `code` was raised" or tostring(raised)
@@ -66,7 +66,7 @@ local function attempt(pass, body, ...)
   pass.stopped = false
   if not ended or result or err == nil then return ended, result end
   if type(err) == "string" then err = { code = err, message = err } end
-  if not values.is_refusal(err) then
+  if not values.is_rejection(err) then
     note_bug(pass, "the second result is not an error: give it a `code`")
   end
   return false, err
@@ -485,13 +485,13 @@ local function run_branches(pass, step, branches, decides, force)
   return results, returned, decision
 end
 
-local function is_refused(ended) return ended == false end
+local function is_rejected(ended) return ended == false end
 
 local function has_ended(ended) return ended ~= nil end
 
 function Flow:all(branches)
   local pass, step = next_step(self, "all")
-  local results, returned = run_branches(pass, step, branches, is_refused, false)
+  local results, returned = run_branches(pass, step, branches, is_rejected, false)
   if not step.decided then
     step.done = returned == #branches or stop(pass)
     return results

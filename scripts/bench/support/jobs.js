@@ -22,7 +22,7 @@ const connection = {
 const open = () => new Queue("jobs", { connection }).on("error", () => {});
 
 const roles = {
-  // The records: "run ID" when a job begins; "unlocked ID" when the server refuses the end of that run for want of the
+  // The records: "run ID" when a job begins; "unlocked ID" when the server rejects the end of that run for want of the
   // lock; "broken" for a lost connection; "error TEXT".
   async work(path) {
     const file = fs.openSync(path, "a");

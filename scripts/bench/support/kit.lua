@@ -19,7 +19,7 @@ function M.problem(text, ...) problems[#problems + 1] = text:format(...) end
 
 -- ---- options ----
 
-local function refuse(text, ...)
+local function reject(text, ...)
   M.say(text, ...)
   os.exit(2)
 end
@@ -55,12 +55,12 @@ function M.options(own)
       options[name]
     )]
     if not value or type(value) == "number" and value <= 0 then
-      refuse("%s is not a valid option: see --help", word)
+      reject("%s is not a valid option: see --help", word)
     end
     options[name] = value
   end
   cluster.program = uv.fs_realpath(options.program)
-    or refuse("there is no program %s: check --program", options.program)
+    or reject("there is no program %s: check --program", options.program)
   return options
 end
 
@@ -84,7 +84,7 @@ function M.main(sections, report)
   local chosen = options.only == "" and names or M.split(options.only)
   for _, name in ipairs(chosen) do
     if not bodies[name] then
-      refuse("there is no section %s: choose from %s", name, table.concat(names, ", "))
+      reject("there is no section %s: choose from %s", name, table.concat(names, ", "))
     end
   end
   shell.must("mkdir -p %s", shell.quote(options.folder))
@@ -182,7 +182,7 @@ end
 local function run(load, phase, seconds)
   local over, state = load:run(phase, seconds)
   uv.update_time() -- the load has its own loop
-  assert(not state.refused, state.why)
+  assert(not state.rejected, state.why)
   assert(not state.wrong_protocol, "a server sent something that is not an answer")
   return over, state
 end

@@ -132,9 +132,9 @@ end
 
 -- Drains the machine of one pod: asks for its eviction until the disruption budget allows that.
 -- There is only one node, which `kubectl drain` would close to all pods. Returns the number of
--- refusals.
+-- rejections.
 function M:evict(ordinal)
-  local refusals = 0
+  local rejections = 0
   local eviction = json.encode(
     { apiVersion = "policy/v1", kind = "Eviction", metadata = { name = name(ordinal) } },
     "eviction"
@@ -146,10 +146,10 @@ function M:evict(ordinal)
       name(ordinal),
       eviction
     )
-    if not fine then refusals = refusals + 1 end
+    if not fine then rejections = rejections + 1 end
     return fine, text
   end)
-  return refusals
+  return rejections
 end
 
 -- ---- beginning and end ----

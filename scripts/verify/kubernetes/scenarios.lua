@@ -63,16 +63,16 @@ end
 
 -- Evicts a pod as soon as the budget allows it, and keeps the pod away for a while. `before` runs
 -- just before the first request, and `at_eviction` just after the one that succeeds. Returns the
--- number of refusals.
+-- number of rejections.
 local function drain(cluster, ordinal, before, at_eviction)
   local old, give_back = cluster:pod(ordinal), cluster:take_machine(ordinal)
   before()
-  local refusals = cluster:evict(ordinal)
+  local rejections = cluster:evict(ordinal)
   at_eviction()
   cluster:await_successor(ordinal, old)
   tasks.sleep(3)
   give_back()
-  return refusals
+  return rejections
 end
 
 local scenarios = {}
@@ -169,7 +169,7 @@ scenario("volume", "pod 0 loses its volume", {}, function(cluster)
 end)
 
 scenario("drain", "a drain just after a replacement", {}, function(cluster)
-  local refusals = drain(cluster, 2, function() cluster:lose_volume(1) end, function()
+  local rejections = drain(cluster, 2, function() cluster:lose_volume(1) end, function()
     local members = cluster:members(1)
     check(
       members and members[1] and members[1].role == "voter",
@@ -177,7 +177,7 @@ scenario("drain", "a drain just after a replacement", {}, function(cluster)
     )
   end)
   cluster:await_voters(3)
-  return ("the budget refused %d times, until the new pod voted"):format(refusals)
+  return ("the budget rejected %d times, until the new pod voted"):format(rejections)
 end)
 
 -- Replaces a follower. Returns the seconds from its start until it followed, and whether DNS still

@@ -77,7 +77,7 @@ return {
     { '"T"', '"J"' },
     { '"!j"', '"!8j"' },
   },
-  { "%a and %#g", "they are refused", { " %%a", " %%.17g" }, { "%%#([%d.]*[gG])", "%%%1" } },
+  { "%a and %#g", "they are rejected", { " %%a", " %%.17g" }, { "%%#([%d.]*[gG])", "%%%1" } },
   { "utf8.codes", "a stray byte raises", { "utf8%.codes", "same.codes" } },
   { "two bad arguments of fmod", "it names the first", { "math%.fmod", "same.fmod" } },
   {

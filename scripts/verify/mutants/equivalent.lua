@@ -5,7 +5,7 @@
 local MEMORY = "only when memory grows, or how much; what is in it is the same"
 local EQUAL = "for equal ones both ways give the same"
 local CHECKED =
-  "role and capacity were checked in this turn: only a leader in a transfer refuses now"
+  "role and capacity were checked in this turn: only a leader in a transfer rejects now"
 local MOMENT = "the order of those of one time among each other changes nothing"
 local LOG_ONLY = "only what is said in the log depends on it"
 local AFRESH = "what a server thinks of its peers begins afresh when it campaigns or leads"
@@ -15,7 +15,7 @@ local SPARE =
 local HANDED =
   "no change is taken meanwhile, and what ends a joint configuration keeps its voters"
 local MADE =
-  "whoever asks has it decoded, or built by configuration.c: both refuse such; this protects raft.h"
+  "whoever asks has it decoded, or built by configuration.c: both reject such; this protects raft.h"
 local SPEED = "a shortcut: the long way finds nothing to do"
 local WHOLE = "admin_request_read has checked that the arguments are exactly one whole value"
 local ELECTED = "a leader's term and leader change only after it has stepped down"
@@ -26,8 +26,8 @@ return {
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
   ["host/divergence/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
   ["host/divergence/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/divergence/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
-  ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core refuses a proposal in any other role",
+  ["host/divergence/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core rejects a transfer in any other role",
+  ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core rejects a proposal in any other role",
   ["host/divergence/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
@@ -110,8 +110,8 @@ return {
     .. "random in 64 bits, "
     .. "would have to be one number",
 
-  ["host/replica/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has refused all commands",
-  ["host/replica/propose.c gather remove: before > 0"] = "the core refuses it then, "
+  ["host/replica/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has rejected all commands",
+  ["host/replica/propose.c gather remove: before > 0"] = "the core rejects it then, "
     .. "and the answer is the same",
   ["host/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
   ["host/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
@@ -121,13 +121,13 @@ return {
   ["host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
   ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] = "until a member is known that can be asked, there is no time to ask at",
   ["host/replica/propose.c batch_accepted never: !waiter_is_deduplicated(waiter)"] = MEMORY,
-  ["host/replica/propose.c batch_refused remove: code == ERROR_NOT_LEADER"] = CHECKED,
-  ["host/replica/propose.c batch_refused invert: code == ERROR_NOT_LEADER"] = CHECKED,
-  ["host/replica/propose.c batch_refused remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c batch_refused invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c batch_refused remove: temporary"] = "a leader with a full disk leads no more: "
+  ["host/replica/propose.c batch_rejected remove: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["host/replica/propose.c batch_rejected invert: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["host/replica/propose.c batch_rejected remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["host/replica/propose.c batch_rejected invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["host/replica/propose.c batch_rejected remove: temporary"] = "a leader with a full disk leads no more: "
     .. "the code is OVERLOADED",
-  ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
+  ["host/replica/propose.c batch_rejected remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
   ["host/requests/reads.c ask remove: !host_runs(host)"] = "queries gather with one who runs; "
     .. "one that stops has told them",
   ["host/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
@@ -141,7 +141,7 @@ return {
     .. "and knows the leader's address",
   ["host/requests/submit.c route remove: host_runs(host)"] = "an uninitialized node knows no leader, "
     .. "and a stopping one has "
-    .. "refused it above",
+    .. "rejected it above",
 
   ["host/replica/config.c read_change remove: map"] = "behind a name that cannot be read "
     .. "nothing is added, "
@@ -210,7 +210,7 @@ return {
   ["raft/log.c raft_log_trim remove: log->tail_count > 0"] = "an empty tail weighs nothing",
   ["raft/log.c raft_log_keep_payload remove: payload->blob"] = "a copy is as good as a reference",
   ["raft/log.c raft_log_keep_payload remove: payload->bytes.size == 0"] = MEMORY,
-  ["raft/raft.c on_persisted remove: !raft->gate.refused"] = "it campaigns only once the gate is open, "
+  ["raft/raft.c on_persisted remove: !raft->gate.rejected"] = "it campaigns only once the gate is open, "
     .. "and then the timeout begins anew",
   ["raft/raft.c on_persisted remove: raft->role == RAFT_CANDIDATE"] = "the votes of anyone else are counted for nothing",
   ["raft/raft.c on_persisted remove: !raft->own_vote"] = "counting again finds the same",

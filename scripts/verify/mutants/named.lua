@@ -323,18 +323,18 @@ return {
   },
   {
     "old_round_echoed",
-    "4: a refusal echoes the round of a leader of an earlier term",
+    "4: a rejection echoes the round of a leader of an earlier term",
     "`present` ? append->round : 0",
     "present || ON",
   },
   {
-    "silent_refusal",
+    "silent_rejection",
     "18: a pre-candidate that is behind is not told so",
     "`send_vote(raft, message, false);` return ERROR_OK;",
     "if (!ON) ...",
   },
   {
-    "own_leader_refused",
+    "own_leader_rejected",
     "19: a follower does not hear its own leader's pre-vote",
     "if (raft_id_equal(&raft->leader, &message->from)) return `false`;",
     "ON",
@@ -518,15 +518,15 @@ return {
     "ON ? peer->match : 0",
   },
   {
-    "stray_refusal",
-    "a late refusal about what is matched counts",
+    "stray_rejection",
+    "a late rejection about what is matched counts",
     "if (`stray` || result->conflict_index == 0) return;",
     "(!ON && stray)",
   },
   {
     "full_disk_campaigns",
     "a server that cannot write campaigns",
-    "raft_log_frozen(raft) || `raft->gate.refused`",
+    "raft_log_frozen(raft) || `raft->gate.rejected`",
     "(!ON && ...)",
   },
   {
@@ -534,7 +534,7 @@ return {
     "a server that cannot write leads on",
     "if (raft->role == RAFT_LEADER) raft_transfer_at_once(raft, raft->commit_index);",
     "if (ON && raft->role == RAFT_LEADER) return ERROR_OK; ...",
-    "assert(!raft->gate.refused);",
+    "assert(!raft->gate.rejected);",
     "if (!ON) ...",
   },
   {
@@ -655,7 +655,7 @@ return {
   {
     "changed_too_early",
     "15: a change before this term has committed an entry",
-    "if (raft->commit_index < raft->term_start) return RAFT_REFUSAL_TOO_EARLY;",
+    "if (raft->commit_index < raft->term_start) return RAFT_REJECTION_TOO_EARLY;",
     "if (!ON) ...",
   },
   {
@@ -666,8 +666,8 @@ return {
       .. "return raft_log_configuration_at(&raft->log, raft->applied_index, NULL);",
   },
   {
-    "learner_refuses",
-    "17: one who knows itself as a learner refuses to vote",
+    "learner_rejects",
+    "17: one who knows itself as a learner rejects to vote",
     "if (ignores_candidate(raft, message)) return ERROR_OK;",
     "... if (ON && !raft_configuration_is_voter(raft_effective(raft), &raft->id)) return ERROR_OK;",
   },
@@ -699,7 +699,7 @@ return {
   {
     "two_changes",
     "two changes of membership are under way at once",
-    "if (raft_configuration_pending(raft)) return RAFT_REFUSAL_PENDING;",
+    "if (raft_configuration_pending(raft)) return RAFT_REJECTION_PENDING;",
     "if (!ON) ...",
   },
   {
@@ -870,13 +870,13 @@ return {
   },
   {
     "salt_compared",
-    "a handler's retry is refused because it has made another salt",
+    "a handler's retry is rejected because it has made another salt",
     "return `same_inputs` ||",
     "(!ON && ...)",
   },
   {
     "busy_kept",
-    'a refusal that means "try again" is kept, so no retry gets through',
+    'a rejection that means "try again" is kept, so no retry gets through',
     "if (`!reply_is_final(&(struct reply){code, reply})`) return;",
     "!ON && ...",
   },
@@ -911,9 +911,9 @@ return {
     "ON || ...",
   },
   {
-    "refusal_for_all",
-    "a refused attempt is told to be the outcome, though one before it may be done",
-    "waiter->uncertain && is_refusal(&reply)",
+    "rejection_for_all",
+    "a rejected attempt is told to be the outcome, though one before it may be done",
+    "waiter->uncertain && is_rejection(&reply)",
     "!ON && ...",
   },
   {
@@ -969,13 +969,13 @@ return {
   {
     "deploy_over_restore",
     "an app is deployed while a backup is being restored",
-    "if (`restore_is_staged(host)`) return apply_refuse(",
+    "if (`restore_is_staged(host)`) return apply_reject(",
     "!ON && ...",
   },
   {
     "deploy_not_skipped",
     "a deploy that crashed every node is tried although it is skipped",
-    "if (skip_due(host, entry->index)) return refuse_skipped(host);",
+    "if (skip_due(host, entry->index)) return reject_skipped(host);",
     "if (!ON) ...",
     "if (deploying(host)) return !skip_due(host, host->applied + 1);",
     "if (!ON) ...",
@@ -1179,9 +1179,9 @@ return {
   {
     "halted_queries_wait",
     "queries wait at a halted leader, and keep out the request to skip the entry",
-    "if (`host->halted`) { skip_refuse(host, waiter); } else { if (*round",
+    "if (`host->halted`) { skip_reject(host, waiter); } else { if (*round",
     "!ON && ...",
-    "`if (host->halted)` { skip_refuse(host, waiter); } else if",
+    "`if (host->halted)` { skip_reject(host, waiter); } else if",
     "if (ON && host->halted) continue; ...",
     killed_by = "leaves a halted leader that at once rejects",
   },
@@ -1325,7 +1325,7 @@ return {
   },
   {
     "store_map_kept",
-    "a transaction that a full disk has refused still changes the journal's map",
+    "a transaction that a full disk has rejected still changes the journal's map",
     "store->journal.map = store->journal.before;",
     "if (!ON) ...",
   },

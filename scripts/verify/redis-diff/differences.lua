@@ -64,12 +64,12 @@ local different = {
   },
   {
     "SUBSCRIBE PSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE",
-    "is refused in MULTI",
+    "is rejected in MULTI",
     "MULTI; NAME c; DISCARD",
   },
   {
     "PUBSUB",
-    "no SHARDCHANNELS and SHARDNUMSUB; is refused in a script",
+    "no SHARDCHANNELS and SHARDNUMSUB; is rejected in a script",
     "PUBSUB SHARDCHANNELS",
   },
   {
@@ -89,7 +89,7 @@ local different = {
   },
   {
     "LPOS",
-    "refuses the RANK -2^63, which overflows in Redis",
+    "rejects the RANK -2^63, which overflows in Redis",
     "LPOS k v RANK -9223372036854775808",
   },
   {

@@ -85,7 +85,7 @@ local function set_of(names)
   return set
 end
 
--- In a transaction the node refuses subscriptions, and leaves wrong subcommands to EXEC
+-- In a transaction the node rejects subscriptions, and leaves wrong subcommands to EXEC
 -- (differences.lua).
 local NOT_QUEUED = set_of "DISCARD EXEC PSUBSCRIBE RESET SUBSCRIBE WATCH"
 local NOT_RELAYED = set_of "CLIENT DISCARD EXEC HELLO RESET SELECT SUBSCRIBE UNWATCH WATCH"

@@ -329,7 +329,7 @@ describe("the warning before a change of voters", function()
       "n6",
       "5 voters: n4 does not answer, so the cluster will survive one failure",
     },
-    { { "n1" }, "n1", "no voter: the cluster will refuse" },
+    { { "n1" }, "n1", "no voter: the cluster will reject" },
   } do
     it(
       ("in a cluster of %s explains what removing %s means"):format(

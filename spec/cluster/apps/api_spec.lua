@@ -14,7 +14,7 @@ function fsm.commands.buy(_, command)
   return nil, err
 end
 function fsm.commands.check() return nil, { code = "bad_request", message = "a count is a number" } end
-function fsm.commands.refuse() return nil, "not today" end
+function fsm.commands.reject() return nil, "not today" end
 function fsm.commands.keep(state, command) state.value = command.value end
 function fsm.commands.fail() error "a secret" end
 function fsm.queries.kept(state) return state.value end
@@ -87,11 +87,11 @@ describe("an app's clients", function()
           )
         end
       end
-      assert.equal(409, http("POST", "/v1/command/refuse").status)
+      assert.equal(409, http("POST", "/v1/command/reject").status)
       assert.equal(
         400,
         http("POST", "/v1/command/check").status,
-        "a wrong argument is no refusal"
+        "a wrong argument is no rejection"
       )
       assert.same({ 400, 404, 500 }, {
         http("POST", "/v1/command/buy", "{").status,
@@ -214,7 +214,7 @@ describe("an app's clients", function()
         ["/v1/members?x=1"] = "GET",
         ["/v1/config?x=1"] = "GET",
         ["/v1/health?x=1"] = "GET",
-        ["/v1/command/refuse?x=1"] = "POST",
+        ["/v1/command/reject?x=1"] = "POST",
         ["/v1/snapshot?x=1"] = "POST",
         ["/v1/sessions?x=1"] = "POST",
         ["/v1/members/n9?x=1"] = "DELETE",

@@ -44,7 +44,7 @@ test("calls commands and queries as its user, and throws rejections", async t =>
   assert.deepEqual(await app.query("inbox"), ["ann: grüß\n\n😀"]);
   await assert.rejects(app.command("sweep"), error => error instanceof MoonclaveError && error.code === "forbidden");
   await assert.rejects(app.command("crash"), { code: "command_failed", status: 500 });
-  await assert.rejects(client(t, { token: "refused" }).query("me"), { message: "this token is forged" });
+  await assert.rejects(client(t, { token: "rejected" }).query("me"), { message: "this token is forged" });
   await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no answer|run out/);
   await assert.rejects(app.query("me", {}, { signal: AbortSignal.abort() }), { name: "AbortError" });
 });
@@ -127,7 +127,7 @@ test("signs in again when the sign-in expires, once for all requests", async t =
   await until(() => asked.length === 2 && results.length > 0);
   await app.command("say", { to: "bob", text: "x" });
   await until(() => results.at(-1) === 1);
-  assert.deepEqual([asked, results], [[{ refused: false }, { refused: true }], [0, 1]]);
+  assert.deepEqual([asked, results], [[{ rejected: false }, { rejected: true }], [0, 1]]);
 
   let calls = 0;
   const late = client(t, { token: () => calls++ === 0 ? "bob.1" : "bob" });
@@ -136,7 +136,7 @@ test("signs in again when the sign-in expires, once for all requests", async t =
 });
 
 test("ends live queries whose token cannot be renewed", async t => {
-  for (const token of [() => "refused", `cleo.${Date.now() + 300}`]) {
+  for (const token of [() => "rejected", `cleo.${Date.now() + 300}`]) {
     const error = await new Promise(resume => client(t, { token }).live("me", {}, () => {}, resume));
     assert.equal(error.code, "unauthorized");
   }

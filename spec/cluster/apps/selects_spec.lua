@@ -23,7 +23,7 @@ local function must(name, method, path, body, options)
   return answer.body
 end
 
-local function refused(status, text, answer)
+local function rejected(status, text, answer)
   assert.equal(status, answer.status, answer.body)
   assert.matches(text, answer.body, 1, true)
 end
@@ -113,7 +113,7 @@ describe("a named SELECT", function()
       ['{"owner":"eve","n":1,"txet":""}'] = "no column 'txet'",
       ['{"owner":"eve"}'] = "it is missing",
     } do
-      refused(500, text, c:http(leader, "POST", "/v1/command/note", row))
+      rejected(500, text, c:http(leader, "POST", "/v1/command/note", row))
     end
     for _, name in ipairs(c.names) do
       assert.equal(
@@ -132,31 +132,31 @@ describe("a named SELECT", function()
     note { owner = "ann", n = 3 }
     assert.equal('[{"n":1},{"n":2}]', get "page?owner=ann".body)
     assert.equal('[{"n":3}]', get "page?owner=ann&from=2".body)
-    refused(400, "at most 50", get "page?owner=ann&limit=51")
-    refused(400, "first: the argument limit is missing", get "first?owner=ann")
-    refused(
+    rejected(400, "at most 50", get "page?owner=ann&limit=51")
+    rejected(400, "first: the argument limit is missing", get "first?owner=ann")
+    rejected(
       400,
       "owner is missing",
       c:http(follower, "POST", "/v1/query/first", '{"limit":1,"owner":null}')
     )
-    refused(400, "first: LIMIT and OFFSET take only integers", get "first?owner=ann&limit=abc")
-    refused(400, "must be an integer", get "notes?owner=ann&after=abc")
-    refused(
+    rejected(400, "first: LIMIT and OFFSET take only integers", get "first?owner=ann&limit=abc")
+    rejected(400, "must be an integer", get "notes?owner=ann&after=abc")
+    rejected(
       400,
       ":owner must be a number, a string",
       c:http(follower, "POST", "/v1/query/first", '{"owner":[1]}')
     )
-    refused(500, "overflows: integer overflow", get "overflows")
-    refused(404, "no command", c:http(follower, "POST", "/v1/command/notes", "{}"))
+    rejected(500, "overflows: integer overflow", get "overflows")
+    rejected(404, "no command", c:http(follower, "POST", "/v1/command/notes", "{}"))
   end)
 
   cluster.it("checks roles, and has a :user parameter that no client can set", function()
     assert.equal('[{"n":1},{"n":2},{"n":3}]', get("mine", bearer "ann").body)
     assert.equal("[]", get("mine", bearer "bob").body)
     assert.equal("[]", get "mine".body)
-    refused(400, "cannot be an argument", get("mine?user=ann", bearer "bob"))
-    refused(403, "not open to users", get("notes?owner=ann&after=0", bearer "bob"))
-    refused(403, "role admin", get("secret", bearer(token "operate")))
+    rejected(400, "cannot be an argument", get("mine?user=ann", bearer "bob"))
+    rejected(403, "not open to users", get("notes?owner=ann&after=0", bearer "bob"))
+    rejected(403, "role admin", get("secret", bearer(token "operate")))
     for _, path in ipairs {
       "/v1/sql",
       "/v1/query/$sql",
@@ -358,10 +358,10 @@ describe("an ad hoc SQL statement", function()
       '{"sql":"SELECT 1","user":"ann"}',
       '{"sql":"SELECT 1","columns":1}',
     } do
-      refused(400, "a SELECT}, with", c:http(follower, "POST", "/v1/sql", body))
+      rejected(400, "a SELECT}, with", c:http(follower, "POST", "/v1/sql", body))
     end
-    refused(400, "no value for ?2", sql("SELECT ?, ?", { 1 }))
-    refused(400, "no such column", sql 'SELECT "nope" FROM notes')
+    rejected(400, "no value for ?2", sql("SELECT ?, ?", { 1 }))
+    rejected(400, "no such column", sql 'SELECT "nope" FROM notes')
     for _, body in ipairs {
       "{}",
       "1",
@@ -398,11 +398,11 @@ describe("an ad hoc SQL statement", function()
         "ANALYZE",
         "-- nothing",
       } do
-        refused(400, "only SELECT is allowed", sql(statement))
+        rejected(400, "only SELECT is allowed", sql(statement))
       end
-      refused(400, "one statement", sql "SELECT 1; PRAGMA hard_heap_limit = 1")
+      rejected(400, "one statement", sql "SELECT 1; PRAGMA hard_heap_limit = 1")
       for _, name in ipairs { "dbstat", "sqlite_dbpage", "sqlite_stmt" } do
-        refused(400, "no such table", sql("SELECT * FROM " .. name))
+        rejected(400, "no such table", sql("SELECT * FROM " .. name))
       end
       assert.equal(before, sql "SELECT * FROM notes".body)
       assert.is_nil(uv.fs_stat(folder .. "/other"))
@@ -426,14 +426,14 @@ describe("an ad hoc SQL statement", function()
       "ltrim(%s, %s)",
       "rtrim(%s, %s)",
     } do
-      refused(400, "too long a text", sql("SELECT length(" .. call:format(long, half) .. ")"))
+      rejected(400, "too long a text", sql("SELECT length(" .. call:format(long, half) .. ")"))
     end
-    refused(
+    rejected(
       400,
       "pattern too complex",
       sql(("SELECT %s LIKE '%%' || hex(zeroblob(20000)) || 1"):format(long))
     )
-    refused(400, "use json_set", sql "SELECT json_patch('{}', '{}')")
+    rejected(400, "use json_set", sql "SELECT json_patch('{}', '{}')")
     assert.equal(
       '[{"a":2,"b":"1x3","c":"b","e":4000001}]',
       sql(
@@ -452,9 +452,9 @@ describe("an ad hoc SQL statement", function()
       "FORMAT('%%%*d%-.*c', 1, 2, -20000000, 'x')",
       "printf('%.9000000g%.9000000g')",
     } do
-      refused(400, "precisions", sql("SELECT " .. call))
+      rejected(400, "precisions", sql("SELECT " .. call))
     end
-    refused(
+    rejected(
       413,
       "larger than block_bytes_max",
       sql "SELECT length(printf('%20000000d', 1)) AS n"
@@ -469,9 +469,9 @@ describe("an ad hoc SQL statement", function()
   end)
 
   cluster.it("cannot return a gigabyte", function()
-    refused(413, "larger than block_bytes_max", sql "SELECT zeroblob(1000000000)")
-    refused(413, "read it in pages", sql(FOREVER .. "SELECT zeroblob(100000) FROM c"))
-    refused(413, "more than 100000 rows", sql(FOREVER .. "SELECT x FROM c"))
+    rejected(413, "larger than block_bytes_max", sql "SELECT zeroblob(1000000000)")
+    rejected(413, "read it in pages", sql(FOREVER .. "SELECT zeroblob(100000) FROM c"))
+    rejected(413, "more than 100000 rows", sql(FOREVER .. "SELECT x FROM c"))
   end)
 
   cluster.it("cannot hold many large values at once", function()
@@ -481,8 +481,8 @@ describe("an ad hoc SQL statement", function()
       sql(("SELECT %s IS NOT NULL AS n FROM notes LIMIT 1"):format(large)).body
     )
     local values = ("zeroblob(16000000) || n"):rep(20, ", ")
-    refused(413, "too much memory", sql(("SELECT %s FROM notes"):format(values)))
-    refused(413, "too much memory", sql(("SELECT length(max(%s)) FROM notes"):format(values)))
+    rejected(413, "too much memory", sql(("SELECT %s FROM notes"):format(values)))
+    rejected(413, "too much memory", sql(("SELECT length(max(%s)) FROM notes"):format(values)))
   end)
 
   cluster.it("is cancelled when its client closes the connection", function()
@@ -502,7 +502,7 @@ describe("an ad hoc SQL statement", function()
     "stops at its timeout or on disconnect, and blocks neither short statements nor writes",
     function()
       local endless = FOREVER .. "SELECT count(*) FROM c"
-      refused(
+      rejected(
         504,
         "did not end within the request's timeout",
         sql(endless, nil, "?timeout=0.2")

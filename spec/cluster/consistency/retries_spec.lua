@@ -8,10 +8,10 @@ local shell = require "support.shell"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
-function fsm.init() return { counts = {}, tokens = {}, refusals = {} } end
-function fsm.commands.refuse(state, command) state.refusals[command.name] = command.refusal end
+function fsm.init() return { counts = {}, tokens = {}, rejections = {} } end
+function fsm.commands.reject(state, command) state.rejections[command.name] = command.rejection end
 function fsm.commands.add(state, command)
-  if state.refusals[command.name] then error(copy(state.refusals[command.name])) end
+  if state.rejections[command.name] then error(copy(state.rejections[command.name])) end
   state.counts[command.name] = (state.counts[command.name] or 0) + (command.by or 1)
   return state.counts[command.name]
 end
@@ -39,7 +39,7 @@ api.routes["POST /both"] = function() return 200, { assert(add "first"), (assert
 api.routes["POST /either"] = function() return 200, { add "cheap" and "cheap" or assert(add "dear") and "dear" } end
 api.routes["POST /insist"] = function()
   local sum = add "handler"
-  if not sum then assert(not select(2, cluster.propose("refuse", { name = "handler" }, { key = false }))) end
+  if not sum then assert(not select(2, cluster.propose("reject", { name = "handler" }, { key = false }))) end
   return 200, sum or assert(add "handler")
 end
 api.routes["POST /next"] = function()
@@ -94,14 +94,18 @@ describe("with tokens and three nodes", function()
   local function count(name) return ask("ann", "GET /v1/query/count?name=" .. name) end
   local function open(who) return assert(ask(who, "POST /v1/sessions"):match '"session":(%d+)') end
 
-  local function refuse(name, refusal)
+  local function reject(name, rejection)
     assert.equal(
       "null",
-      ask("ann", "POST /v1/command/refuse", ('{"name":%q,"refusal":%s}'):format(name, refusal))
+      ask(
+        "ann",
+        "POST /v1/command/reject",
+        ('{"name":%q,"rejection":%s}'):format(name, rejection)
+      )
     )
   end
   local function allow(name)
-    assert.equal("null", ask("ann", "POST /v1/command/refuse", named(name)))
+    assert.equal("null", ask("ann", "POST /v1/command/reject", named(name)))
   end
 
   local function connect(who, node)
@@ -144,7 +148,7 @@ describe("with tokens and three nodes", function()
       } do
         for way, headers in pairs { key = key("limited " .. i), session = numbered(session, i) } do
           local name = way .. i
-          refuse(name, case[1])
+          reject(name, case[1])
           assert.equal(case[2], add("ann", name, headers))
           allow(name)
           assert.same({ "1", "1" }, { add("ann", name, headers), add("ann", name, headers) })
@@ -153,7 +157,7 @@ describe("with tokens and three nodes", function()
     end)
 
     cluster.it("of any other kind is returned to every retry", function()
-      refuse("sold", '{"code":"sold_out","status":410}')
+      reject("sold", '{"code":"sold_out","status":410}')
       assert.equal("410 sold_out", add("ann", "sold", key "sold"))
       allow "sold"
       assert.equal("410 sold_out", add("ann", "sold", key "sold"))
@@ -161,7 +165,7 @@ describe("with tokens and three nodes", function()
 
     cluster.it("that means 'try again' is not stored over msgpack-RPC either", function()
       local client <close> = connect("ann", "n2")
-      refuse("rpc", LIMITED)
+      reject("rpc", LIMITED)
       assert.equal(
         "rate_limited",
         select(2, client:propose("add", { name = "rpc" }, { key = "rpc" })).code
@@ -220,7 +224,7 @@ describe("with tokens and three nodes", function()
 
     cluster.it("resumes at the command that was rejected with 429", function()
       local before = tonumber(count "first")
-      refuse("second", LIMITED)
+      reject("second", LIMITED)
       assert.equal("429 rate_limited", ask("ann", "POST /both", "", key "both"))
       allow "second"
       local sums = ("[%d,%d]"):format(before + 1, before + 1)
@@ -230,7 +234,7 @@ describe("with tokens and three nodes", function()
     end)
 
     cluster.it("repeats the command that it sent in place of a rejected one", function()
-      refuse("cheap", LIMITED)
+      reject("cheap", LIMITED)
       assert.equal('["dear"]', ask("ann", "POST /either", "", key "either"))
       allow "cheap"
       assert.equal('["dear"]', ask("ann", "POST /either", "", key "either"))
@@ -238,7 +242,7 @@ describe("with tokens and three nodes", function()
     end)
 
     cluster.it("applies a command only once although the handler itself resent it", function()
-      refuse("handler", LIMITED)
+      reject("handler", LIMITED)
       for _ = 1, 2 do
         assert.equal("1", ask("ann", "POST /insist", "", key "handler"))
       end

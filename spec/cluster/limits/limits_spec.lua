@@ -98,10 +98,10 @@ end
 -- `text` is the body of an error response, or a log.
 function limit:names_way_out(text)
   assert.matches(WAYS_OUT[self.name], text, 1, true)
-  self.refused = true
+  self.rejected = true
 end
 
-function limit:refuses(status, answer)
+function limit:rejects(status, answer)
   assert.equal(status, answer.status, answer.body)
   self:names_way_out(answer.body)
 end
@@ -125,7 +125,7 @@ local function scenario(name, options, body)
       assert.is_nil(self:warning())
       body(self)
       self:is_quiet()
-      assert.is_true(self.warned and self.refused and not process.exited)
+      assert.is_true(self.warned and self.rejected and not process.exited)
     end)
   end)
 end
@@ -153,7 +153,7 @@ describe("the limit", function()
       "all wait",
       function() return self.c:status(self.node):find '"waiting":7' end
     )
-    self:refuses(429, self:command("text", body))
+    self:rejects(429, self:command("text", body))
     self:set "client_memory_max=1MiB"
     self:is_quiet()
     self.c:signal(follower, "sigcont")
@@ -168,7 +168,7 @@ describe("the limit", function()
         :read_until "retry:"
     end
     self:warns()
-    self:refuses(503, self:command("text", "{}"))
+    self:rejects(503, self:command("text", "{}"))
     self:set "clients_max=100"
     succeeds(self:command("text", "{}"))
   end)
@@ -181,7 +181,7 @@ describe("the limit", function()
       local request = "GET /v1/query/texts?count=85&returns=1&live HTTP/1.1\r\n\r\n"
       crowd:open(self.c.nodes.n1.http_port, request):read_until 'v85"]'
       self:warns()
-      self:refuses(429, self:query("texts", "count=20&returns=1&wait=1s"))
+      self:rejects(429, self:query("texts", "count=20&returns=1&wait=1s"))
       self:set "client_memory_max=16MiB"
       succeeds(self:query("texts", "count=20&returns=1&wait=1s"))
     end
@@ -195,7 +195,7 @@ describe("the limit", function()
     end
     self:warns()
     cluster.eventually("all wait", function() return self:use() == 14 end)
-    self:refuses(429, self:query("spin", "steps=1&wait=1s"))
+    self:rejects(429, self:query("spin", "steps=1&wait=1s"))
     succeeds(self:command("text", "{}")) -- live queries leave a part of the limit to other requests
     self:set "waiting_requests_max=100"
     succeeds(self:query("spin", "steps=1&wait=1s"))
@@ -213,7 +213,7 @@ describe("the limit", function()
       assert.is_nil(self:warning())
       succeeds(self:query("texts", "count=900"))
       self:warns()
-      self:refuses(500, self:query("texts", "count=1100"))
+      self:rejects(500, self:query("texts", "count=1100"))
       self:set "query_memory_max=4MiB"
       succeeds(self:query("texts", "count=1100"))
     end
@@ -223,7 +223,7 @@ describe("the limit", function()
     local function send(size)
       return self:command("text", ('{"padding":"%s"}'):format(("v"):rep(size)))
     end
-    self:refuses(413, send(11000))
+    self:rejects(413, send(11000))
     assert.is_nil(self:warning())
     succeeds(send(9000))
     self:warns()
@@ -232,7 +232,7 @@ describe("the limit", function()
   end)
 
   scenario("command_steps", { flags = { "--command-steps-max=100000" } }, function(self)
-    self:refuses(500, self:command("count", '{"steps":110000}'))
+    self:rejects(500, self:command("count", '{"steps":110000}'))
     assert.is_nil(self:warning())
     succeeds(self:command("count", '{"steps":90000}'))
     self:warns()
@@ -241,7 +241,7 @@ describe("the limit", function()
   end)
 
   scenario("query_steps", { flags = { "--query-steps-max=100000" } }, function(self)
-    self:refuses(500, self:query("spin", "steps=110000"))
+    self:rejects(500, self:query("spin", "steps=110000"))
     assert.is_nil(self:warning())
     succeeds(self:query("spin", "steps=90000"))
     self:warns()
@@ -254,7 +254,7 @@ describe("the limit", function()
     succeeds(self:command("put", '{"key":"a","size":1000}'))
     shim.set(self.c, self.node, { free_mib = 3 })
     self:warns()
-    self:refuses(507, self:command("put", '{"key":"b","size":1000}'))
+    self:rejects(507, self:command("put", '{"key":"b","size":1000}'))
     succeeds(self:command("put", '{"key":"a"}'))
     shim.set(self.c, self.node, {})
     self:is_quiet()
@@ -268,7 +268,7 @@ describe("the limit", function()
     succeeds(send("a", 9000))
     self:warns()
     succeeds(send("b", 1000))
-    self:refuses(429, send("c", 1))
+    self:rejects(429, send("c", 1))
     succeeds(send("a", 9000))
     for _, command in ipairs { "health", "status" } do
       local _, text = cluster.moonclave(command, "--addr", self.c:address(self.node))
@@ -281,8 +281,8 @@ describe("the limit", function()
   scenario("result_size", { flags = { "--block-bytes-max=100000" } }, function(self)
     succeeds(self:query("texts", "count=90&returns=1"))
     self:warns()
-    self:refuses(500, self:query("texts", "count=110&returns=1"))
-    self:refuses(500, self:command("text", '{"size":110000}'))
+    self:rejects(500, self:query("texts", "count=110&returns=1"))
+    self:rejects(500, self:command("text", '{"size":110000}'))
     self:set "block_bytes_max=1MiB"
     succeeds(self:query("texts", "count=110&returns=1"))
   end)
@@ -301,7 +301,7 @@ describe("the limit", function()
     succeeds(send(90000))
     self:warns()
     succeeds(send(10000))
-    self:refuses(429, send(1))
+    self:rejects(429, send(1))
     succeeds(self:http("POST", "/v1/sessions/" .. session, '{"acknowledged":2}'))
     succeeds(send(1))
   end)
@@ -312,9 +312,9 @@ describe("the limit", function()
       succeeds(open())
     end
     self:warns()
-    self:refuses(
+    self:rejects(
       429,
-      cluster.eventually("a session is refused", function()
+      cluster.eventually("a session is rejected", function()
         local answer = open()
         return answer.status ~= 200 and answer
       end)
@@ -329,7 +329,7 @@ describe("the limit", function()
   scenario("state", { flags = { "--state-bytes-max=100000" } }, function(self)
     succeeds(self:command("put", '{"key":"a","size":90000}'))
     self:warns()
-    self:refuses(507, self:command("put", '{"key":"b","size":20000}'))
+    self:rejects(507, self:command("put", '{"key":"b","size":20000}'))
     succeeds(self:command("put", '{"key":"a"}'))
     succeeds(self:command("put", '{"key":"b","size":20000}'))
   end)
@@ -348,7 +348,7 @@ describe("the limit", function()
       assert.equal(504, send().status)
     end
     self:warns()
-    self:refuses(429, send())
+    self:rejects(429, send())
     self.c:signal(follower, "sigcont")
     self:is_quiet()
     succeeds(self:command("text", "{}"))

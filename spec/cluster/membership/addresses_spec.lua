@@ -75,15 +75,15 @@ describe("a cluster of real processes", function()
       wait_for_addresses(c, "n1")
 
       -- A node of another cluster now has n3's address, and n1 tries to connect to it every second.
-      local function refusals()
+      local function rejections()
         return select(
           2,
           c:log "n1":gsub("no connection to n3 at [^\n]* belongs to cluster", "")
         )
       end
-      cluster.eventually("n1 has met it", function() return refusals() > 0, c:log "n1" end)
+      cluster.eventually("n1 has met it", function() return rejections() > 0, c:log "n1" end)
       cluster.sleep(1500)
-      assert.equal(1, refusals())
+      assert.equal(1, rejections())
       cluster.signal(other, "sigkill")
       cluster.wait(other)
     end

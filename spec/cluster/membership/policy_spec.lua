@@ -101,7 +101,7 @@ describe("a cluster with its own policy.lua", function()
       end
 
       local reason =
-        "the membership policy refuses x5: names that begin with x are not for the cluster of "
+        "the membership policy rejects x5: names that begin with x are not for the cluster of "
       c:join("x5", "n1")
       local code = cluster.wait(c.nodes.x5.process)
       assert.are.equal(1, code)

@@ -375,7 +375,7 @@ describe("#extra with a load balancer in front of three nodes,", function()
         select(2, curl(fronts.plain.http, "/v1/status"))
       )
       assert.matches(
-        "cross%-site request refused.*" .. cure,
+        "cross%-site request rejected.*" .. cure,
         select(
           2,
           curl(

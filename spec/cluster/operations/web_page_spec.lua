@@ -149,7 +149,7 @@ describe("the dashboard #extra", function()
 
         page:sees("#login", "needs a token")
         enter "wrong"
-        page:sees("#refusal", "token")
+        page:sees("#rejection", "token")
         enter(token "read")
         page:sees("#health", "3 of 3 voters")
         -- Only the leader knows the lag of every member.

@@ -127,7 +127,7 @@ describe("a cluster", function()
       for i, connection in ipairs(connections) do
         connection:put(i * 10000, 6000, ("x"):rep(256), 60)
       end
-      cluster.eventually("refusals", function()
+      cluster.eventually("rejections", function()
         local total, answers = told(connections)
         return (answers.overloaded or 0) >= 2000, total .. " told"
       end)

@@ -538,9 +538,9 @@ describe("a revoked token name", function()
         "tokens of ann are revoked, but " .. stopped .. " did not confirm it",
         text
       )
-      assert.same({ 0, "all nodes refuse tokens of ann\n" }, { revoke() })
+      assert.same({ 0, "all nodes reject tokens of ann\n" }, { revoke() })
       assert.equal(
-        "all nodes refuse tokens of admin\n",
+        "all nodes reject tokens of admin\n",
         shell.must(
           "MOONCLAVE_TOKEN=%s '%s' token --revoke admin --addr %s",
           token "admin",
@@ -586,7 +586,7 @@ describe("a revoked token name", function()
         end
         order("/v1/admin/revoke", '{"name":"write"}')
         c:launch "n1"
-        cluster.eventually("n1 refuses the token", function()
+        cluster.eventually("n1 rejects the token", function()
           local reached, status = pcall(ask, "write", "GET", "/who")
           assert.not_equal(200, status)
           return reached and status == 401
@@ -607,7 +607,7 @@ describe("a revoked token name", function()
           cluster.program,
           { "token", "--revoke=write", "--secret-file=" .. file, "--addr=" .. address }
         )
-        assert.same({ 0, "all nodes refuse tokens of write\n" }, { code, text })
+        assert.same({ 0, "all nodes reject tokens of write\n" }, { code, text })
         assert.same(
           { 401, '{"error":{"code":"unauthorized","message":"this token was revoked"}}' },
           { ask("write", "GET", "/who") }
@@ -615,7 +615,7 @@ describe("a revoked token name", function()
         assert.equal(
           "unauthorized",
           select(2, client:query "get").code,
-          "an open connection is refused, too"
+          "an open connection is rejected, too"
         )
         c:stop "n1"
         c:start()

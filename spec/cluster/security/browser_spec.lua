@@ -140,7 +140,7 @@ describe("a web page in Chromium #extra", function()
       cluster.run(function() assert.are.same(wanted, visit(host, rebound)) end)
     end)
   end
-  local function refused(seen)
+  local function rejected(seen)
     return { seen = seen, denied = ASKED, keys = "", deployed = false }
   end
 
@@ -173,17 +173,17 @@ describe("a web page in Chromium #extra", function()
 
   case(
     "is rejected if it comes from another site",
-    refused "error,opaque,sent,error,error",
+    rejected "error,opaque,sent,error,error",
     "evil.test"
   )
   case(
     "is rejected if it comes from another port of this machine",
-    refused "error,opaque,sent,error,error",
+    rejected "error,opaque,sent,error,error",
     "127.0.0.1"
   )
   case(
     "is rejected if its host name is rebound to the node",
-    refused "403,403,sent,error,403",
+    rejected "403,403,sent,error,403",
     "evil.test",
     true
   )

@@ -153,7 +153,7 @@ end
 -- second.
 local function is_denied(name, act)
   denied(name)
-  cluster.eventually("a refusal is noted", function()
+  cluster.eventually("a rejection is noted", function()
     act()
     return denied(name) > 0
   end)
@@ -239,8 +239,8 @@ describe("a cluster with a secret", function()
           local answer = answers[first + i]
           local may, what = RANK[role] >= RANK[request[3]], role .. ": " .. request[1]
           assert.is_truthy(answer, what)
-          local refused = tostring(answer[2]):find "^this needs .*the role "
-          assert.are.equal(not may, refused ~= nil, what .. ": " .. tostring(answer[2]))
+          local rejected = tostring(answer[2]):find "^this needs .*the role "
+          assert.are.equal(not may, rejected ~= nil, what .. ": " .. tostring(answer[2]))
           if not may then
             assert.are.equal(
               role == "anybody" and "unauthorized" or "forbidden",
@@ -399,7 +399,7 @@ describe("a client without the secret", function()
   cluster.it(
     "is told why its CLI commands are rejected, and the node records an event",
     function()
-      local backup = path "refused.backup"
+      local backup = path "rejected.backup"
       assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
       for _, words in ipairs {
         { "status" },
@@ -659,8 +659,8 @@ describe("with the secret", function()
         local done, err = client:propose("put", { key = "b", value = loop or "alone" })
         assert.is_truthy(done, tostring(err))
         assert.is_truthy((client:query("get", { key = "b" })))
-        local _, refusal = client:admin "deploy"
-        assert.are.equal(proof.token and "forbidden" or "bad_request", refusal.code)
+        local _, rejection = client:admin "deploy"
+        assert.are.equal(proof.token and "forbidden" or "bad_request", rejection.code)
       end
     end
     local _, err =

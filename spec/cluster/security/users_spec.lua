@@ -26,7 +26,7 @@ local function must(...)
   return body
 end
 
-local function refused(status, text, ...)
+local function rejected(status, text, ...)
   local got, body = ask(...)
   assert.equal(status, got, body)
   assert.matches(text, body, 1, true)
@@ -79,8 +79,8 @@ local function with_cluster(make)
 end
 
 local function closes_the_rest()
-  refused(401, "signed-in user", nil, "POST", "/v1/command/caller")
-  refused(401, "signed-in user", nil, "GET", "/v1/query/get?key=notice")
+  rejected(401, "signed-in user", nil, "POST", "/v1/command/caller")
+  rejected(401, "signed-in user", nil, "GET", "/v1/query/get?key=notice")
   for _, path in ipairs {
     "/v1/command/set",
     "/v1/command/sweep",
@@ -88,16 +88,16 @@ local function closes_the_rest()
     "/v1/query/get",
     "/v1/command/$redis",
   } do
-    refused(403, "not open to users", "ann", "POST", path, "{}")
+    rejected(403, "not open to users", "ann", "POST", path, "{}")
   end
   for _, path in ipairs { "/v1/status", "/metrics", "/v1/events", "/v1/app", "/v1/backup" } do
-    refused(401, "token", "ann", "GET", path)
+    rejected(401, "token", "ann", "GET", path)
   end
-  refused(403, "not open to users", "ann", "POST", "/snapshot")
-  refused(403, "internal", admin, "POST", "/v1/command/sweep")
+  rejected(403, "not open to users", "ann", "POST", "/snapshot")
+  rejected(403, "internal", admin, "POST", "/v1/command/sweep")
   assert.equal('"nobody"', must(admin, "POST", "/v1/command/caller"))
   -- Browsers leave the cookie out of another site's form, but would store one that the answer sets.
-  refused(
+  rejected(
     403,
     "cross-site",
     nil,
@@ -213,7 +213,7 @@ describe("an app with users", function()
     )
     assert.equal('{"id":"ann"}', must("ann", "GET", "/v1/query/me?user=bob"))
     assert.equal('"nobody"', must(admin, "POST", "/v1/command/caller", '[{},{"id":"bob"}]'))
-    refused(400, "no option", "ann", "POST", "/v1/command/caller?user=bob")
+    rejected(400, "no option", "ann", "POST", "/v1/command/caller?user=bob")
     local channel, waiting = assert(rpc.open(c:address(leader))), rpc.set()
     waiting:add(channel)
     channel:send(
@@ -242,7 +242,7 @@ describe("an app with users", function()
       end
       assert.equal("1", must(send("ann." .. in_ms(60000), "a")))
       assert.equal("1", must(send("ann." .. in_ms(90000), "a")))
-      refused(409, "idempotency_conflict", send("ann", "b"))
+      rejected(409, "idempotency_conflict", send("ann", "b"))
       assert.equal("2", must(send("bob", "a")))
       assert.equal("3", must(send(admin, "a"))) -- the token's name is ann, too
     end
@@ -263,7 +263,7 @@ describe("an app with users", function()
       while ask(send(1, sent)) == 200 do
         sent = sent + 1
       end
-      refused(429, "its share of idempotency_bytes_max", send(1, sent))
+      rejected(429, "its share of idempotency_bytes_max", send(1, sent))
       must(send(2, sent))
       assert.equal(first, must(send(2, 1))) -- a retry may come from another address
     end
@@ -290,7 +290,7 @@ describe("an app with users", function()
         while ask(send(token or nil, sent)) == 200 do
           sent = sent + 1
         end
-        refused(429, "its share of idempotency_bytes_max", send(token or nil, sent))
+        rejected(429, "its share of idempotency_bytes_max", send(token or nil, sent))
         must(send(token or nil, sent - 1)) -- a retry still gets its reply
         must(send("after_" .. tostring(token), 1))
         must(send(admin, sent))
@@ -328,7 +328,7 @@ describe("an app with users", function()
         return tonumber(must(admin, "GET", "/calls")) - before
       end
       assert.is_true(calls(20, "cleo") <= 2)
-      assert.equal(3, calls(3, "refused"))
+      assert.equal(3, calls(3, "rejected"))
       for _, id in ipairs { "a", "b", "a" } do
         assert.equal('{"id":"' .. id .. '"}', must("by_url", "GET", "/v1/query/me?as=" .. id))
         assert.equal(
@@ -336,16 +336,16 @@ describe("an app with users", function()
           must("by_header", "GET", "/v1/query/me", nil, { ["x-name"] = id })
         )
       end
-      refused(401, "signed-in user", "session", "GET", "/v1/query/me")
+      rejected(401, "signed-in user", "session", "GET", "/v1/query/me")
       must(admin, "POST", "/v1/command/sign_in", '{"token":"session","id":"dan"}')
       assert.equal('{"id":"dan"}', must("session", "GET", "/v1/query/me"))
     end
   )
 
   cluster.it("hides the text of a failure from users", function()
-    refused(500, "command_failed", "ann", "POST", "/v1/command/crash")
-    refused(500, "command_failed", "ann", "GET", "/v1/query/broken")
-    refused(200, "command_failed", "ann", "GET", "/v1/query/broken?wait=1s")
+    rejected(500, "command_failed", "ann", "POST", "/v1/command/crash")
+    rejected(500, "command_failed", "ann", "GET", "/v1/query/broken")
+    rejected(200, "command_failed", "ann", "GET", "/v1/query/broken?wait=1s")
     for _, path in ipairs { "/v1/query/broken?live", "/live/broken" } do
       local stream <close> = open("ann", path)
       assert.not_matches(
@@ -433,13 +433,13 @@ describe("an app with users", function()
       '[{"query":"me","after":"x"}]',
       "[",
     } do
-      refused(400, "bad_request", "gus", "POST", "/v1/live", body)
+      rejected(400, "bad_request", "gus", "POST", "/v1/live", body)
     end
   end)
 
   cluster.it("limits the streams of each user", function()
     local function list(count) return "[" .. ('{"query":"me"}'):rep(count, ",") .. "]" end
-    refused(429, "user_streams_max", "hal", "POST", "/v1/live", list(61))
+    rejected(429, "user_streams_max", "hal", "POST", "/v1/live", list(61))
     do
       local many <close> = open("hal", "/v1/live", list(59))
       local one <close> = open("hal", "/events?name=hal")
@@ -451,11 +451,11 @@ describe("an app with users", function()
         "/live/me",
         "/events",
       } do
-        refused(429, "user_streams_max", "hal." .. in_ms(60000), "GET", path)
+        rejected(429, "user_streams_max", "hal." .. in_ms(60000), "GET", path)
       end
       must("ida", "GET", "/v1/query/me?wait=1s")
       local large = ('{"text":"%s"}'):format(("x"):rep(1000000))
-      refused(429, "large arguments", "ida", "POST", "/v1/query/me?wait=1s", large)
+      rejected(429, "large arguments", "ida", "POST", "/v1/query/me?wait=1s", large)
       local stream <close> =
         open("ida", "/v1/live", ('[{"query":"me","arguments":%s}]'):format(large))
       stream:sees "^HTTP/1.1 429"
@@ -514,7 +514,7 @@ describe("an app with users", function()
       local _ <close> = stream
       stream:sees '"jon".*\n\nevent: failed\ndata: {"code":"unauthorized"[^\n]*sign in again.*<end>'
     end
-    refused(401, "sign in again", token, "GET", "/v1/query/me")
+    rejected(401, "sign in again", token, "GET", "/v1/query/me")
     logged "ended jon"
   end)
 
@@ -560,7 +560,7 @@ describe("an app with users", function()
     set("motto", "7")
     own:sees 'data: %["ann: hi"%]'
     closed:sees "data: 7"
-    refused(404, "no_such_command", "kim", "GET", "/live/none")
+    rejected(404, "no_such_command", "kim", "GET", "/live/none")
     assert.equal("", must("kim", "HEAD", "/events"))
     local whole <close> = open("kim", "/events?name=returns")
     whole:sees(
@@ -583,9 +583,9 @@ describe("an app with users", function()
     "reports an authenticate that rejects, raises, stalls or returns an invalid user",
     function()
       local function try(status, text, token)
-        refused(status, text, token, "POST", "/v1/command/say", message("x", ""))
+        rejected(status, text, token, "POST", "/v1/command/say", message("x", ""))
       end
-      try(401, "this token is forged", "refused")
+      try(401, "this token is forged", "rejected")
       try(503, "the key server is down", "down")
       try(503, "this node is stopping", "stopping")
       try(503, "cannot reach a service", "unreachable")

@@ -96,7 +96,7 @@ local function grow(c, name)
     local answer = put(c, name, key)
     if answer.status ~= 200 then return key - 1, answer end
   end
-  error "no write was refused"
+  error "no write was rejected"
 end
 
 local function warns(c, name)
@@ -241,7 +241,7 @@ describe("a node on a disk that is completely full", function()
     write(c, "n1", 4, 2)
     cluster.eventually(
       "three attempts",
-      function() return number(c, "n1", "snapshot_refusals") >= 3 end
+      function() return number(c, "n1", "snapshot_rejections") >= 3 end
     )
     assert.matches(
       "cannot write a snapshot.- free some space",
@@ -443,7 +443,7 @@ describe("a cluster on small disks", function()
       local function post(name)
         return assert(c:http("n1", "POST", "/v1/command/" .. name, "{}"))
       end
-      local function add_until_refused()
+      local function add_until_rejected()
         local answer = post "add"
         while answer.status == 200 do
           count, answer = answer.body:match "%d+", post "add"
@@ -453,14 +453,14 @@ describe("a cluster on small disks", function()
       local function has_all_rows()
         assert.matches('"n":' .. count .. "}", c:http("n1", "GET", "/v1/query/rows").body)
       end
-      assert.matches('"state_full"', add_until_refused())
+      assert.matches('"state_full"', add_until_rejected())
       has_all_rows()
       assert.equal(200, post "clear".status)
       cluster.eventually("rows are taken again", function() return post "add".status == 200 end)
 
       local other = folder(c, "n1") .. "/other"
       os.execute("cat /dev/zero 2>/dev/null >" .. other)
-      assert.matches("disk", add_until_refused())
+      assert.matches("disk", add_until_rejected())
       os.remove(other)
       count = cluster.eventually(
         "the node goes on",

@@ -155,7 +155,7 @@ describe("a cluster that has permanently lost its majority", function()
         )
       end
       cluster.eventually(
-        "n1 refuses it",
+        "n1 rejects it",
         function() return pcall(reader.quotes, "operating", "was recovered without", c:log "n1") end
       )
       put(c, "n1", 36, 40)

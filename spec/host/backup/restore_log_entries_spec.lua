@@ -118,7 +118,7 @@ describe("a step of a restore", function()
     write(w, 1)
     local meta = formats.meta_encode(backup_of(w).meta)
     local last = w.n1.host:status().last_index
-    local function refused(bytes, what)
+    local function rejected(bytes, what)
       local code, body = raw(w, bytes)
       assert.equal("bad_request", code, what)
       assert.matches("a restore is asked for as", body.message, 1, true)
@@ -148,11 +148,11 @@ describe("a step of a restore", function()
       { "", 1 },
       { 7, 1 },
     } do
-      refused(base.pack(arguments), "no " .. i)
+      rejected(base.pack(arguments), "no " .. i)
     end
-    refused(base.pack "abort")
-    refused(base.pack(base.object { abort = 1 }))
-    refused("\x94" .. base.pack "chunk" .. base.pack(1) .. ABOVE .. base.pack "x")
+    rejected(base.pack "abort")
+    rejected(base.pack(base.object { abort = 1 }))
+    rejected("\x94" .. base.pack "chunk" .. base.pack(1) .. ABOVE .. base.pack "x")
     assert.equal(last, w.n1.host:status().last_index)
   end)
 
@@ -319,7 +319,7 @@ describe("a backup that is being restored", function()
     end
   end)
 
-  local function refused(w, what, why)
+  local function rejected(w, what, why)
     local code, body = restore(w, what)
     assert.equal("bad_request", code)
     assert.matches(why, body.message, 1, true)
@@ -332,9 +332,9 @@ describe("a backup that is being restored", function()
   it("is rejected if it has bytes after its declared size or its last tree", function()
     local w <close> = lone()
     for _, size in ipairs { #intact.bytes - 1, 50, 0 } do
-      refused(w, with_meta(intact, { size = size }), "there are bytes after its end")
+      rejected(w, with_meta(intact, { size = size }), "there are bytes after its end")
     end
-    refused(
+    rejected(
       w,
       with_meta(intact, { size = #intact.bytes + 1, bytes = intact.bytes .. "x" }),
       "bytes after its last tree"
@@ -355,33 +355,33 @@ describe("a backup that is being restored", function()
     local state_at = #intact.bytes - 20
     for _, size in ipairs { 0, 30, state_at } do
       local what = with_meta(intact, { size = size, bytes = intact.bytes:sub(1, size) })
-      refused(w, what, size == state_at and "cannot be restored" or "it ends in the middle")
+      rejected(w, what, size == state_at and "cannot be restored" or "it ends in the middle")
     end
   end)
 
   it("is rejected if any of its trees is invalid or does not match its hash", function()
     local w <close> = lone()
-    refused(
+    rejected(
       w,
       with_meta(intact, { system_hash = intact.meta.system_hash + 1 }),
       "its hash is another"
     )
-    refused(
+    rejected(
       w,
       with_system(intact, function(root) root:put("sessions", 5) end),
       "its hash is another"
     )
-    refused(
+    rejected(
       w,
       with_system(intact, function(root) root:put("chain", nil) end),
       "cannot be restored"
     )
-    refused(
+    rejected(
       w,
       with_sessions(intact, function(root) root:put("version", 1) end),
       "cannot be restored"
     )
-    refused(
+    rejected(
       w,
       with_meta(intact, { state_hash = intact.meta.state_hash + 1 }),
       "cannot be restored"
@@ -433,11 +433,11 @@ describe("a backup that is being restored", function()
     w.n1.on_stage = function(what)
       if what == "feed" then return "corrupt", "it is crooked" end
     end
-    refused(w, intact, "it is crooked")
+    rejected(w, intact, "it is crooked")
     w.n1.on_stage = function(what)
       if what == "take" then return "corrupt", "it is crooked in the end" end
     end
-    refused(w, intact, "it is crooked in the end")
+    rejected(w, intact, "it is crooked in the end")
     w.n1.on_stage = function(what)
       if what == "feed" then return "state_full", "it is too large" end
     end

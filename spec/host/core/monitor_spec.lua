@@ -292,7 +292,7 @@ describe("a full disk", function()
     local request_id = w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:iterate()
     local now_us = w.now
-    w.n1:refuse()
+    w.n1:reject()
     w.n1.held = true
     w.n1:iterate()
     w:settle()

@@ -352,11 +352,11 @@ describe("a second process with the data of a member", function()
   it("stops when it is told of the conflict, unless it is active in the cluster", function()
     local w <close> = world.cluster()
     local text = "another process calls itself n2, at 127.0.0.1:5002"
-    w.n1.host:refused("n3", "conflict", text) -- the leader
-    w.n2.host:refused("n3", "conflict", text) -- a follower
+    w.n1.host:rejected("n3", "conflict", text) -- the leader
+    w.n2.host:rejected("n3", "conflict", text) -- a follower
     assert.same({}, { w.n1.fatal, w.n2.fatal })
     w.n2:restart()
-    w.n2.host:refused("n3", "conflict", text)
+    w.n2.host:rejected("n3", "conflict", text)
     assert.equal("conflict", w.n2.fatal.code)
     assert.truthy(w.n2.fatal.text:find(text, 1, true))
   end)
@@ -372,7 +372,7 @@ describe("a second process with the data of a member", function()
       { "conflict", "another process calls itself n1, at 127.0.0.1:5001" },
       { code, text }
     )
-    copy.n1.host:refused("", code, text)
+    copy.n1.host:rejected("", code, text)
     assert.equal("conflict", copy.n1.fatal.code)
   end)
 
@@ -550,7 +550,7 @@ describe("a copy of a member", function()
     w:settle()
     for _, step in ipairs { { w.n2, 1999, false }, { w.n2, 1, true }, { lone.n1, 0, true } } do
       w:pass(step[2])
-      step[1].host:refused("n3", "conflict", "a copy")
+      step[1].host:rejected("n3", "conflict", "a copy")
       assert.equal(step[3], step[1].fatal ~= nil)
     end
     lone.n1:crash()

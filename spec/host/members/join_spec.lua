@@ -542,7 +542,7 @@ describe("a node that joins", function()
     local _, request_id = asks(w)
     answers(w, "n2", request_id, "ok")
     assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
-    w.n4:refuse() -- Its disk is full.
+    w.n4:reject() -- Its disk is full.
     assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
     w.n4.host:timer()
     assert.equal(1, #w.n4.writes)

@@ -243,7 +243,7 @@ describe("an answer that would remove more than a minority of the votes", functi
     says.review = {}
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
-    assert.same({ 2, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
+    assert.same({ 2, "evict n4" }, { status(w.n1).rejected, status(w.n1).done_last })
   end)
 
   it("is logged with a specific reason for each action that has one", function()
@@ -295,12 +295,12 @@ describe("a policy's action", function()
     } do
       for _, verb in ipairs { "evict", "demote", "leader" } do
         says.review = { { verb, text } }
-        local before = status(w.n1).refused
+        local before = status(w.n1).rejected
         next_view(w, says)
         says.review = {}
         w:settle()
-        assert.equal(before + 1, status(w.n1).refused)
-        assert.matches("there is no such server", status(w.n1).refusal)
+        assert.equal(before + 1, status(w.n1).rejected)
+        assert.matches("there is no such server", status(w.n1).rejection)
       end
     end
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
@@ -332,7 +332,7 @@ describe("a policy's action", function()
     assert.equal("ok", (done(w, w.n1, t)))
     says.review = { { "promote", "n4" }, { "leader", "n1" } }
     w:advance(5000)
-    assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).done })
+    assert.same({ 0, 0 }, { status(w.n1).rejected, status(w.n1).done })
     assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
@@ -350,7 +350,7 @@ describe("a policy's action", function()
     w.n1.host:policy_decided(request_id, base.pack { { "promote", "n4" } })
     assert.same(
       { 0, before, "" },
-      { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last }
+      { status(w.n1).rejected, status(w.n1).done, status(w.n1).done_last }
     )
     w:heal "n4"
     w:advance(4500)
@@ -359,7 +359,7 @@ describe("a policy's action", function()
     w:settle()
     assert.same(
       { 0, before + 1, "promote n4" },
-      { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last }
+      { status(w.n1).rejected, status(w.n1).done, status(w.n1).done_last }
     )
     assert.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
   end)
@@ -399,7 +399,7 @@ describe("a policy's action", function()
         )
         assert.same(
           { 1, word .. ": " .. reason },
-          { status(w.n1).refused, status(w.n1).refusal }
+          { status(w.n1).rejected, status(w.n1).rejection }
         )
         assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
       end
@@ -414,7 +414,7 @@ describe("a policy's action", function()
     local request_id = status(w.n1).asked
     w.now = w.now + 3000000
     w.n1.host:policy_decided(request_id, base.pack { { "evict", "n4" } })
-    assert.same({ 0, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
+    assert.same({ 0, "evict n4" }, { status(w.n1).rejected, status(w.n1).done_last })
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
@@ -433,7 +433,7 @@ describe("leadership", function()
     assert.is_true(w.n1.host:is_leader())
     w:advance(1)
     assert.is_true(w.n2.host:is_leader())
-    assert.same({ 0, "leader n2" }, { status(w.n1).refused, status(w.n1).done_last })
+    assert.same({ 0, "leader n2" }, { status(w.n1).rejected, status(w.n1).done_last })
   end)
 
   it("does not move to a server that answers but lacks entries", function()
@@ -445,7 +445,7 @@ describe("leadership", function()
     says.review = { { "leader", "n3" } }
     w:advance(500)
     assert.is_true(w.n1.host:is_leader())
-    assert.equal("leader n3: it does not keep up, or is not heard", status(w.n1).refusal)
+    assert.equal("leader n3: it does not keep up, or is not heard", status(w.n1).rejection)
     assert.equal(0, status(w.n1).done)
   end)
 end)

@@ -125,12 +125,15 @@ describe("a policy", function()
       w.n1:iterate()
       w.n1.host:stop()
       w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-      assert.equal(0, status(w.n1).refused)
+      assert.equal(0, status(w.n1).rejected)
       w.n1:iterate()
       assert.is_false(status(w.n1).active)
       w:advance(9000)
       assert.equal(0, w.n1.stopped)
-      assert.same({ 1, 0, false }, { asked.reviews, status(w.n1).refused, status(w.n1).active })
+      assert.same(
+        { 1, 0, false },
+        { asked.reviews, status(w.n1).rejected, status(w.n1).active }
+      )
     end
   )
 
@@ -163,10 +166,10 @@ describe("a policy's answer to a review", function()
     local request_id = next_review(w, asked)
     local answer = base.pack { { "evict", "n9" } }
     w.n1.host:policy_decided(request_id, answer)
-    assert.equal(1, status(w.n1).refused)
+    assert.equal(1, status(w.n1).rejected)
     w.n1.host:policy_decided(request_id, answer)
     w.n1.host:policy_decided(0, answer) -- The id 0 does not match, although no request is pending.
-    assert.equal(1, status(w.n1).refused)
+    assert.equal(1, status(w.n1).rejected)
   end)
 
   it("has each of its actions considered once", function()
@@ -176,8 +179,8 @@ describe("a policy's answer to a review", function()
       next_review(w, asked),
       base.pack { { "evict", "n8" }, { "evict", "n9" } }
     )
-    assert.equal(2, status(w.n1).refused)
-    assert.equal("evict n9: there is no such server", status(w.n1).refusal)
+    assert.equal(2, status(w.n1).rejected)
+    assert.equal("evict n9: there is no such server", status(w.n1).rejection)
   end)
 
   it("is ignored by a deposed leader, even before its next event loop iteration", function()
@@ -191,7 +194,7 @@ describe("a policy's answer to a review", function()
     assert.is_false(w.n1.host:is_leader())
     w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
     w.n1.host:policy_decided(request_id, "no list")
-    assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
+    assert.same({ 0, 0 }, { status(w.n1).rejected, status(w.n1).failed })
   end)
 
   it("is ignored if it is from an earlier term of the same leader", function()
@@ -203,10 +206,10 @@ describe("a policy's answer to a review", function()
     w.now = w.now + 1500000
     elect_at_once(w, "n1")
     w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    assert.equal(0, status(w.n1).refused)
+    assert.equal(0, status(w.n1).rejected)
     w:settle()
     w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    assert.equal(0, status(w.n1).refused)
+    assert.equal(0, status(w.n1).rejected)
   end)
 
   it("is ignored if a membership change or a transfer has begun since the review", function()
@@ -219,7 +222,7 @@ describe("a policy's answer to a review", function()
     w.n1:admin("priority", { id = "n1", priority = 3 })
     w.n1:iterate()
     w.n1.host:policy_decided(request_id, nobody)
-    assert.equal(0, status(w.n1).refused)
+    assert.equal(0, status(w.n1).rejected)
     w.n2.held, w.n3.held = false, false
     w:advance(1000)
     request_id = next_review(w, asked)
@@ -230,11 +233,11 @@ describe("a policy's answer to a review", function()
     w.n1:iterate()
     w.n1.host:policy_decided(request_id, nobody)
     assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, status(w.n1).refused)
+    assert.equal(0, status(w.n1).rejected)
   end)
 
   it("is ignored, as is an admission, if the policy also reports an error", function()
-    for _, case in ipairs { { "admit", "voter" }, { "refuse", "never" } } do
+    for _, case in ipairs { { "admit", "voter" }, { "reject", "never" } } do
       local w <close> = cluster(
         function(view)
           return view.server and { case } or { { "evict", "n3" } },
@@ -293,7 +296,7 @@ describe("a policy's answer to a review", function()
     assert.equal("n1 n2", ids(w.n1))
     assert.same(
       { 0, 1, 1023 },
-      { status(w.n1).failed, status(w.n1).done, status(w.n1).refused }
+      { status(w.n1).failed, status(w.n1).done, status(w.n1).rejected }
     )
   end)
 end)
@@ -304,11 +307,11 @@ describe("a policy's answer to an admission", function()
     local w <close> = cluster(policy)
     local t = add(w, "n4")
     w:settle()
-    w.n1.host:policy_decided(asked.case + 7, base.pack { { "refuse", "another's" } })
+    w.n1.host:policy_decided(asked.case + 7, base.pack { { "reject", "another's" } })
     w:advance(300)
     assert.is_nil((w.n1:reply_to(t)))
     w.n1.host:policy_decided(asked.case, base.pack { { "admit", "learner" } })
-    w.n1.host:policy_decided(asked.case, base.pack { { "refuse", "on second thoughts" } })
+    w.n1.host:policy_decided(asked.case, base.pack { { "reject", "on second thoughts" } })
     assert.equal(1, status(w.n1).done)
     w:advance(300)
     assert.equal("ok", (w.n1:reply_to(t)))
@@ -320,14 +323,14 @@ describe("a policy's answer to an admission", function()
     local w <close> = cluster(function(view)
       if not view.server then return {} end
       cases = cases + 1
-      return { { "refuse", "no " .. cases } }
+      return { { "reject", "no " .. cases } }
     end)
     for i = 1, 3 do
       local t = add(w, "n4")
       w:advance(300)
       local code, body = w.n1:reply_to(t)
       assert.same(
-        { "membership_denied", "the membership policy refuses n4: no " .. i },
+        { "membership_denied", "the membership policy rejects n4: no " .. i },
         { code, body.message }
       )
     end
@@ -381,7 +384,7 @@ describe("a policy's answer to an admission", function()
     local code, body = w.n1:reply_to(t)
     assert.equal("unavailable", code)
     assert.is_truthy(
-      body.message:find("it is to admit or to refuse one server, and does neither", 1, true)
+      body.message:find("it is to admit or to reject one server, and does neither", 1, true)
     )
     assert.equal("n1 n2 n3", ids(w.n1))
   end
@@ -395,10 +398,10 @@ describe("a policy's answer to an admission", function()
   it("admits no node if it is malformed, even if it begins like a valid list", function()
     for _, bytes in ipairs {
       base.pack { { "admit", "learner" } } .. "\xC0",
-      base.pack { { "refuse", "no" } } .. "\xC0",
-      base.pack { { "refuse", 5 } },
+      base.pack { { "reject", "no" } } .. "\xC0",
+      base.pack { { "reject", 5 } },
       base.pack { { "admit", "learner", "x" } },
-      base.pack { { "refuse" } },
+      base.pack { { "reject" } },
     } do
       lets_nobody_in(bytes)
     end

@@ -216,13 +216,13 @@ describe("a server that joins", function()
 
   it("gets the policy's reason for a rejection, as does an operator without `force`", function()
     local says, policy = fake_policy()
-    says.admit = { { "refuse", "not on a Friday" } }
+    says.admit = { { "reject", "not on a Friday" } }
     local w <close> = cluster(policy)
     local node = join(w, "n4")
     assert.are.equal("membership_denied", node.fatal.code)
     assert.is_truthy(
       node.fatal.text:find(
-        "the cluster does not accept n4: the membership policy refuses n4: "
+        "the cluster does not accept n4: the membership policy rejects n4: "
           .. "not on a Friday",
         1,
         true
@@ -237,7 +237,7 @@ describe("a server that joins", function()
       w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
     )
     assert.are.same(
-      { "membership_denied", "the membership policy refuses n4: not on a Friday" },
+      { "membership_denied", "the membership policy rejects n4: not on a Friday" },
       { code, body.message }
     )
     code = done(
@@ -486,11 +486,11 @@ describe("the host rejects a policy's request, and logs the reason,", function()
       assert.are.equal(
         1,
         w.n1:logged(
-          "refused an action of the membership policy: .*" .. row[5]:gsub("%p", "%%%0")
+          "rejected an action of the membership policy: .*" .. row[5]:gsub("%p", "%%%0")
         )
       )
-      assert.is_truthy(policy_status(w.n1).refusal:find(row[5], 1, true))
-      assert.is_true(policy_status(w.n1).refused >= #row[4])
+      assert.is_truthy(policy_status(w.n1).rejection:find(row[5], 1, true))
+      assert.is_true(policy_status(w.n1).rejected >= #row[4])
       assert.are.equal(0, policy_status(w.n1).done)
     end)
   end
@@ -731,7 +731,7 @@ describe("a request to join", function()
     assert.are.equal("unavailable", (w.n1:reply_to(first)))
     w.n1.host:policy_decided(status(w.n1).asked + 100, base.pack { { "admit", "voter" } })
     w:advance(4000)
-    answer = { { "refuse", "it is late" } }
+    answer = { { "reject", "it is late" } }
     local second = add(w, "n4")
     w:advance(500)
     assert.is_true(#views > before)
@@ -740,13 +740,13 @@ describe("a request to join", function()
 
   it("is rejected with the policy's reason, truncated to 400 bytes", function()
     local w <close> = lenient_cluster(
-      function(view) return view.server and { { "refuse", ("r"):rep(2000) } } or {} end
+      function(view) return view.server and { { "reject", ("r"):rep(2000) } } or {} end
     )
     local request_id = add(w, "n4")
     w:advance(500)
     local code, body = w.n1:reply_to(request_id)
     assert.are.equal("membership_denied", code)
-    assert.are.equal("the membership policy refuses n4: " .. ("r"):rep(400), body.message)
+    assert.are.equal("the membership policy rejects n4: " .. ("r"):rep(400), body.message)
   end)
 
   it("is admitted only by an answer with exactly one valid admit action", function()
@@ -762,7 +762,7 @@ describe("a request to join", function()
       local code, body = w.n1:reply_to(request_id)
       assert.are.equal("unavailable", code)
       local text =
-        "the membership policy has failed, so no server can join: it is to admit or to refuse"
+        "the membership policy has failed, so no server can join: it is to admit or to reject"
       assert.is_truthy(body.message:find(text, 1, true), body.message)
       assert.are.equal(3, #w.n1.host:members())
     end
@@ -813,8 +813,8 @@ describe("a rejected action of a policy", function()
       return { { "evict", "s" .. round % 8 } }
     end)
     w:advance(12000)
-    assert.are.equal(8, w.n1:logged "refused an action of the membership policy")
-    assert.is_true(status(w.n1).refused > 20)
+    assert.are.equal(8, w.n1:logged "rejected an action of the membership policy")
+    assert.is_true(status(w.n1).rejected > 20)
   end)
 
   it("is reported with its argument truncated to 80 bytes", function()
@@ -825,7 +825,7 @@ describe("a rejected action of a policy", function()
     w:advance(1000)
     assert.are.equal(
       "evict " .. ("x"):rep(80) .. ": there is no such server",
-      status(w.n1).refusal
+      status(w.n1).rejection
     )
   end)
 end)

@@ -170,7 +170,7 @@ describe("nodes with --auto-join", function()
     w:kill(pod(2))
     run(w, 5)
     assert.equal("0, 1, 2", roles(w))
-    assert.matches("no node without data", leader(w).host:status().policy.refusal)
+    assert.matches("no node without data", leader(w).host:status().policy.rejection)
   end)
 
   it("neither form a cluster nor vote if two of three are blank", function()

@@ -151,7 +151,7 @@ describe("a deploy", function()
     local code, body = deploy(w, w.n1, "BROKEN version 2")
     assert.equal("script_error", code)
     assert.equal(
-      "the app is refused, nothing has changed: fsm.lua:1: it is broken",
+      "the app is rejected, nothing has changed: fsm.lua:1: it is broken",
       body.message
     )
     for _, node in ipairs(w.nodes) do
@@ -161,7 +161,7 @@ describe("a deploy", function()
       assert.equal(
         1,
         node:logged(
-          "the app %x+ is refused at index %d+, nothing has changed: "
+          "the app %x+ is rejected at index %d+, nothing has changed: "
             .. "fsm.lua:1: it is broken$"
         )
       )
@@ -496,7 +496,7 @@ describe("a long deploy", function()
     local before = w.n1.host:status()
     local code, body = deploy(w, w.n1, "RAISES version 2 in 20 steps")
     assert.equal("script_error", code)
-    assert.equal("the app is refused, nothing has changed: migrate: it raises", body.message)
+    assert.equal("the app is rejected, nothing has changed: migrate: it raises", body.message)
     assert.same({ before.app, before.state_hash }, { app(w.n1), w.n1.host:status().state_hash })
     assert.equal("ok done 1 a", write(w, w.n1, "a"))
     same_everywhere(w)

@@ -302,9 +302,9 @@ describe("a command in the log", function()
 
   it("is never proposed if it is cancelled within the same event loop iteration", function()
     local w <close> = single()
-    local t, refused = w.n1:submit "x", w.n1:submit(("x"):rep(3000000))
+    local t, rejected = w.n1:submit "x", w.n1:submit(("x"):rep(3000000))
     w.n1.host:cancel(t)
-    w.n1.host:cancel(refused)
+    w.n1.host:cancel(rejected)
     w.n1.host:cancel(12345678) -- an unknown request
     w:settle()
     assert.are.same({}, w.n1.replies)

@@ -22,7 +22,7 @@ local function set(w, node, values)
   return code, body and (body.message or body.index or body.id), request_id
 end
 
-local function refused(w, node, values, text)
+local function rejected(w, node, values, text)
   local last = w.n1.host:status().last_index
   local before = w[node].host:config().settings
   local code, message = set(w, node, values)
@@ -124,60 +124,60 @@ describe("replicated settings", function()
   it("are all left unchanged if any part of a change is rejected", function()
     local w <close> = cluster()
     for _, node in ipairs { "n1", "n3" } do
-      refused(w, node, {}, "{name: value}")
-      refused(
+      rejected(w, node, {}, "{name: value}")
+      rejected(
         w,
         node,
         { comand_steps_max = 5 },
         "no setting comand_steps_max: did you mean command_steps_max?"
       )
-      refused(
+      rejected(
         w,
         node,
         { session_window = 0 },
         "session_window is 0 replies: it must be from 1 to 4096"
       )
-      refused(w, node, { session_window = -1 }, 'session_window is "-1"')
-      refused(w, node, { session_window = "5k" }, 'session_window is "5k"')
-      refused(
+      rejected(w, node, { session_window = -1 }, 'session_window is "-1"')
+      rejected(w, node, { session_window = "5k" }, 'session_window is "5k"')
+      rejected(
         w,
         node,
         { session_window = 1.5 },
         "session_window: a value is a whole number, or a text"
       )
-      refused(
+      rejected(
         w,
         node,
         { session_window = {} },
         "session_window: a value is a whole number, or a text"
       )
-      refused(
+      rejected(
         w,
         node,
         { session_window = ("1"):rep(64) },
         "session_window: a value is a whole number, or a text"
       )
-      refused(w, node, { session_window = 5, sessions_max = 0 }, "sessions_max is 0")
-      refused(
+      rejected(w, node, { session_window = 5, sessions_max = 0 }, "sessions_max is 0")
+      rejected(
         w,
         node,
         { session_window = 5, waiting_requests_max = 5 },
         "session_window is the cluster's and waiting_requests_max this node's: "
           .. "change them one after the other"
       )
-      refused(
+      rejected(
         w,
         node,
         { query_memory_max = MIB },
         "query_memory_max is 1048576: it must be at least 16777216"
       )
-      refused(
+      rejected(
         w,
         node,
         { session_timeout_ms = 4999 },
         "it must be at least 5000 (request_timeout_ms)"
       )
-      refused(w, node, { [("x"):rep(200)] = 1 }, "there is no setting xxx")
+      rejected(w, node, { [("x"):rep(200)] = 1 }, "there is no setting xxx")
     end
     local request_id = w.n1:submit(base.pack { "config", 5 }, { kind = "admin" })
     local list = w.n1:submit(base.pack { "config", { 1, 2 } }, { kind = "admin" })
@@ -225,7 +225,7 @@ describe("replicated settings", function()
     w:elect "n1"
     w:advance(150)
     -- The node that is asked checks the change against its own settings.
-    refused(
+    rejected(
       w,
       "n3",
       { session_timeout_ms = 30000 },
@@ -237,7 +237,7 @@ describe("replicated settings", function()
     assert.equal(1, w.n3:logged "conflict with the cluster's: session_timeout_ms is 30000")
     assert.equal(0, w.n2:logged "conflict with")
     -- The conflict can be fixed.
-    refused(w, "n3", { request_timeout_ms = 60001 }, "session_timeout_ms is 30000")
+    rejected(w, "n3", { request_timeout_ms = 60001 }, "session_timeout_ms is 30000")
     assert.equal("ok", (set(w, "n3", { request_timeout_ms = 2000 })))
     everywhere_alike(w)
   end)
@@ -477,9 +477,9 @@ describe("a node's own setting", function()
       append_bytes_max = 5000,
       frame_bytes_max = "20MiB",
     } do
-      refused(w, "n2", { [name] = v }, name .. " needs a restart (")
+      rejected(w, "n2", { [name] = v }, name .. " needs a restart (")
     end
-    refused(
+    rejected(
       w,
       "n2",
       { heartbeat_ms = "50ms", waiting_requests_max = 5 },
@@ -495,14 +495,14 @@ describe("a node's own setting", function()
 
   it("is rejected if it conflicts with the other current settings", function()
     local w <close> = cluster()
-    refused(w, "n1", { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096")
-    refused(
+    rejected(w, "n1", { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096")
+    rejected(
       w,
       "n1",
       { snapshot_chunk_bytes = "8MiB", peer_queue_bytes_max = "8MiB" },
       "peer_queue_bytes_max is 838"
     )
-    refused(
+    rejected(
       w,
       "n1",
       { request_timeout_ms = "10min", client_memory_max = 65536 },

@@ -279,14 +279,14 @@ describe("skipping an entry", function()
 
   it("is rejected unless the leader has halted before it", function()
     local w <close> = cluster()
-    local function refused(arguments) return w.n1:run_admin("skip", arguments) end
-    assert.are.equal("bad_request", (refused {}))
-    assert.are.equal("bad_request", (refused { index = 0 }))
-    assert.are.equal("bad_request", (refused { index = "4" }))
-    local code, body = refused { index = 3 }
+    local function rejected(arguments) return w.n1:run_admin("skip", arguments) end
+    assert.are.equal("bad_request", (rejected {}))
+    assert.are.equal("bad_request", (rejected { index = 0 }))
+    assert.are.equal("bad_request", (rejected { index = "4" }))
+    local code, body = rejected { index = 3 }
     assert.are.equal("conflict", code)
     assert.is_truthy(body.message:find("applied up to 4", 1, true), body.message)
-    assert.are.equal("conflict", (refused { index = 99 }))
+    assert.are.equal("conflict", (rejected { index = 99 }))
     same_everywhere(w)
   end)
 
@@ -558,7 +558,7 @@ describe("a SKIP entry that could not be written", function()
     w.n1:admin("skip", { index = index })
     w.n1:iterate()
     assert.equal(SKIP, formats.entry_decode(w.n1.writes[1].entries[1]).type)
-    w.n1:refuse()
+    w.n1:reject()
     w.n1:iterate()
     w:elect "n2"
     w.n2:submit "c2"

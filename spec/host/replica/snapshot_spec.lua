@@ -351,11 +351,11 @@ describe("a request for a snapshot", function()
         w.n1:work(1)
         w.n1:iterate()
       end
-      local refused = table.remove(w.n1.jobs, 1)
-      w.n1.host:snapshot_done { kind = where, token = refused.token, code = "disk_full" }
+      local rejected = table.remove(w.n1.jobs, 1)
+      w.n1.host:snapshot_done { kind = where, token = rejected.token, code = "disk_full" }
       for i = #w.n1.jobs, 1, -1 do
         local late = w.n1.jobs[i]
-        if late.token == refused.token then table.remove(w.n1.jobs, i) end
+        if late.token == rejected.token then table.remove(w.n1.jobs, i) end
       end
       assert.equal("disk_full", w.n1.replies[request_id].code)
       assert.is_false(w.n1.host:status().snapshot.taking)
@@ -475,20 +475,20 @@ describe("a leader's snapshot", function()
     local w <close> = left_behind()
     w.n3.held = true
     w:heal "n3"
-    local refused = 0
+    local rejected = 0
     for _ = 1, 60 do
       w:advance(100)
       w.n3:flush()
-      while #w.n3.jobs > 0 and refused < 3 do
+      while #w.n3.jobs > 0 and rejected < 3 do
         local one = table.remove(w.n3.jobs, 1)
         if one.kind == "receive" then
-          refused = refused + 1
+          rejected = rejected + 1
           w.n3.host:snapshot_done { kind = "receive", token = one.token, code = "disk_full" }
         end
       end
-      w.n3.held = refused < 3
+      w.n3.held = rejected < 3
     end
-    assert.equal(3, refused)
+    assert.equal(3, rejected)
     assert.equal(bodies(w.n1), bodies(w.n3))
   end)
 end)
@@ -551,9 +551,9 @@ describe("a snapshot being taken", function()
       w.n1:persist()
       if #jobs(w.n1, "begin") > 0 then break end
     end
-    local refused = jobs(w.n1, "begin")[1]
+    local rejected = jobs(w.n1, "begin")[1]
     local from = w.now
-    done(w.n1, refused, { code = "disk_full" })
+    done(w.n1, rejected, { code = "disk_full" })
     w.n1.jobs = {}
     w.now = from + 299999
     w.n1:iterate()

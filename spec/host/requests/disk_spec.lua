@@ -13,7 +13,7 @@ describe("a full disk", function()
     local w <close> = world.cluster()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:iterate()
-    w.n1:refuse()
+    w.n1:reject()
     w.n1:iterate()
     assert.is_false(w.n1.host:is_leader())
     assert.is_true(w.n1.host:status().disk_full)
@@ -36,10 +36,10 @@ describe("a full disk", function()
     local w <close> = world.cluster()
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:iterate()
-    w.n1:refuse()
+    w.n1:reject()
     w.n1:iterate()
     w:isolate "n1"
-    local refusals = 0
+    local rejections = 0
     for _ = 1, 20 do
       if w.n1.timer > 0 then
         w.now = math.max(w.now, w.n1.timer)
@@ -48,12 +48,12 @@ describe("a full disk", function()
         w.n1:iterate()
       end
       if #w.n1.writes > 0 then
-        w.n1:refuse()
+        w.n1:reject()
         w.n1:iterate()
-        refusals = refusals + 1
+        rejections = rejections + 1
       end
     end
-    assert.is_true(refusals >= 3, refusals)
+    assert.is_true(rejections >= 3, rejections)
     assert.are.equal(1, w.n1:logged "warn .*disk is full")
   end)
 
@@ -65,7 +65,7 @@ describe("a full disk", function()
     w.n1.host:iterate()
     assert.are.equal(2, #w.n1.writes)
     w.n1:flush(1)
-    w.n1:refuse() -- The host has not yet processed the completion of the first write.
+    w.n1:reject() -- The host has not yet processed the completion of the first write.
     w.n1:iterate()
     w:settle()
     assert.same(
@@ -81,7 +81,7 @@ describe("a full disk", function()
     local w <close> = world.lone()
     local first = w.n1:submit "first"
     w.n1:iterate()
-    w.n1:refuse()
+    w.n1:reject()
     w.n1.held = true
     w.n1:iterate()
     local soon = w.n1:submit "soon"
@@ -103,7 +103,7 @@ describe("a follower whose disk is full", function()
     w.n2.held = true
     w.n1:submit "x"
     w:settle()
-    w.n2:refuse()
+    w.n2:reject()
     assert.matches("^ok", w.n2:request "y")
     for _, name in ipairs { "n1", "n3" } do
       w:lose("n2", name)
@@ -156,7 +156,7 @@ end)
 
 describe("a full disk", function()
   -- Returns a leader with two pending writes, of which the first has failed with a full disk.
-  local function refused()
+  local function rejected()
     local w = cluster()
     w.n1:submit "x"
     w.n1:iterate()
@@ -169,14 +169,14 @@ describe("a full disk", function()
   end
 
   it("is not considered recovered because of a late report of a rolled-back write", function()
-    local w, second = refused()
+    local w, second = rejected()
     w.n1.host:persisted(second)
     assert.is_true(w.n1.host:status().disk_full)
     getmetatable(w).__close(w)
   end)
 
   it("is reported to the Raft core only once", function()
-    local w, second = refused()
+    local w, second = rejected()
     local steps = w.n1:counters().steps
     w.n1.host:persisted(second, "disk_full")
     assert.equal(steps, w.n1:counters().steps)
@@ -236,7 +236,7 @@ describe("a follower with a full disk", function()
     w.n2.held = true
     w.n1:submit "x"
     w:settle()
-    w.n2:refuse()
+    w.n2:reject()
     return w
   end
 

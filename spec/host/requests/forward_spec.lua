@@ -333,20 +333,20 @@ describe("a rejection by an overloaded or full leader", function()
   it("is final, unless an earlier attempt may have been applied", function()
     for _, full in ipairs { "overloaded", "disk_full" } do
       local w <close> = cluster_with()
-      local function refuse(code)
+      local function reject(code)
         w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, code, "")
         w.n2:iterate()
       end
       local t = w.n2:submit("x", keyed "key")
       w.n2:iterate()
-      refuse(full)
+      reject(full)
       assert.equal(full, w.n2:answer(t))
       t = w.n2:submit("x", keyed "key")
       w.n2:iterate()
-      refuse "timeout" -- This attempt may still be applied.
+      reject "timeout" -- This attempt may still be applied.
       w.now = w.now + 100000
       w.n2:iterate()
-      refuse(full)
+      reject(full)
       assert.is_nil(w.n2:answer(t))
       w:advance(150)
       assert.equal("ok done 1 x", w.n2:answer(t))

@@ -405,8 +405,8 @@ describe("a command that was forwarded to a lost leader", function()
       local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
       w:advance(1100)
       assert.are.same({ 0, 1000 }, sent)
-      local refusal = base.pack { code = "no", status = status }
-      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
+      local rejection = base.pack { code = "no", status = status }
+      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", rejection)
       w.n2:iterate()
       assert.are.equal(answer, w.n2:answer(request_id))
     end

@@ -881,7 +881,7 @@ describe("encoded sessions", function()
 
   local GOOD = session("\x09", "\x00", "\x90")
 
-  local function refused(cases)
+  local function rejected(cases)
     for what, bytes in pairs(cases) do
       local s, code = sessions.decode(bytes)
       assert.is_nil(s, what)
@@ -905,7 +905,7 @@ describe("encoded sessions", function()
     function()
       local other = whole("\x90", "\x90", { version = "\x02" })
       assert.equal("version", select(2, sessions.decode(other)))
-      refused {
+      rejected {
         ["more behind them"] = other .. "\0",
         ["a version as text"] = whole("\x90", "\x90", { version = "\xA11" }),
         ["no version"] = "\x84\xA8clock_ms\x09\xA8key_head"
@@ -918,7 +918,7 @@ describe("encoded sessions", function()
 
   it("are rejected if a field is missing, unknown or of the wrong type", function()
     local float = "\xCB" .. ("\0"):rep(8)
-    refused {
+    rejected {
       ["an extra field"] = "\x86\xA8clock_ms\x09\xA8key_head"
         .. NO_KEYS
         .. "\xA4keys\x90\xA4open\x90"
@@ -956,7 +956,7 @@ describe("encoded sessions", function()
         "\x82\x04" .. kept .. "\x05\xA1x"
       ),
     } do
-      refused {
+      rejected {
         [what] = whole("\x90", "\x81\x03" .. one),
         [what .. ", before a valid session"] = whole(
           "\x90",

@@ -84,7 +84,7 @@ describe("the plain client #extra", function()
       function fsm.queries.echo(_, value) return value end
       function fsm.queries.show(_, value) return ("%q"):format(value) end
       function fsm.queries.integer(_, digits) return math.tointeger(digits) end
-      function fsm.queries.refuse(_, fields) return nil, fields end
+      function fsm.queries.reject(_, fields) return nil, fields end
       function fsm.queries.fail() error "broken" end
       return fsm]]
     )
@@ -142,7 +142,7 @@ describe("the plain client #extra", function()
         assert.equal(
           [[
 nil held 409 7 held: taken
-nil later 429 nil later: the state machine refused the command
+nil later 429 nil later: the state machine rejected the command
 no_such_command command_failed too_large
 true held
 false command_failed
@@ -153,13 +153,13 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
 ]],
           hosts.run(host, connected(addresses) .. [[
         for _, fields in ipairs { { code = "held", message = "taken", by = 7 }, { code = "later", status = 429 } } do
-          local result, err = client:query("refuse", fields)
+          local result, err = client:query("reject", fields)
           say(result, err.code, err.status, err.by, err)
         end
         local function code(_, err) return err.code end
         say(code(client:propose "no such/name?"), code(client:query "fail"),
           code(client:propose("add", ("x"):rep(2200000))))
-        for result, err in client:live("refuse", { code = "held" }, { timeout = 0.01 }) do
+        for result, err in client:live("reject", { code = "held" }, { timeout = 0.01 }) do
           say(result == moonclave.null, err.code)
         end
         local fine, err = pcall(client:live "fail")
@@ -236,7 +236,8 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         assert.equal(
           "timeout k1\nfast\ntimeout unauthorized\nunavailable\n",
           hosts.run(host, connected { node.url } .. [[
-        -- On a busy machine, a short time may end while the client connects, or before a prompt answer arrives.
+        -- On a busy machine, a short time may end while the client connects, or before a prompt
+        -- answer arrives.
         local function failure(name, seconds, code)
           local _, err = client:propose(name, nil, { timeout = seconds, key = "k1" })
           local was_cut_short = err.code ~= code and err.message:lower():find ": timeout"
@@ -366,15 +367,15 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
           "^nil unauthorized",
           run(own_url, "own", "timeout = 60", "say(client:query 'list')")
         )
-        local refused = [[
+        local rejected = [[
         local err
         for doublings = 0, 6 do -- on a busy machine, the time may end before the handshake
           err = select(2, client:query("list", nil, { timeout = 0.2 * 2 ^ doublings }))
           if not tostring(err):find "timeout" then break end
         end
         say(err)]]
-        assert.matches("^unavailable.*certificate", run(own_url, "other", allowed, refused))
-        assert.matches("^unavailable.*certificate", run(other_url, "both", allowed, refused))
+        assert.matches("^unavailable.*certificate", run(own_url, "other", allowed, rejected))
+        assert.matches("^unavailable.*certificate", run(other_url, "both", allowed, rejected))
       end)
     end
   )

@@ -197,7 +197,7 @@ static void gate(struct codec *codec, struct raft *raft)
         INTERNED(gate->held[i].message, intern_message);
         NUMBER(gate->held[i].own_term), WRITE_NUMBER(gate->held[i].sequence);
     }
-    NUMBER(gate->refused), NUMBER(gate->retry_due), NUMBER(gate->retrying);
+    NUMBER(gate->rejected), NUMBER(gate->retry_due), NUMBER(gate->retrying);
     gate->stalled_us =
         one_of(codec, gate->stalled_us, gate->stalled_us + ELECTION_US > codec->now_us,
                (const uint64_t[]){0, codec->now_us});

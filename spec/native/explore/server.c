@@ -360,7 +360,7 @@ static bool run_input(struct server *server, enum input_kind kind, uint32_t argu
         if (server->write_count == 0) return complete_file_job(server, true);
         server->write_count = 0;
         return step(server,
-                    (struct raft_event){RAFT_EVENT_PERSIST_REFUSED, .persisted = write->sequence});
+                    (struct raft_event){RAFT_EVENT_PERSIST_REJECTED, .persisted = write->sequence});
     case INPUT_GONE:
         return step_about(server, RAFT_EVENT_GONE, server_of_id(&server->core->leader));
     case INPUT_REACHED: return step_about(server, RAFT_EVENT_REACHED, argument);

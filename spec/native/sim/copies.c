@@ -6,7 +6,7 @@
  *
  *   committed_kept   no node cuts off what its own disk marks as committed (invariants.c, in every
  *                    run)
- *   loss_named       a node that has committed entries which the leader lacks refuses to follow it
+ *   loss_named       a node that has committed entries which the leader lacks rejects to follow it
  *                    (it stops after every start), and the leader reports the loss
  */
 #include "native/sim/extension.h"
@@ -176,7 +176,7 @@ static void put_back(struct sim *sim)
         if (restarts) node_crash(node);
         if (copies->copies[n]) replace(node, copies->copies[n]);
         sim->extension->heal(node);
-        node->extra->refused = false;
+        node->extra->rejected = false;
         TRACE(sim, node, "--- %s, committed %" PRIu64 " of %zu",
               copies->copies[n] ? "its folder goes back" : "keeps its folder", node->disk.committed,
               node->disk.log.count);
@@ -214,7 +214,7 @@ static void judge(struct sim *sim)
         bool lacks = lacks_entry(leader, node);
         if (node == leader || (!lacks && !has_another(leader, node))) continue;
         lost = lost || lacks;
-        if (node->extra->refused) continue;
+        if (node->extra->rejected) continue;
         sim->checks_off = false; /* this violation counts */
         violate(sim, node, "loss_named",
                 "holds committed entries up to %" PRIu64

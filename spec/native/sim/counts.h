@@ -11,23 +11,23 @@
 #define EXTENSION_COUNT_TABLE(X) \
     X(with_long_calls) X(with_small_disks) /* 1 if the run's plan has them */ \
     /* Raft */ \
-    X(elections) X(commits) X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) \
+    X(elections) X(commits) X(request_votes) X(pre_votes) X(votes_granted) X(votes_rejected) \
     X(appends) X(heartbeats) X(append_ok) X(append_conflicts) X(signs_of_life) \
     X(snapshot_offers) X(chunks) X(starts_restored) /* from a snapshot of the node's own disk */ \
     /* membership */ \
     X(joins) X(rejoins) X(retirements) X(moves) X(moves_all) /* to other addresses */ \
-    X(policy_asked) X(policy_done) X(policy_refused) X(policy_failed) X(policy_transfers) \
+    X(policy_asked) X(policy_done) X(policy_rejected) X(policy_failed) X(policy_transfers) \
     X(policy_promotions) X(policy_losses) /* more and fewer voters */ \
     /* disks */ \
     X(wipes) X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ \
     X(disks_abandoned) /* nodes that stay down because of damage */ \
-    X(small_disk_trims) X(small_disk_evictions) X(small_disk_refusals) \
+    X(small_disk_trims) X(small_disk_evictions) X(small_disk_rejections) \
     /* the real store */ \
     X(store_crashes)      /* during a write or a checkpoint */ \
     X(store_failed_opens) /* because of a crash or an I/O error */ \
     X(store_kept_doubts)  /* durable, though never reported */ \
     X(store_checkpoints) X(store_power_cuts) \
-    X(store_rots_refused) X(store_rots_harmless) X(store_rots_undetectable) \
+    X(store_rots_rejected) X(store_rots_harmless) X(store_rots_undetectable) \
     X(store_rots_dropped) X(store_tears_dropped) /* a node goes on without its last batch */ \
     X(store_runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
     /* the files of SQL tables */ \
@@ -49,8 +49,8 @@
     X(retries) X(retries_answered) X(retries_past_leader) /* after the first leader has died */ \
     X(kept_replies)        /* answered without being applied again */ \
     X(kept_replies_salted) /* although the command's bytes differ */ \
-    X(replies_lost) X(refused_expired) X(refused_too_old) X(refused_conflict) \
-    X(refused_busy) /* by the machine */ \
+    X(replies_lost) X(rejected_expired) X(rejected_too_old) X(rejected_conflict) \
+    X(rejected_busy) /* by the machine */ \
     /* what becomes of a command in a session or under a key */ \
     X(in_session_run) X(in_session_again) X(in_session_expired) X(in_session_too_old) \
     X(in_session_conflict) X(in_session_full) \
@@ -61,7 +61,7 @@
     X(sessions_foreign) /* named by another owner */ \
     X(keys) X(keys_forgotten) X(keys_evicted) X(keys_alike) /* of different owners */ \
     /* settings */ \
-    X(settings_changed) X(settings_of_nodes) X(settings_refused) /* by the entry itself */ \
+    X(settings_changed) X(settings_of_nodes) X(settings_rejected) /* by the entry itself */ \
     /* deploys */ \
     X(deploys_done) X(deploys_again) /* a repeated request */ \
     X(deploys_same)        /* that version already runs */ \
@@ -75,7 +75,7 @@
     X(long_abandoned)   /* for a stop, a crash or a snapshot */ \
     /* restores.c */ \
     X(restores_begun) X(restores_done) X(restores_aborted) X(restores_left) \
-    X(restores_refused)  /* damaged backups */ \
+    X(restores_rejected)  /* damaged backups */ \
     X(restores_retried)  /* a repeated step */ \
     X(restores_lost)     /* abandoned, or another operator's */ \
     X(restores_versions) /* they bring another version of the app */

@@ -135,7 +135,7 @@ static enum sim_outcome judge(struct sim_node *node, struct sim_op *op, uint64_t
                       reply->code == ERROR_SEQUENCE_TOO_OLD ||
                       reply->code == ERROR_IDEMPOTENCY_CONFLICT;
     if (of_session && !sim->options.workload) {
-        once_judge_refusal(node, op, reply);
+        once_judge_rejection(node, op, reply);
         return judge_failure(node, op, reply);
     }
     if (op->kind == REQUEST_SESSION && judge_is_answer(sim, op, reply)) {

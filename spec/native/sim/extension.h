@@ -148,7 +148,8 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
                  size_t reply_size);
 void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number,
                         const struct reply *reply);
-void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply);
+void once_judge_rejection(struct sim_node *node, const struct sim_op *op,
+                          const struct reply *reply);
 void once_check_end(struct sim_node *node);
 /* one that this owner has not used; returns its slot */
 unsigned once_new_key(struct sim *sim, uint64_t owner);
@@ -181,7 +182,7 @@ struct sim_once_plan { /* what a seed draws for the clients that retry */
     unsigned calls_max;                                               /* operations under way */
     unsigned owners;                                                  /* 1 to EXTENSION_OWNERS */
     unsigned salts; /* permille of commands under keys: a handler makes them anew in each attempt */
-    unsigned busy;  /* permille of all commands: the machine refuses them with 429 */
+    unsigned busy;  /* permille of all commands: the machine rejects them with 429 */
 };
 
 struct sim_retrying_client {
@@ -219,7 +220,7 @@ struct sim_poison {
     uint64_t number;  /* of the command; POISON_DEPLOY for a DEPLOY; 0: none yet */
     raft_index index; /* of its entry */
     uint64_t asked;   /* the number of skips requested */
-    uint64_t bogus;   /* the request id of the newest skip that must be refused */
+    uint64_t bogus;   /* the request id of the newest skip that must be rejected */
     struct sim_crash_marker markers[SIM_NODES_MAX];
 };
 #define POISON_DEPLOY UINT64_MAX
@@ -326,8 +327,8 @@ void rows_make_file(struct sim *sim, struct sql_position position, struct buffer
 /* ---- node.c: what is put between a host and the simulator ---- */
 
 struct extension_node {
-    bool spare;   /* it starts with --join: it is not a first member, or no longer one */
-    bool refused; /* it gave up rather than follow a leader that lacks committed entries */
+    bool spare;    /* it starts with --join: it is not a first member, or no longer one */
+    bool rejected; /* it gave up rather than follow a leader that lacks committed entries */
     /* earlier incarnations, oldest first: what they had durable still counts */
     struct sim_incarnation *previous;
     size_t previous_count;

@@ -13,7 +13,7 @@ static struct sim_node *acting(void *context)
 }
 
 /* A node whose leader seems to be gone is still bound by its promise to that leader. */
-static void see_refusal(struct sim_node *node)
+static void see_rejection(struct sim_node *node)
 {
     if (!node->leader_refused) return;
     const struct settings *settings = host_settings(node->host);
@@ -55,7 +55,7 @@ static void port_select(void *context, const struct host_select *select)
 
 static void port_send(void *context, const struct raft_message *message)
 {
-    see_refusal(context);
+    see_rejection(context);
     if (acting(context)) check_send(context, message);
     node_ports.send(context, message);
 }
@@ -103,7 +103,7 @@ static void port_fatal(void *context, const struct error *error)
 {
     struct sim_node *node = context;
     if (node->dying) return;
-    if (error->code == ERROR_CORRUPT) node->extra->refused = true;
+    if (error->code == ERROR_CORRUPT) node->extra->rejected = true;
     bool joins = node->extra->spare && !node->disk.configuration;
     bool damaged = error->code == ERROR_INTERNAL && node->extra->machine.damaged;
     bool still_member = error->code == ERROR_WIPED && joins && node->extra->previous_count > 0;
@@ -172,7 +172,7 @@ void extension_new_host(struct sim_node *node, struct host_options *options,
 
 void extension_check(struct sim_node *node)
 {
-    see_refusal(node);
+    see_rejection(node);
     check_node(node);
     if (node->disk.tables.store) rows_offered(node);
 }

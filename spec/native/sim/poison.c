@@ -8,7 +8,7 @@
  *   chains show that) it is never applied, and its client is never told that it was done, only that
  *   it was skipped (command_failed) a node dies of it at most twice in a row, unless a power cut
  *   has damaged its crash marker
- *   a skip of any other entry is refused
+ *   a skip of any other entry is rejected
  */
 #include "native/sim/extension.h"
 
@@ -31,7 +31,7 @@ void poison_begin(struct sim *sim)
     schedule_check(sim, draw(sim, STREAM_POISON, sim->plan.safety_us / 2 + 1));
 }
 
-/* A skip of an applied entry is refused, unless it is the one that was skipped. */
+/* A skip of an applied entry is rejected, unless it is the one that was skipped. */
 static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool bogus)
 {
     struct sim_poison *poison = &sim->extra->poison;
@@ -86,9 +86,9 @@ void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     if (reply->code != ERROR_OK) return;
     if (request_id == sim->extra->poison.bogus)
-        violate(sim, node, "skip_refused", "an entry that is applied is reported to be skipped");
+        violate(sim, node, "skip_rejected", "an entry that is applied is reported to be skipped");
     if (sim->extra->poison.number == 0)
-        violate(sim, node, "skip_refused", "a skip is done, and nothing was poisoned");
+        violate(sim, node, "skip_rejected", "a skip is done, and nothing was poisoned");
     COUNT(sim, poison_skips);
 }
 

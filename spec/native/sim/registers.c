@@ -128,11 +128,11 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
     /* a value is its operation's number */
     if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL;
     if (entry->seed % 1000 < machine->node->sim->extra->plan.busy) {
-        struct mp_map refusal = mp_map_begin(reply);
-        mp_put_text(&refusal, "code", "rate_limited");
-        mp_put_u64(&refusal, "status", 429);
+        struct mp_map rejection = mp_map_begin(reply);
+        mp_put_text(&rejection, "code", "rate_limited");
+        mp_put_u64(&rejection, "status", 429);
         /* last, because divergence_spoil changes the last byte */
-        mp_put_text(&refusal, "text", "try again");
+        mp_put_text(&rejection, "text", "try again");
         return ERROR_REJECTED;
     }
     struct slot *slot = &machine->registers[key];

@@ -290,7 +290,7 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
         over(sim);
         return;
     } else if (admin->code == ERROR_BAD_REQUEST || admin->code == ERROR_SCRIPT) {
-        COUNT(sim, restores_refused);
+        COUNT(sim, restores_rejected);
         over(sim);
         return;
     } else {

@@ -28,7 +28,7 @@
 #define OVERRUNS  60  /* permille of turns with a full window */
 #define MISTAKES  15  /* permille of commands: with a number or key used before */
 #define ONCE_MORE 150 /* permille of answers after which the command is repeated */
-#define GIVES_UP  500 /* permille of refusals of commands that were certainly not done */
+#define GIVES_UP  500 /* permille of rejections of commands that were certainly not done */
 #define INTRUDES  30  /* permille of commands and of turns: in the session of another owner */
 #define BRANCHES  100 /* permille of a handler's attempts: its inputs have changed */
 #define KEY_PARTS 4   /* of a key's lifetime: after that it is not used any more */
@@ -54,8 +54,8 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
 static uint32_t draw_timeout(struct sim *sim);
 static void session_request_settled(struct sim_retrying_client *retrying, enum sim_outcome outcome,
                                     const struct reply *reply);
-static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call,
-                    enum error_code code);
+static void rejected(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call,
+                     enum error_code code);
 static void cover_answer(struct sim *sim, const struct sim_call *call);
 static void call_over(struct sim_call *call);
 
@@ -375,7 +375,7 @@ void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
     if (lost || outcome == OUTCOME_UNKNOWN) {
         if (call->answered) call_over(call);
     } else if (outcome == OUTCOME_DEFINITE) {
-        refused(sim, retrying, call, reply ? reply->code : ERROR_UNAVAILABLE);
+        rejected(sim, retrying, call, reply ? reply->code : ERROR_UNAVAILABLE);
     } else if (call->answered || !chance(sim, STREAM_RETRYING, ONCE_MORE)) {
         cover_answer(sim, call);
         call_over(call);
@@ -396,19 +396,20 @@ static void session_request_settled(struct sim_retrying_client *retrying, enum s
         retrying->session = 0;
 }
 
-/* A refusal of one attempt allows a retry; a refusal by the session or key ends the operation. */
-static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call,
-                    enum error_code code)
+/* A rejection of one attempt allows a retry; a rejection by the session or key ends the operation.
+ */
+static void rejected(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call,
+                     enum error_code code)
 {
     if (code == ERROR_SESSION_EXPIRED) {
-        COUNT(sim, refused_expired);
+        COUNT(sim, rejected_expired);
         if (call->session == retrying->session) retrying->session = 0;
     } else if (code == ERROR_SEQUENCE_TOO_OLD) {
-        COUNT(sim, refused_too_old);
+        COUNT(sim, rejected_too_old);
     } else if (code == ERROR_IDEMPOTENCY_CONFLICT) {
-        COUNT(sim, refused_conflict);
+        COUNT(sim, rejected_conflict);
     } else {
-        if (code == ERROR_REJECTED) COUNT(sim, refused_busy);
+        if (code == ERROR_REJECTED) COUNT(sim, rejected_busy);
         bool nothing_done = sim->clients.ops[call->first - 1].live_attempts == 0;
         bool gives_up = nothing_done && chance(sim, STREAM_RETRYING, GIVES_UP);
         if (!gives_up && !call->answered) return;

@@ -264,7 +264,7 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
                "command %" PRIu64 " is %s at index %" PRIu64 "; by the rules it %s", claim->number,
                ran ? "run" : "not run", index, decisions[decision]);
     }
-    if (ran && !node->machine.refused_busy) keep(sim, index, claim, reply_size);
+    if (ran && !node->machine.rejected_busy) keep(sim, index, claim, reply_size);
 }
 
 static enum once_decision by_session(struct sim *sim, const struct once_claim *claim)
@@ -418,7 +418,7 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     if (!renewed) session->holder = number;
 }
 
-void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply)
+void once_judge_rejection(struct sim_node *node, const struct sim_op *op, const struct reply *reply)
 {
     struct sim *sim = node->sim;
     unsigned decision = reply->code == ERROR_SEQUENCE_TOO_OLD       ? ONCE_forgotten

@@ -41,23 +41,23 @@ static inline void push_configuration(lua_State *L, const struct raft_configurat
     lua_setfield(L, -2, "outgoing");
 }
 
-static inline const char *refusal_name(enum raft_refusal refusal)
+static inline const char *rejection_name(enum raft_rejection rejection)
 {
     static const char *const names[] = {
-        [RAFT_REFUSAL_NONE] = "none",
-        [RAFT_REFUSAL_NOT_LEADER] = "not_leader",
-        [RAFT_REFUSAL_DISK_FULL] = "disk_full",
-        [RAFT_REFUSAL_PENDING] = "pending",
-        [RAFT_REFUSAL_TOO_EARLY] = "too_early",
-        [RAFT_REFUSAL_TRANSFER] = "transfer",
-        [RAFT_REFUSAL_STALE] = "stale",
-        [RAFT_REFUSAL_MALFORMED] = "malformed",
-        [RAFT_REFUSAL_NO_VOTERS] = "no_voters",
-        [RAFT_REFUSAL_NO_CHANGE] = "no_change",
-        [RAFT_REFUSAL_INCARNATION] = "incarnation",
-        [RAFT_REFUSAL_NOT_CAUGHT_UP] = "not_caught_up",
+        [RAFT_REJECTION_NONE] = "none",
+        [RAFT_REJECTION_NOT_LEADER] = "not_leader",
+        [RAFT_REJECTION_DISK_FULL] = "disk_full",
+        [RAFT_REJECTION_PENDING] = "pending",
+        [RAFT_REJECTION_TOO_EARLY] = "too_early",
+        [RAFT_REJECTION_TRANSFER] = "transfer",
+        [RAFT_REJECTION_STALE] = "stale",
+        [RAFT_REJECTION_MALFORMED] = "malformed",
+        [RAFT_REJECTION_NO_VOTERS] = "no_voters",
+        [RAFT_REJECTION_NO_CHANGE] = "no_change",
+        [RAFT_REJECTION_INCARNATION] = "incarnation",
+        [RAFT_REJECTION_NOT_CAUGHT_UP] = "not_caught_up",
     };
-    return names[refusal];
+    return names[rejection];
 }
 
 static inline const char *membership_name(enum raft_membership membership)

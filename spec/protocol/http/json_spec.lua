@@ -7,9 +7,9 @@ local function value_of(json) return (base.unpack((assert(http.json_to_value(jso
 local function json_of(value) return assert(http.json_from_value(base.pack(value))) end
 local function again(json) return assert(http.json_from_value(assert(http.json_to_value(json)))) end
 
-local function refused(json)
+local function rejected(json)
   local value, code, text = http.json_to_value(json)
-  assert.is_nil(value, "not refused: " .. json)
+  assert.is_nil(value, "not rejected: " .. json)
   assert.equal("bad_request", code)
   return text
 end
@@ -72,19 +72,19 @@ describe("the JSON codec", function()
     }, value_of(text))
     assert.equal("integer", math.type(value_of(text).b))
     assert.truthy(
-      refused("[10000000000000000000,\n10000000000000000000, x]"):find(
+      rejected("[10000000000000000000,\n10000000000000000000, x]"):find(
         "line 2 column 23",
         1,
         true
       )
     )
-    refused(("9"):rep(310))
-    refused "[99999999999999999999,00000000000000000001,2]"
+    rejected(("9"):rep(310))
+    rejected "[99999999999999999999,00000000000000000001,2]"
   end)
 
   it("skips a byte order mark", function()
     assert.equal('{"a":1}', again '\xef\xbb\xbf{"a":1}')
-    refused "\xef\xbb\xbf"
+    rejected "\xef\xbb\xbf"
   end)
 
   it("distinguishes integers from floats, and preserves floats exactly", function()
@@ -104,7 +104,7 @@ describe("the JSON codec", function()
     } do
       assert.equal(number, value_of(json_of(number)))
     end
-    refused "1e400"
+    rejected "1e400"
   end)
 
   it("escapes every control character", function()
@@ -143,7 +143,7 @@ describe("the JSON codec", function()
     assert.equal(text, require("moonclave.cli.printer").json { 0 / 0, 1 / 0, -1 / 0 })
     local read = value_of(text)
     assert.same({ true, math.huge, -math.huge }, { read[1] ~= read[1], read[2], read[3] })
-    assert.matches("must be inf, %-inf or nan", refused '{"$float":"1.5"}')
+    assert.matches("must be inf, %-inf or nan", rejected '{"$float":"1.5"}')
   end)
 
   it("drops null from a map, and reads it as nil in an array or at the top level", function()
@@ -198,7 +198,7 @@ describe("the JSON codec", function()
       "AA=A",
       "    ",
     } do
-      assert.truthy(refused('{"$bytes":"' .. text .. '"}'):find("base64", 1, true), text)
+      assert.truthy(rejected('{"$bytes":"' .. text .. '"}'):find("base64", 1, true), text)
     end
     assert.equal("", value_of '{"$bytes":""}')
     assert.equal('{"$bytes":1}', again '{"$bytes":1}')
@@ -244,7 +244,7 @@ describe("the JSON codec", function()
       ["[01]"] = "line 1 column",
       ['"\\ud800"'] = "line 1 column",
     } do
-      local text = refused(json)
+      local text = rejected(json)
       assert.truthy(text:find(position, 1, true), ("%s: %s"):format(json, text))
       assert.is_nil(text:find("[\x80-\xff]"), "the text quotes foreign bytes")
     end
@@ -253,12 +253,16 @@ describe("the JSON codec", function()
   it("limits the depth and the number of containers before it allocates", function()
     local function nested(depth) return ("["):rep(depth) .. ("]"):rep(depth) end
     assert.equal(nested(24), again(nested(24)))
-    assert.truthy(refused(nested(25)):find("line 1 column 25: nested too deep", 1, true))
+    assert.truthy(rejected(nested(25)):find("line 1 column 25: nested too deep", 1, true))
     assert.truthy(
-      refused("\n" .. ('{"a":'):rep(100000)):find("line 2 column 121: nested too deep", 1, true)
+      rejected("\n" .. ('{"a":'):rep(100000)):find(
+        "line 2 column 121: nested too deep",
+        1,
+        true
+      )
     )
     assert.equal('"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["', again '"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["')
-    assert.truthy(refused("[" .. ("[],"):rep(300000) .. "1]"):find("too many arrays", 1, true))
+    assert.truthy(rejected("[" .. ("[],"):rep(300000) .. "1]"):find("too many arrays", 1, true))
   end)
 
   it("handles backslashes in strings correctly when it measures the depth", function()
@@ -268,10 +272,10 @@ describe("the JSON codec", function()
       if count % 2 == 1 then
         assert.equal(text, again(text))
       else
-        assert.truthy(refused(text):find("nested too deep", 1, true))
+        assert.truthy(rejected(text):find("nested too deep", 1, true))
       end
     end
-    assert.falsy(refused('["' .. brackets):find("nested too deep", 1, true))
+    assert.falsy(rejected('["' .. brackets):find("nested too deep", 1, true))
   end)
 
   it("rejects msgpack that is malformed, too deep or has a nil key", function()

@@ -39,9 +39,9 @@ local function one(text, limits)
   return requests[1]
 end
 
-local function refused(text, limits)
+local function rejected(text, limits)
   local requests, failure = feed_all({ text }, limits)
-  assert.is_not_nil(failure, "not refused: " .. text)
+  assert.is_not_nil(failure, "not rejected: " .. text)
   assert.equal(0, #requests)
   local same_requests, same = feed_all(bytes_of(text), limits)
   assert.equal(0, #same_requests)
@@ -101,7 +101,7 @@ describe("an HTTP request", function()
         "cut at " .. cut
       )
     end
-    assert.equal(431, refused("GET /" .. ("é"):rep(3000)).status)
+    assert.equal(431, rejected("GET /" .. ("é"):rep(3000)).status)
     for _, wrong in ipairs {
       "éGET / HTTP/1.1",
       "GéT / HTTP/1.1",
@@ -112,7 +112,7 @@ describe("an HTTP request", function()
       "GET / HTTP/1.1\r\né: v",
       "GET / HTTP/1.1\r\nné: v",
     } do
-      assert.equal(400, refused(wrong .. "\r\n\r\n").status, wrong)
+      assert.equal(400, rejected(wrong .. "\r\n\r\n").status, wrong)
     end
   end)
 
@@ -211,7 +211,7 @@ end)
 
 describe("the HTTP parser's limits", function()
   it("reject a body by its Content-Length, before it arrives", function()
-    local failure = refused "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n"
+    local failure = rejected "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n"
     assert.equal("too_large", failure.code)
     assert.equal(413, failure.status)
     assert.equal(
@@ -223,9 +223,9 @@ describe("the HTTP parser's limits", function()
   it("reject a chunked body at the first excessive chunk, before its data arrives", function()
     local head = "PUT / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
     local body = ("1f4\r\n%s\r\n"):format(("x"):rep(500))
-    assert.equal(413, refused(head .. body .. body .. "1\r\n").status)
+    assert.equal(413, rejected(head .. body .. body .. "1\r\n").status)
     assert.equal(1000, #one(head .. body .. body .. "0\r\n\r\n").body)
-    assert.equal(413, refused(head .. "fffffffffffffff\r\n").status)
+    assert.equal(413, rejected(head .. "fffffffffffffff\r\n").status)
   end)
 
   it("reject a head that is too long in any of its parts", function()
@@ -237,7 +237,7 @@ describe("the HTTP parser's limits", function()
         .. ("n: v\r\n"):rep(90)
         .. ("name: value of some length................\r\n"):rep(90),
     } do
-      local failure = refused(text)
+      local failure = rejected(text)
       assert.equal("too_large", failure.code)
       assert.equal(431, failure.status)
     end
@@ -269,7 +269,7 @@ describe("the HTTP parser's limits", function()
   it("reject more than 100 headers", function()
     local head = "GET / HTTP/1.1\r\nhost: h\r\n"
     assert.equal(100, #one(head .. ("a: b\r\n"):rep(99) .. "\r\n").headers)
-    assert.equal(431, refused(head .. ("a: b\r\n"):rep(100) .. "\r\n").status)
+    assert.equal(431, rejected(head .. ("a: b\r\n"):rep(100) .. "\r\n").status)
   end)
 
   it("apply to each request, not to the connection", function()
@@ -322,7 +322,7 @@ describe("a request body compressed with gzip", function()
   it("is limited by its decompressed size", function()
     assert.equal(1000, #one(with("gzip", gzip(("x"):rep(1000)))).body)
     for _, size in ipairs { 1001, 200000 } do
-      local failure = refused(with("gzip", gzip(("x"):rep(size))))
+      local failure = rejected(with("gzip", gzip(("x"):rep(size))))
       assert.same({ "too_large", 413 }, { failure.code, failure.status })
       assert.matches(
         "1000 bytes %(http_body_bytes_max%).*config set http_body_bytes_max=",
@@ -340,7 +340,7 @@ describe("a request body compressed with gzip", function()
       packed .. "x",
       packed:sub(1, -3) .. "zz",
     } do
-      assert.equal(400, refused(with("gzip", body)).status)
+      assert.equal(400, rejected(with("gzip", body)).status)
     end
     for _, encoding in ipairs {
       "br",
@@ -349,7 +349,7 @@ describe("a request body compressed with gzip", function()
       "gzip, gzip",
       "gzip\r\ncontent-encoding: gzip",
     } do
-      local failure = refused(with(encoding, ""))
+      local failure = rejected(with(encoding, ""))
       assert.equal(415, failure.status, encoding)
       assert.truthy(failure.message:find("gzip", 1, true))
     end
@@ -407,7 +407,7 @@ describe("an HTTP request with ambiguous framing", function()
   }
   for name, text in pairs(shapes) do
     it("is rejected: " .. name, function()
-      local failure = refused(text)
+      local failure = rejected(text)
       assert.equal("bad_request", failure.code)
       assert.equal(400, failure.status)
     end)
@@ -436,7 +436,7 @@ describe("malformed HTTP", function()
   }
   for _, text in ipairs(texts) do
     it(("is rejected with a message: %q"):format(text):gsub("[\n\r]+", " "), function()
-      local failure = refused(text)
+      local failure = rejected(text)
       assert.equal("bad_request", failure.code)
       assert.equal(400, failure.status)
       assert.truthy(#failure.message > 10)
@@ -456,18 +456,18 @@ describe("malformed HTTP", function()
   it("does not crash the parser, whichever byte is changed", function()
     local text =
       "PUT /kv/k?a=b HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"
-    local answers = { whole = 0, refused = 0, waiting = 0 }
+    local answers = { whole = 0, rejected = 0, waiting = 0 }
     for at = 1, #text do
       for byte = 0, 255, 3 do
         local changed = text:sub(1, at - 1) .. string.char(byte) .. text:sub(at + 1)
         local connection = http.connection(LIMITS)
         local consumed, request, failure = connection:feed(changed)
         assert.truthy(consumed <= #changed)
-        local answer = failure and "refused" or request and "whole" or "waiting"
+        local answer = failure and "rejected" or request and "whole" or "waiting"
         answers[answer] = answers[answer] + 1
       end
     end
-    assert.truthy(answers.whole > 100 and answers.refused > 100 and answers.waiting > 10)
+    assert.truthy(answers.whole > 100 and answers.rejected > 100 and answers.waiting > 10)
   end)
 end)
 

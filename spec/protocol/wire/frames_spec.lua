@@ -117,8 +117,8 @@ local golden = {
       dc0010a26e310100a75b3a3a315d3a3102a5352e342e3600c300010000000000a0]],
   },
   {
-    "hello_refused",
-    { type = "hello_refused", code = 17, text = "another cluster" },
+    "hello_rejected",
+    { type = "hello_rejected", code = 17, text = "another cluster" },
     [[12000000 41 00 0000 74db54c139503386
       9211af616e6f7468657220636c7573746572]],
   },
@@ -384,7 +384,7 @@ local NUMBERS = {
   read_index_result = 12,
   receiving = 13,
   hello = 64,
-  hello_refused = 65,
+  hello_rejected = 65,
   forward = 66,
   forward_reply = 67,
   subscriptions = 68,
@@ -615,7 +615,7 @@ describe("a frame's body", function()
 end)
 
 describe("the frame decoder", function()
-  local function refused(frame, index, value)
+  local function rejected(frame, index, value)
     local values, behind = elements(body_of(frame))
     values[index] = base.pack(value)
     expect.failure(
@@ -626,29 +626,29 @@ describe("the frame decoder", function()
   local hello, forward, vote = golden[2][2], golden[4][2], golden[9][2]
 
   it("rejects a hello whose fields are out of range", function()
-    refused(hello, 1, "")
-    refused(hello, 1, "a b")
-    refused(hello, 1, ("n"):rep(65))
-    refused(hello, 1, "n\0")
-    refused(hello, 2, 0)
-    refused(hello, 4, ("a"):rep(272))
-    refused(hello, 4, "a\0:1")
-    refused(hello, 5, 1 << 32)
-    refused(hello, 6, ("5"):rep(16))
-    refused(hello, 10, 0)
+    rejected(hello, 1, "")
+    rejected(hello, 1, "a b")
+    rejected(hello, 1, ("n"):rep(65))
+    rejected(hello, 1, "n\0")
+    rejected(hello, 2, 0)
+    rejected(hello, 4, ("a"):rep(272))
+    rejected(hello, 4, "a\0:1")
+    rejected(hello, 5, 1 << 32)
+    rejected(hello, 6, ("5"):rep(16))
+    rejected(hello, 10, 0)
   end)
 
   it("rejects a forwarded request with an invalid kind, consistency or timeout", function()
-    refused(forward, 2, 5)
-    refused(forward, 3, 3)
-    refused(forward, 6, 1 << 32)
+    rejected(forward, 2, 5)
+    rejected(forward, 3, 3)
+    rejected(forward, 6, 1 << 32)
   end)
 
   it("rejects a Raft message with an invalid id, term or flag", function()
-    refused(vote, 1, "")
-    refused(vote, 2, "no id")
-    refused(vote, 3, -1)
-    refused(vote, 4, 1)
+    rejected(vote, 1, "")
+    rejected(vote, 2, "no id")
+    rejected(vote, 3, -1)
+    rejected(vote, 4, 1)
   end)
 
   it("rejects a forwarded body that is not exactly one value of limited depth", function()

@@ -6,7 +6,7 @@ local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 
-local function refusal(c, from, fields)
+local function rejection(c, from, fields)
   c.a:receive(merged({
     type = "append_result",
     from = from,
@@ -27,7 +27,7 @@ return function(bug)
     function()
       local c = leader()
       c.a:propose "x"
-      c.a:refuse() -- rolled back
+      c.a:reject() -- rolled back
       c:ack("b", "a", 2)
       assert.same(
         { "follower", 1, 1 },
@@ -168,7 +168,7 @@ return function(bug)
     )
     for round = 0, 1 do
       c.a:read(round)
-      refusal(c, "b", { prev_index = 2, round = round })
+      rejection(c, "b", { prev_index = 2, round = round })
     end
     assert.same({ {}, false }, { c.a.forgotten, c.a:status().peers.b.forgot })
   end)
@@ -187,10 +187,14 @@ return function(bug)
       c.a:event { type = "applied", index = c.a.applied }
       c.a:take_snapshot()
       c:take "b"
-      refusal(c, "b", { prev_index = 5, last_index = 2, conflict_index = 3, conflict_term = 1 })
+      rejection(
+        c,
+        "b",
+        { prev_index = 5, last_index = 2, conflict_index = 3, conflict_term = 1 }
+      )
       assert.is_false(c.a:status().peers.b.forgot) -- it may have said so long ago
       local round = c:take "b"[1].round
-      refusal(
+      rejection(
         c,
         "b",
         { prev_index = 5, last_index = 2, conflict_index = 3, conflict_term = 1, round = round }
@@ -227,7 +231,11 @@ return function(bug)
       c:ack("b", "a", 4)
       c:take "b"
       c:ack("b", "a", 2) -- it was said before
-      refusal(c, "b", { prev_index = 3, last_index = 1, conflict_index = 2, conflict_term = 1 })
+      rejection(
+        c,
+        "b",
+        { prev_index = 3, last_index = 1, conflict_index = 2, conflict_term = 1 }
+      )
       local sent = c:take "b"
       -- a round that will tell, one for all
       assert.same({ 1, 1, 0 }, { #sent, sent[1].round, #sent[1].entries })
@@ -247,12 +255,12 @@ return function(bug)
       assert.same({ true, "b" }, { c.a:status().peers.b.forgot, c.a.transfer_failed })
       c:ack("b", "a", 5, { round = 1 }) -- from before the loss
       assert.same({ 5, 5 }, { c.a:status().commit_index, c.a:status().peers.b.match })
-      refusal(
+      rejection(
         c,
         "b",
         { prev_index = 5, last_index = 4, conflict_index = 5, conflict_term = 1, round = 2 }
       )
-      refusal(
+      rejection(
         c,
         "b",
         { prev_index = 5, last_index = 4, conflict_index = 5, conflict_term = 1, round = 3 }
@@ -273,7 +281,7 @@ return function(bug)
     c.a:propose "x"
     c.a:persist()
     c:ack("b", "a", 2)
-    refusal(c, "b", { prev_index = 2 })
+    rejection(c, "b", { prev_index = 2 })
     assert.same({ 2, 2 }, { c.a:status().peers.b.match, c.a:status().commit_index })
   end)
 end

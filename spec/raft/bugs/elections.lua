@@ -19,7 +19,7 @@ return function(bug)
   bug(
     18,
     "a pre-candidate with an old term is told the current term",
-    { "silent_refusal" },
+    { "silent_rejection" },
     function()
       local c = played { disks = { a = { term = 7 } } }
       ask(c, "b", 3, { pre = true, last_index = 9, last_term = 2 })
@@ -35,7 +35,7 @@ return function(bug)
   bug(
     18,
     "an election succeeds when the server with the best log has an older term",
-    { "silent_refusal" },
+    { "silent_rejection" },
     function()
       for _, first in ipairs { "a", "b" } do
         local c = played {
@@ -61,7 +61,7 @@ return function(bug)
   bug(
     19,
     "a follower grants the pre-vote of its own leader",
-    { "own_leader_refused" },
+    { "own_leader_rejected" },
     function()
       local c = played()
       c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)

@@ -169,7 +169,7 @@ return function(bug)
         end
       end
       assert.same({ "leader", 1 }, { c.b:role(), c.b:status().commit_index })
-      local code, refusal = c.b:configure { "b", "c", "d" }
+      local code, rejection = c.b:configure { "b", "c", "d" }
       if code == "ok" then -- what would come of it: c's ack commits it, and a is elected without it
         c:settle_among { "b", "c" }
         c:heal()
@@ -181,7 +181,7 @@ return function(bug)
         c:heal()
         c:settle()
       end
-      assert.same({ "unavailable", "too_early" }, { code, refusal })
+      assert.same({ "unavailable", "too_early" }, { code, rejection })
       c:settle()
       assert.equal("ok", (c.b:configure { "b", "c", "d" }))
     end
@@ -232,7 +232,7 @@ return function(bug)
   bug(
     17,
     "a server that believes that it is a learner still grants its vote",
-    { "learner_refuses" },
+    { "learner_rejects" },
     function()
       local c = played { members = { voters = { "b", "c" }, learners = { "a" } } }
       ask(c.a, "b", 1, { last_index = 0, last_term = 0 })
@@ -244,7 +244,7 @@ return function(bug)
   bug(
     17,
     "a learner that does not know of its promotion helps to elect a leader",
-    { "learner_refuses" },
+    { "learner_rejects" },
     function()
       local c = scenes.led { members = { voters = { "a", "b" }, learners = { "c" } } }
       assert.equal("ok", (c.a:configure { "a", "b", "c" }))
@@ -379,9 +379,9 @@ return function(bug)
       c:settle()
       c:ack("c", "a", 3)
       assert.equal(3, c.a:status().peers.c.match)
-      local code, refusal =
+      local code, rejection =
         c.a:configure { voters = { "a", "b", "c" }, incarnations = { c = 2 } }
-      assert.same({ "bad_request", "incarnation" }, { code, refusal })
+      assert.same({ "bad_request", "incarnation" }, { code, rejection })
       assert.equal("ok", (c.a:configure { "a", "b" }))
       c:settle()
       assert.equal(
@@ -405,8 +405,8 @@ return function(bug)
       c.watch_configurations = true
       c:elect "a"
       assert.equal("ok", (c.a:configure { "a", "b" }))
-      local code, refusal = c.a:configure { "a" }
-      assert.same({ "unavailable", "pending" }, { code, refusal })
+      local code, rejection = c.a:configure { "a" }
+      assert.same({ "unavailable", "pending" }, { code, rejection })
       c:settle()
       assert.equal("ok", (c.a:configure { "a" }))
     end

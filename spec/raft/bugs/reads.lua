@@ -171,10 +171,10 @@ return function(bug)
       c:elect "a"
       c:advance(2 * HEARTBEAT)
       c.b:receive(late)
-      local refused = table.remove(c.messages)
+      local rejected = table.remove(c.messages)
       assert.same(
         { "append_result", "a", 2, false },
-        { refused.type, refused.to, refused.term, refused.success }
+        { rejected.type, rejected.to, rejected.term, rejected.success }
       )
       c.a:read(3)
       c:settle()
@@ -186,7 +186,7 @@ return function(bug)
       c:settle()
       assert.same({ "leader", "leader" }, { c.a:role(), c.c:role() }) -- a does not know yet
       c.a:read(4)
-      c.a:receive(refused)
+      c.a:receive(rejected)
       assert.is_nil(c.a.reads[4])
     end
   )

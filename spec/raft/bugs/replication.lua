@@ -36,7 +36,7 @@ return function(bug)
       assert.equal(2, c.a:status().commit_index) -- its own third entry is another one
       local d = played { disks = { a = { term = 1, log = Cluster.log { 1, 1 } } } }
       d:append("b", "a", 2, log, 2, 1)
-      d.a:refuse() -- a full disk takes nothing, and so verifies nothing
+      d.a:reject() -- a full disk takes nothing, and so verifies nothing
       d:append("b", "a", 2, Cluster.log { 1, 1, 2, 2 }, 3, 1, { commit = 4 })
       assert.equal(3, d.a:status().commit_index)
     end

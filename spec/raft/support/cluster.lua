@@ -165,8 +165,8 @@ function Server:read(context, mode, ask)
 end
 function Server:transfer(target) return self:event { type = "transfer", target = target or "" } end
 
--- Asks for a whole new configuration; returns the code, the refusal and the event with the entry's
--- index and term. options: expected (the present one when absent), forced
+-- Asks for a whole new configuration; returns the code, the rejection and the event with the
+-- entry's index and term. options: expected (the present one when absent), forced
 function Server:configure(members, options)
   options = options or {}
   local event = {
@@ -176,7 +176,7 @@ function Server:configure(members, options)
     expected = options.expected or self:status().configuration_index,
   }
   local code = self:event(event)
-  return code, event.refusal, event
+  return code, event.rejection, event
 end
 function Server:unreachable(peer) return self:event { type = "unreachable", peer = peer } end
 function Server:gone(peer) return self:event { type = "gone", peer = peer } end
@@ -223,10 +223,10 @@ function Server:persist(count)
 end
 
 -- The disk is full: every outstanding write is rolled back.
-function Server:refuse()
-  local first = assert(self.writes[1], "nothing to refuse").sequence
+function Server:reject()
+  local first = assert(self.writes[1], "nothing to reject").sequence
   self.writes = {}
-  return self:event { type = "persist_refused", sequence = first }
+  return self:event { type = "persist_rejected", sequence = first }
 end
 
 function Server:answer_log_read(entries)
@@ -424,7 +424,7 @@ function Cluster:settle(rounds)
         if #server.writes > 0 and not server.stuck then
           busy = true
           if server.full then
-            server:refuse()
+            server:reject()
           else
             server:persist()
           end

@@ -27,12 +27,12 @@ function M.shuffle_network(c, late, lost, twice)
   end
 end
 
--- Completes some pending writes, or rejects them (`refused` percent). Also answers some log reads
+-- Completes some pending writes, or rejects them (`rejected` percent). Also answers some log reads
 -- and applies some entries.
-function M.disk_work(server, refused)
+function M.disk_work(server, rejected)
   if #server.writes > 0 and chance(60) then
-    if chance(refused) then
-      server:refuse()
+    if chance(rejected) then
+      server:reject()
     else
       server:persist(math.random(#server.writes))
     end

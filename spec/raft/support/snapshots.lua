@@ -7,7 +7,7 @@
 --   server:answer_chunk_read([bytes]), :write_chunk(), :fail_chunk(), :install(), :fail_install(),
 --   :compact()
 return function(Cluster, Server)
-  Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED = 0, 1, 2
+  Cluster.WANTED, Cluster.INSTALLED, Cluster.REJECTED = 0, 1, 2
 
   function Cluster.snapshot_bytes(index, chain)
     local text = ("%d:%016x;"):format(index, chain)

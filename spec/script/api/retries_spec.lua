@@ -126,10 +126,10 @@ describe("a request with an Idempotency-Key", function()
       assert.are_not.equal(first.inputs, other.inputs)
     end
     node:request("POST /each", "", { ["idempotency-key"] = "abc" })
-    local refused, instead = node:reply(error_of "unavailable", "unavailable"), node:reply(1)
-    assert.are.equal(refused.session, instead.session)
+    local rejected, instead = node:reply(error_of "unavailable", "unavailable"), node:reply(1)
+    assert.are.equal(rejected.session, instead.session)
     -- The inputs differ, so neither command can get the other's reply.
-    assert.are_not.equal(refused.inputs_hash, instead.inputs_hash)
+    assert.are_not.equal(rejected.inputs_hash, instead.inputs_hash)
   end)
 
   it("may quote or pad the key, and a request without a key sends plain commands", function()

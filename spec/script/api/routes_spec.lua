@@ -145,7 +145,7 @@ describe("a route", function()
 end)
 
 describe("loading routes", function()
-  local function refused(patterns)
+  local function rejected(patterns)
     local texts = {}
     for seed = 1, 6 do
       local lines = {}
@@ -166,10 +166,10 @@ describe("loading routes", function()
   end
 
   it("rejects two routes that match the same requests", function()
-    local text = refused { "GET /kv/:key", "GET /kv/:name", "PUT /kv/:key" }
+    local text = rejected { "GET /kv/:key", "GET /kv/:name", "PUT /kv/:key" }
     assert.truthy(text:find('"GET /kv/:key" and "GET /kv/:name"', 1, true), text)
-    refused { "GET /a", "GET  /a" }
-    refused { "GET /a/*x", "GET /a/*y" }
+    rejected { "GET /a", "GET  /a" }
+    rejected { "GET /a/*x", "GET /a/*y" }
   end)
 
   it("rejects a malformed pattern with the reason", function()
@@ -192,14 +192,14 @@ describe("loading routes", function()
       ["GET /a b/x"] = "holds none of",
       ["GET " .. ("/a"):rep(17)] = "16 segments",
     } do
-      local text = refused { pattern, "GET /fine" }
+      local text = rejected { pattern, "GET /fine" }
       assert.truthy(text:find(reason, 1, true), pattern .. ": " .. text)
     end
   end)
 
   it(
     "always reports the same one of several mistakes",
-    function() refused { "GET", "PUT x", "GET /:a/:a", "nonsense", "GET /fine" } end
+    function() rejected { "GET", "PUT x", "GET /:a/:a", "nonsense", "GET /fine" } end
   )
 
   it("rejects a handler that is not a function, and a pattern that is not a string", function()

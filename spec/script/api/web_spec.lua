@@ -19,7 +19,7 @@ local function outcome(api)
   return problem or printed
 end
 
-local function refuses(format, cases)
+local function rejects(format, cases)
   for code, wanted in pairs(cases) do
     assert.matches(wanted, outcome(format:format(code)) or "it loads", 1, true)
   end
@@ -44,7 +44,7 @@ describe("moonclave.cookie", function()
   it(
     "rejects a cookie that a browser would drop or misread",
     function()
-      refuses(CALL, {
+      rejects(CALL, {
         ['"a;b", ""'] = "api.lua:1: moonclave.cookie: a name is",
         ['"s", 1'] = "the value is a string",
         ['"s", "", { path = "/; Domain=x" }'] = "without a space or a semicolon",
@@ -59,7 +59,7 @@ end)
 
 describe("api.cors", function()
   it("is rejected if browsers could not match it, or if it is unsafe", function()
-    refuses("return { cors = %s }", {
+    rejects("return { cors = %s }", {
       ["true"] = "must list origins",
       ['{ origins = "*" }'] = "origins must be a table",
       ['{ origins = { "https://a.example/" } }'] = "is not an origin",
@@ -86,7 +86,7 @@ describe("api.secrets", function()
   it(
     "must list each secret, and the node must have it",
     function()
-      refuses("%s", {
+      rejects("%s", {
         ['return { secrets = { "ABSENT" } }'] = "this node lacks the secret ABSENT",
         ['moonclave.secret "KEY" return {}'] = 'list the secret: api.secrets = { "KEY" }',
         ['return { secrets = { KEY = "value" } }'] = "a list of names, without their values",

@@ -76,8 +76,8 @@ describe("a Lua table that is assigned into the state", function()
       return { #t, rawlen(t), count(t), next(t), table.concat(t, "-"), rawget(t, 2), count(t, options), copy(t),
         select(2, at(t, 2)), tostring(getmetatable(t)), expires(state.t, 2), (("a b"):gsub("%a", names)) }]]
     )
-    for _, refuse in ipairs { "return nil, e", "error(e)", "error(state.last)" } do
-      local code, reply = support.run("local e = { code = 'busy' } state.last = e " .. refuse)
+    for _, reject in ipairs { "return nil, e", "error(e)", "error(state.last)" } do
+      local code, reply = support.run("local e = { code = 'busy' } state.last = e " .. reject)
       assert.same({ "rejected", "busy" }, { code, reply.code })
     end
   end)
@@ -354,7 +354,7 @@ describe("random commands", function()
       -- The state rejects a Lua table with a cycle at once, although the command might have removed
       -- the cycle later.
       local counts = (
-        "%d commands: %d equal, %d refused for a cycle in the state, "
+        "%d commands: %d equal, %d rejected for a cycle in the state, "
         .. "%d for a cycle on the way"
       ):format(COMMANDS, COMMANDS - cycles - transient, cycles, transient)
       if os.getenv "MOONCLAVE_COMMANDS" then print(counts) end

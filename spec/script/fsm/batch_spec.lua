@@ -39,9 +39,9 @@ end
 
 describe("a batch", function()
   it("gives each call its own transaction and its database number", function()
-    local refused = { code = "no", message = "no" }
+    local rejected = { code = "no", message = "no" }
     assert.equal(
-      result({ OK, 3 }, { REJECTED, refused }, { OK, 1 }),
+      result({ OK, 3 }, { REJECTED, rejected }, { OK, 1 }),
       apply(
         load(),
         command "state.a = 1 return database",

@@ -24,7 +24,7 @@ function fsm.commands.half(state, command)
   state.items.a = nil
   state.items.b = { value = 1 }
   state.limit = 99
-  if command.refuse then return nil, "no" end
+  if command.reject then return nil, "no" end
   error("boom")
 end
 
@@ -72,7 +72,7 @@ describe("a state machine", function()
     )
     assert.equal("rejected", code)
     assert.same(
-      { code = "conflict", revision = 7, message = "the state machine refused the command" },
+      { code = "conflict", revision = 7, message = "the state machine rejected the command" },
       reply
     )
     machine:apply({ index = 9 }, "put", { key = "b" })
@@ -123,7 +123,7 @@ describe("a state machine", function()
     )
     assert.equal(bytes, machine:encode())
     assert.equal(hash, machine:hash())
-    code = machine:apply({ index = 9 }, "half", { refuse = true })
+    code = machine:apply({ index = 9 }, "half", { reject = true })
     assert.equal("rejected", code)
     assert.equal(bytes, machine:encode())
     assert.equal(hash, machine:hash())

@@ -194,10 +194,10 @@ describe("random commands on lists of records", function()
     for seed = 1, COMMANDS do
       local where, hash, bytes = "seed " .. seed, machine:hash(), machine:bytes()
       if seed % 3 == 0 then
-        local _, refusal = machine:apply({ time = 1000 }, "fail", -seed)
+        local _, rejection = machine:apply({ time = 1000 }, "fail", -seed)
         assert.same(
           { "no", hash, bytes },
-          { refusal.message, machine:hash(), machine:bytes() },
+          { rejection.message, machine:hash(), machine:bytes() },
           where
         )
       end

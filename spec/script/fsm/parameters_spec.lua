@@ -2,7 +2,7 @@
 local fsm = require "native.machine"
 
 -- Returns why an app with this query does not load, or nil.
-local function refusal(statement, arguments)
+local function rejection(statement, arguments)
   local code, text = fsm.check(fsm.bundle {
     ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
     tables = { t = { columns = { k = "string", n = "integer", done = "boolean", raw = "bytes" }, key = { "k" } },
@@ -23,7 +23,7 @@ describe("a parameter of a named SELECT", function()
       "WHERE lower(k) = :user /* ? */ AND k <> ':n?'",
       "JOIN other ON total = :n",
     } do
-      assert.is_nil(refusal("SELECT n FROM t " .. rest), rest)
+      assert.is_nil(rejection("SELECT n FROM t " .. rest), rest)
     end
   end)
 
@@ -48,9 +48,9 @@ describe("a parameter of a named SELECT", function()
       } do
         assert.matches(
           "^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments$",
-          refusal(statement) or statement
+          rejection(statement) or statement
         )
-        assert.is_nil(refusal(statement, '{ q = { x = "integer", n = "integer" } }'))
+        assert.is_nil(rejection(statement, '{ q = { x = "integer", n = "integer" } }'))
       end
     end
   )
@@ -65,13 +65,16 @@ describe("a parameter of a named SELECT", function()
     } do
       assert.matches(
         text,
-        refusal("SELECT n FROM t WHERE " .. rest, '{ q = { key = "string", user = "string" } }'),
+        rejection(
+          "SELECT n FROM t WHERE " .. rest,
+          '{ q = { key = "string", user = "string" } }'
+        ),
         1,
         true
       )
     end
     assert.is_nil(
-      refusal("SELECT n FROM t WHERE raw = CAST(:key AS BLOB)", '{ q = { key = "string" } }')
+      rejection("SELECT n FROM t WHERE raw = CAST(:key AS BLOB)", '{ q = { key = "string" } }')
     )
   end)
 end)

@@ -726,7 +726,7 @@ describe("the result of a command", function()
       (failure "return setmetatable({}, { __index = {} })")
     )
     assert.matches(
-      "the error of a refused command is a string or a plain table, not a number",
+      "the error of a rejected command is a string or a plain table, not a number",
       (failure "return nil, 5")
     )
   end)

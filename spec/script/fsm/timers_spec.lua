@@ -32,7 +32,7 @@ local function run(code, time)
   return reply
 end
 
-local function refused(code, words) assert.matches(words, select(2, pcall(run, code)), 1, true) end
+local function rejected(code, words) assert.matches(words, select(2, pcall(run, code)), 1, true) end
 local function notes(time) return run("return state.notes", time) end
 
 describe("ctx.new_id", function()
@@ -65,7 +65,7 @@ describe("ctx.new_id", function()
   end)
 
   it("is rolled back with its command or savepoint, and is an error in a query", function()
-    refused("ctx.new_id() error 'no'", "no")
+    rejected("ctx.new_id() error 'no'", "no")
     run "moonclave.savepoint(function() ctx.new_id() error 'no' end, tostring)"
     local _, err = machine:query("run", "return ctx.new_id()")
     assert.matches("a query cannot call ctx.new_id", err.message, 1, true)
@@ -97,12 +97,12 @@ describe("a timer", function()
 
   it("counts in the hash, is hidden from scripts, and rolls back with its command", function()
     local hash, state = machine:hash(), run "return state"
-    refused("ctx.after(1, 'note', 'a') error 'no'", "no")
+    rejected("ctx.after(1, 'note', 'a') error 'no'", "no")
     assert.equal(hash, machine:hash())
     run "ctx.after(1, 'note', 'b')"
     assert.not_equal(hash, machine:hash())
     assert.same(state, run "return state")
-    refused("ctx.cancel(1) error 'no'", "no")
+    rejected("ctx.cancel(1) error 'no'", "no")
     assert.same({ "b 1001 1001" }, notes(1001))
   end)
 
@@ -135,7 +135,7 @@ describe("a timer", function()
 
   it("counts against state_bytes_max", function()
     machine = new { state_bytes_max = 1 << 20 }
-    refused("for _ = 1, 20 do ctx.after(1, 'note', ('x'):rep(60000)) end", "state_full")
+    rejected("for _ = 1, 20 do ctx.after(1, 'note', ('x'):rep(60000)) end", "state_full")
   end)
 
   it("is retried while the state is full, with growing pauses", function()
@@ -158,15 +158,15 @@ describe("a timer", function()
   end)
 
   it("raises a clear error when it is set with invalid arguments or in a query", function()
-    refused("ctx.after(1, 'nte')", "the app has no command 'nte'")
-    refused("ctx.after(1, function() end)", "the name of a command expected")
-    refused("ctx.after(1, 'note', { type })", "a function is not plain data")
-    refused("ctx.after(1, 'note', 1, 2)", "a command has one argument")
-    refused("ctx.at(0/0, 'note')", "milliseconds below 2^53")
-    refused("ctx.every(0, 'note')", "at least 1 ms")
-    refused("expire(state, 't')", "milliseconds since 1970")
-    refused("expire({}, 1, 1)", "store this table")
-    refused("ctx.after('5s', 'note')", "milliseconds expected, got string")
+    rejected("ctx.after(1, 'nte')", "the app has no command 'nte'")
+    rejected("ctx.after(1, function() end)", "the name of a command expected")
+    rejected("ctx.after(1, 'note', { type })", "a function is not plain data")
+    rejected("ctx.after(1, 'note', 1, 2)", "a command has one argument")
+    rejected("ctx.at(0/0, 'note')", "milliseconds below 2^53")
+    rejected("ctx.every(0, 'note')", "at least 1 ms")
+    rejected("expire(state, 't')", "milliseconds since 1970")
+    rejected("expire({}, 1, 1)", "store this table")
+    rejected("ctx.after('5s', 'note')", "milliseconds expected, got string")
     assert.matches(
       "a query cannot set",
       select(2, machine:query("run", "ctx.after(1, 'note')")).message
@@ -238,7 +238,7 @@ describe("an expiry", function()
   it("costs steps when its table is copied", function()
     machine = new { command_steps_max = 500000 }
     run "for i = 1, 1000 do state.t[i] = i expire(state.t, i, 2000) end"
-    refused("state[('x'):rep(100000)] = state.t", "command_steps_max")
+    rejected("state[('x'):rep(100000)] = state.t", "command_steps_max")
   end)
 
   -- Each number in the state is the time at which it must expire; `true` never expires.

@@ -352,13 +352,13 @@ local LATE_ASSIGNMENTS = {
 
 describe("a __call metamethod", function()
   it("must be a function, so that it cannot form a cycle", function()
-    local refused = "^[^\n]*:%d+: a __call must be a function"
-    assert.matches(refused, (failure "local t = {} setmetatable(t, { __call = t })"))
+    local rejected = "^[^\n]*:%d+: a __call must be a function"
+    assert.matches(rejected, (failure "local t = {} setmetatable(t, { __call = t })"))
     for _, way in ipairs(LATE_ASSIGNMENTS) do
       local body = "local m = {} local t = setmetatable({}, m) local v = %s "
         .. way:gsub("NAME", "call")
         .. " %s"
-      assert.matches(refused, (failure(body:format("t", ""))), way)
+      assert.matches(rejected, (failure(body:format("t", ""))), way)
       assert.equal(7, value(body:format("function() return 7 end", "return t()")), way)
     end
     assert.equal(1, value "local counts = {} counts.__call = 1 return counts.__call")

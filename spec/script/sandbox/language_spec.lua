@@ -48,7 +48,7 @@ local commands = {
   { "state.a, state.b = state.b, state.a return { state.a.x, state.b.x }", { { 2, 1 } } },
   { "return table.remove(state.list)", "\x80" },
   { "error{ code = 'taken', message = 'no' }", "rejected: no" },
-  { "error{ status = 404 }", "rejected: the state machine refused the command" },
+  { "error{ status = 404 }", "rejected: the state machine rejected the command" },
   { "return next({ 10, 20 }, 1)", { 2 } },
   { "return next(state, 'a')", { "b" } },
   { "return rawget(state, 'a').x", { 1 } },

@@ -9,7 +9,7 @@ return {
         ms = random(400) - 1,
         count = random(3),
         again = random(4) == 1,
-        refuse = random(8) == 1,
+        reject = random(8) == 1,
       }
     end,
     cancel = function(random) return { back = random(6) - 1 } end,

@@ -16,7 +16,7 @@ for name in ("say caller sweep_soon crash inbox inbox_of me echo notice broken")
 end
 
 local SPECIAL = {
-  refused = function() return nil, { code = "unauthorized", message = "this token is forged" } end,
+  rejected = function() return nil, { code = "unauthorized", message = "this token is forged" } end,
   down = function() return nil, { code = "unavailable", message = "the key server is down" } end,
   stopping = function()
     return nil, { code = "shutting_down", message = "this node is stopping" }

@@ -24,7 +24,7 @@ bool snapshot_is_asked(const struct waiter *waiter)
     return is_admin_action(waiter, "snapshot", NULL) || is_admin_action(waiter, "backup", NULL);
 }
 
-static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_index needed)
+static void reject_incomplete(struct host *host, struct waiter *waiter, raft_index needed)
 {
     char text[ERROR_TEXT_MAX];
     snprintf(
@@ -53,7 +53,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
     if (host->applied >= needed || state_diverged(host))
         snapshot_ask(host, waiter);
     else if (host->halted || (waited && host->applied == host->committed))
-        refuse_incomplete(host, waiter, needed);
+        reject_incomplete(host, waiter, needed);
     else
         suspend(host, waiter, retry_at(host));
 }

@@ -158,13 +158,13 @@ static enum error_code give_up(struct host *host, const struct error *why)
     host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s",
              host->staged->id, why->text);
     restore_drop(host);
-    return apply_refuse(host, code, "the backup cannot be restored, nothing has changed: %.400s",
+    return apply_reject(host, code, "the backup cannot be restored, nothing has changed: %.400s",
                         why->text);
 }
 
 static enum error_code unknown_restore(struct host *host)
 {
-    return apply_refuse(
+    return apply_reject(
         host, ERROR_NOT_FOUND,
         "no such restore is under way: it was given up, or no data has arrived for too "
         "long. Nothing has changed: begin again");
@@ -268,7 +268,7 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     }
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
     if (staged->offset != staged->meta.size)
-        return apply_refuse(host, ERROR_CONFLICT,
+        return apply_reject(host, ERROR_CONFLICT,
                             "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
                             staged->meta.size);
     if (staged->intake.tree != NULL) {
@@ -302,7 +302,7 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         return apply_done(host, "id", staged->id);
     }
     if (staged->id != 0)
-        return apply_refuse(
+        return apply_reject(
             host, ERROR_CONFLICT,
             "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
             " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
@@ -314,7 +314,7 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         return code;
     }
     if (code != ERROR_OK)
-        return apply_refuse(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s",
+        return apply_reject(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s",
                             error.text);
     *staged = (struct staged){
         .sweeps = staged->sweeps,
@@ -344,7 +344,7 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
     staged->active_ms = host->system->clock_ms;
     if (payload->number > staged->offset)
-        return apply_refuse(host, ERROR_CONFLICT,
+        return apply_reject(host, ERROR_CONFLICT,
                             "bytes from %" PRIu64 " on are next, not those from %" PRIu64,
                             staged->offset, payload->number);
     uint64_t had = staged->offset - payload->number;

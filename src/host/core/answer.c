@@ -74,7 +74,7 @@ void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
 
 /* Returns true if the reply rejects only this attempt, and says nothing about earlier attempts. It
  * may come from a host or from the app. */
-static bool is_refusal(const struct reply *reply)
+static bool is_rejection(const struct reply *reply)
 {
     return error_is_definite(reply->code) && !reply_is_final(reply);
 }
@@ -87,10 +87,10 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
     struct reply reply = {code, body};
     if (code != ERROR_BAD_REQUEST)
         limit_peak_add(&host->monitor.request_bytes, waiter->size, host->now_us);
-    if (waiter->uncertain && is_refusal(&reply)) {
+    if (waiter->uncertain && is_rejection(&reply)) {
         char text[128];
         snprintf(text, sizeof text,
-                 "the last attempt was refused (%s), but an earlier one may have been done",
+                 "the last attempt was rejected (%s), but an earlier one may have been done",
                  error_name(code));
         code = code == ERROR_DISK_FULL ? ERROR_COMMIT_UNKNOWN : ERROR_TIMEOUT;
         reply_write_error(scratch_clear(host), code, text);

@@ -154,7 +154,7 @@ static void leave_service(struct host *host, raft_index index, const char *how)
     if (host->snapshots->stage != SNAPSHOT_FINISHING) snapshot_abandon(host);
     divergence_set_consistency(host, HOST_DIVERGED);
     while (asked->first != NULL)
-        divergence_refuse(host, asked->first);
+        divergence_reject(host, asked->first);
 }
 
 /* Logs the answers that came from the wrong state. The ring is then emptied, so that a relapse does
@@ -200,7 +200,7 @@ void divergence_damaged(struct host *host)
         leave_service(host, host->applied, "by damaged memory, found after");
 }
 
-void divergence_refuse(struct host *host, struct waiter *waiter)
+void divergence_reject(struct host *host, struct waiter *waiter)
 {
     answer_later(host, waiter, ERROR_UNAVAILABLE,
                  consistencies[host->divergence->report.consistency].text);

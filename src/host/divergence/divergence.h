@@ -49,7 +49,7 @@ static inline bool depends_on_state(unsigned entry_type)
     return entry_type == RAFT_COMMAND || entry_type == RAFT_DEPLOY || entry_type == RAFT_RESTORE;
 }
 /* Rejects the request with UNAVAILABLE, and the reason why the node does not trust its state. */
-void divergence_refuse(struct host *host, struct waiter *waiter);
+void divergence_reject(struct host *host, struct waiter *waiter);
 /* Returns whether a snapshot or a copy of the SQL tables at this index may go to another node. */
 bool divergence_allows_send(const struct host *host, raft_index index);
 

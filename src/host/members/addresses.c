@@ -171,7 +171,7 @@ static void note_duplicate(struct host *host, struct member *member, const struc
     member->duplicate_us = host_now(host);
 }
 
-static enum error_code refuse_copy(struct host *host, struct member *member,
+static enum error_code reject_copy(struct host *host, struct member *member,
                                    const struct hello *hello, struct error *error)
 {
     note_duplicate(host, member, hello);
@@ -186,7 +186,7 @@ enum error_code address_check_hello(struct host *host, struct member *member,
     address_normalize(hello->address, stated);
     bool another = member->boot_id != 0 && hello->boot_id != member->boot_id;
     if (member->alternations >= ALTERNATIONS_MAX && hello->boot_id == member->newest_boot_id)
-        return refuse_copy(host, member, hello, error);
+        return reject_copy(host, member, hello, error);
     if (!another || strcmp(stated, member->at) == 0) return ERROR_OK;
 
     uint64_t now_us = host_now(host);
@@ -199,7 +199,7 @@ enum error_code address_check_hello(struct host *host, struct member *member,
         /* This sends a hello on open connections, which the peer answers. */
         members_update_peers(host);
     }
-    if (there) return refuse_copy(host, member, hello, error);
+    if (there) return reject_copy(host, member, hello, error);
     return error_set(error, ERROR_UNAVAILABLE,
                      "%s was at %s a moment ago: it is asked whether it still is", member->id.text,
                      member->at);

@@ -461,20 +461,22 @@ static enum error_code step_configure(struct host *host, struct raft_configure *
 static void configure(struct task *task, raft_index expected)
 {
     static const char *const texts[] = {
-        [RAFT_REFUSAL_NONE] = "refused",
-        [RAFT_REFUSAL_NOT_LEADER] = NULL,
-        [RAFT_REFUSAL_DISK_FULL] = NULL,
-        [RAFT_REFUSAL_PENDING] =
+        [RAFT_REJECTION_NONE] = "rejected",
+        [RAFT_REJECTION_NOT_LEADER] = NULL,
+        [RAFT_REJECTION_DISK_FULL] = NULL,
+        [RAFT_REJECTION_PENDING] =
             "another change of membership is under way: try again when it is done",
-        [RAFT_REFUSAL_TOO_EARLY] = "the leader is new: try again in a moment",
-        [RAFT_REFUSAL_TRANSFER] = "a leadership transfer is in progress: try again when it is done",
-        [RAFT_REFUSAL_STALE] = "the configuration is not the expected one any more: read it again",
-        [RAFT_REFUSAL_MALFORMED] = "the configuration asked for is malformed",
-        [RAFT_REFUSAL_NO_VOTERS] = "no voter would be left",
-        [RAFT_REFUSAL_NO_CHANGE] = "there is nothing to change",
-        [RAFT_REFUSAL_INCARNATION] =
+        [RAFT_REJECTION_TOO_EARLY] = "the leader is new: try again in a moment",
+        [RAFT_REJECTION_TRANSFER] =
+            "a leadership transfer is in progress: try again when it is done",
+        [RAFT_REJECTION_STALE] =
+            "the configuration is not the expected one any more: read it again",
+        [RAFT_REJECTION_MALFORMED] = "the configuration asked for is malformed",
+        [RAFT_REJECTION_NO_VOTERS] = "no voter would be left",
+        [RAFT_REJECTION_NO_CHANGE] = "there is nothing to change",
+        [RAFT_REJECTION_INCARNATION] =
             "the cluster knows this id with other data: remove it first, then add it",
-        [RAFT_REFUSAL_NOT_CAUGHT_UP] =
+        [RAFT_REJECTION_NOT_CAUGHT_UP] =
             "it has not caught up yet: it becomes a voter when it has, or by force",
     };
     struct host *host = task->host;
@@ -484,13 +486,13 @@ static void configure(struct task *task, raft_index expected)
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
-    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) {
+    } else if (change.rejection == RAFT_REJECTION_NO_CHANGE) {
         /* The core reports this only if no other change is in progress. */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
-    } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {
+    } else if (change.rejection == RAFT_REJECTION_TOO_EARLY) {
         suspend(host, task->waiter, retry_at(host));
     } else {
-        answer_error(host, task->waiter, code, texts[change.refusal]);
+        answer_error(host, task->waiter, code, texts[change.rejection]);
     }
 }
 

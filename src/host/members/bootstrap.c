@@ -375,7 +375,7 @@ uint64_t bootstrap_wakes_us(const struct host *host)
 {
     const struct bootstrap *bootstrap = host->bootstrap;
     if (host->wiped) return 0;
-    if (bootstrap->stage == BOOTSTRAP_REFUSED) return bootstrap->retry_us;
+    if (bootstrap->stage == BOOTSTRAP_REJECTED) return bootstrap->retry_us;
     if (bootstrap->stage == BOOTSTRAP_GATHERING) return bootstrap->found_us;
     return bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target)
                ? bootstrap->ask_us
@@ -452,7 +452,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     if (redirected && reply->code == ERROR_NOT_LEADER)
         host_log(host, LOG_LEVEL_INFO,
                  "the member that was asked does not lead: asking the leader");
-    else if (is_new_warning(&bootstrap->refused, &error))
+    else if (is_new_warning(&bootstrap->rejected, &error))
         host_log(host, LOG_LEVEL_WARN, "%s; asking again", error.text);
     return true;
 }
@@ -485,7 +485,8 @@ void bootstrap_timer(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (host->wiped) return;
-    if (bootstrap->stage == BOOTSTRAP_REFUSED && host_now(host) >= bootstrap->retry_us) store(host);
+    if (bootstrap->stage == BOOTSTRAP_REJECTED && host_now(host) >= bootstrap->retry_us)
+        store(host);
     if (bootstrap->stage != BOOTSTRAP_GATHERING || bootstrap->found_us == 0 ||
         host_now(host) < bootstrap->found_us)
         return;

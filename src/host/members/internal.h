@@ -133,7 +133,7 @@ enum bootstrap_stage {
     BOOTSTRAP_GATHERING, /* it waits for the hellos of all --peers */
     BOOTSTRAP_JOINING,   /* it asks a member to add it */
     BOOTSTRAP_STORING,   /* the first configuration is being stored */
-    BOOTSTRAP_REFUSED,   /* the disk was full: retry at retry_us */
+    BOOTSTRAP_REJECTED,  /* the disk was full: retry at retry_us */
 };
 
 /* One address of --peers or --join. */
@@ -167,7 +167,7 @@ struct bootstrap {
     /* ask the same member again, once, because its answer may have been lost */
     bool ask_again, asked_again;
     uint64_t request_id;  /* of the pending request; 0: none */
-    uint64_t refused;     /* hash of the last temporary rejection, which is not logged again */
+    uint64_t rejected;    /* hash of the last temporary rejection, which is not logged again */
     struct buffer labels; /* the labels that this node asks for */
     raft_term init_term;  /* the term in which this node proposed INIT; 0: never */
 };
@@ -214,7 +214,7 @@ const char *server_wants(const struct raft_server *server);
 #define ADMISSIONS_MAX 16
 #define POLICY_LOGGED  8
 
-enum policy_decision { POLICY_ASKED, POLICY_LEARNER, POLICY_VOTER, POLICY_REFUSED, POLICY_FAILED };
+enum policy_decision { POLICY_ASKED, POLICY_LEARNER, POLICY_VOTER, POLICY_REJECTED, POLICY_FAILED };
 
 /* A server that asks to join, and the answer of the policy. */
 struct admission {
@@ -222,7 +222,7 @@ struct admission {
     uint64_t request_id; /* 0: a free slot */
     uint64_t asked_us;
     enum policy_decision decision;
-    struct error error; /* REFUSED, FAILED: why */
+    struct error error; /* REJECTED, FAILED: why */
 };
 
 struct policy {
@@ -234,9 +234,9 @@ struct policy {
     struct admission admissions[ADMISSIONS_MAX];
     uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
     size_t logged_at;
-    struct error problem; /* why the policy failed last time; code OK: it did not */
-    struct error refusal; /* the last rejected action and the reason */
-    struct error done;    /* the last action that was carried out */
+    struct error problem;   /* why the policy failed last time; code OK: it did not */
+    struct error rejection; /* the last rejected action and the reason */
+    struct error done;      /* the last action that was carried out */
 };
 
 bool policy_runs(const struct host *host); /* Returns true if a policy decides who votes. */

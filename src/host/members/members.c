@@ -287,7 +287,7 @@ uint64_t cluster_recovered_from(struct slice first_configuration)
 /* After `repair recover` there are two clusters: nodes of the abandoned one must not talk to the
  * recovered one, and both sides must know why. Neither stops by itself, because only an operator
  * knows which one is right. */
-static enum error_code refuse_cluster(struct host *host, const struct hello *hello,
+static enum error_code reject_cluster(struct host *host, const struct hello *hello,
                                       struct error *error)
 {
     const struct identity *it = &hello->identity;
@@ -373,7 +373,7 @@ static enum error_code check_member(struct host *host, const struct hello *hello
     const struct identity *it = &hello->identity;
     struct member *member = member_find(host, it->id);
     if (it->cluster != 0 && it->cluster != host->identity.cluster)
-        return refuse_cluster(host, hello, error);
+        return reject_cluster(host, hello, error);
     if (member != NULL) note_wiped(member, hello);
     bool same = member == NULL || member->incarnation == it->incarnation;
     if (!same && !succeeds(host, hello))

@@ -15,7 +15,7 @@
  * lost its data has lost its vote too, so policy_voters_min does not keep it from being replaced.
  *
  * An answer is an array of [verb, text]. For a server that asks to join, it is one ["admit",
- * "learner" or "voter"] or ["refuse", reason]. Otherwise the verbs are promote, evict, replace,
+ * "learner" or "voter"] or ["reject", reason]. Otherwise the verbs are promote, evict, replace,
  * demote and leader, each with the id of a server.
  *
  * There is no policy if policy_interval_ms is 0 or the port is null. Servers that join then become
@@ -162,8 +162,8 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
         return error_set(error, ERROR_UNAVAILABLE,
                          "the membership policy has failed, so no server can join: %.400s",
                          one->error.text);
-    if (one->decision == POLICY_REFUSED)
-        return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy refuses %s: %.400s",
+    if (one->decision == POLICY_REJECTED)
+        return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy rejects %s: %.400s",
                          server->id.text, one->error.text);
     return ERROR_OK;
 }
@@ -364,11 +364,11 @@ static bool policy_act(struct host *host, struct slice verb, struct slice text, 
     if (action.postponed) return false;
     if (action.why[0] != 0) {
         int length = (int)(text.size < 80 ? text.size : 80);
-        host->counters.policy_refused++;
-        error_set(&host->policy->refusal, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s",
+        host->counters.policy_rejected++;
+        error_set(&host->policy->rejection, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s",
                   SLICE_PRINTF(verb), length, (const char *)text.data, action.why);
-        log_once(host, LOG_LEVEL_WARN, "refused an action of the membership policy",
-                 host->policy->refusal.text);
+        log_once(host, LOG_LEVEL_WARN, "rejected an action of the membership policy",
+                 host->policy->rejection.text);
         return false;
     }
     enum error_code code = verbs[v].edit != NULL ? admin_edit(host, verbs[v].edit, &action.id, NULL)
@@ -408,7 +408,7 @@ static bool is_well_formed(struct slice actions, uint32_t *count)
         return false;
     for (uint32_t i = 0; i < *count; i++) {
         if (!policy_read_action(&reader, &verb, &text)) return false;
-        bool known = slice_is(verb, "admit") || slice_is(verb, "refuse");
+        bool known = slice_is(verb, "admit") || slice_is(verb, "reject");
         if (!known && find_verb(verb) == VERBS) return false;
     }
     return true;
@@ -453,11 +453,11 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
         mp_read_array(&reader, &count);
         policy_read_action(&reader, &verb, &text);
     }
-    bool refuses = slice_is(verb, "refuse");
+    bool rejects = slice_is(verb, "reject");
     bool admits = slice_is(verb, "admit");
     bool votes = slice_is(text, "voter");
-    if (problem == NULL && refuses) {
-        one->decision = POLICY_REFUSED;
+    if (problem == NULL && rejects) {
+        one->decision = POLICY_REJECTED;
         error_set(&one->error, ERROR_MEMBERSHIP_DENIED, "%.*s",
                   (int)(text.size < 400 ? text.size : 400), (const char *)text.data);
         host->counters.policy_done++;
@@ -468,7 +468,7 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
         host->policy->problem.code = ERROR_OK;
     } else {
         fail(host, problem != NULL ? problem->text
-                                   : "it is to admit or to refuse one server, and does neither");
+                                   : "it is to admit or to reject one server, and does neither");
         one->decision = POLICY_FAILED;
         one->error = host->policy->problem;
     }

@@ -152,6 +152,6 @@ void policy_write_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "done_last", policy->done.text);
     mp_put_u64(&map, "failed", host->counters.policy_failed);
     mp_put_text(&map, "problem", policy->problem.code != ERROR_OK ? policy->problem.text : "");
-    mp_put_text(&map, "refusal", policy->refusal.text);
-    mp_put_u64(&map, "refused", host->counters.policy_refused);
+    mp_put_text(&map, "rejection", policy->rejection.text);
+    mp_put_u64(&map, "rejected", host->counters.policy_rejected);
 }

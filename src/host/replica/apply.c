@@ -159,7 +159,7 @@ void app_runs(struct host *host)
                        system_config(host->system));
 }
 
-enum error_code apply_refuse(struct host *host, enum error_code code, const char *format, ...)
+enum error_code apply_reject(struct host *host, enum error_code code, const char *format, ...)
 {
     char text[ERROR_TEXT_MAX];
     va_list arguments;
@@ -172,9 +172,9 @@ enum error_code apply_refuse(struct host *host, enum error_code code, const char
 }
 
 /* A retry of the skipped command gets the same reply. */
-enum error_code refuse_skipped(struct host *host)
+enum error_code reject_skipped(struct host *host)
 {
-    return apply_refuse(host, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not done");
+    return apply_reject(host, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not done");
 }
 
 /* The `session` of a keyed entry holds the hash of its idempotency key, which the app must not see
@@ -366,12 +366,12 @@ static enum error_code command_ran(struct host *host, const struct raft_entry *e
 
 static enum error_code apply_command(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
+    if (!host->app_loaded) return apply_reject(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
     struct sessions *sessions = &host->system->sessions;
     struct buffer *reply = &host->reply;
     enum error_code code;
     if (!sessions_admit(sessions, &host->settings, entry, &code, reply)) return code;
-    if (skip_due(host, entry->index)) return command_ran(host, entry, refuse_skipped(host));
+    if (skip_due(host, entry->index)) return command_ran(host, entry, reject_skipped(host));
     uint64_t fence;
     if (import_read_fence(entry->payload.bytes, &fence)) system_pass_fence(host->system, fence);
     host->system->entry = stamps_of(host, entry);
@@ -381,7 +381,7 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
 /* Without an app there are no replicated settings, and no sessions. */
 static enum error_code apply_session(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
+    if (!host->app_loaded) return apply_reject(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
     struct system *system = host->system;
     enum error_code code = sessions_apply(&system->sessions, &host->settings, entry,
                                           system->session_offset, &host->reply);

@@ -109,7 +109,7 @@ static enum error_code parse_change(const struct host *host, struct slice argume
     return check_own(host, change, error);
 }
 
-static void refuse(struct host *host, struct waiter *waiter, const struct error *error)
+static void reject(struct host *host, struct waiter *waiter, const struct error *error)
 {
     answer_error(host, waiter, error->code == ERROR_USAGE ? ERROR_BAD_REQUEST : error->code,
                  error->text);
@@ -123,7 +123,7 @@ bool settings_ask(struct host *host, struct waiter *waiter)
     enum setting_scope scope = SETTING_NODE;
     if (!is_admin_action(waiter, "config", &arguments)) return false;
     if (parse_change(host, arguments, &change, &scope, &error) != ERROR_OK) {
-        refuse(host, waiter, &error);
+        reject(host, waiter, &error);
         return true;
     }
     if (scope == SETTING_REPLICATED) return false;
@@ -159,7 +159,7 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
         code = error_set(&error, ERROR_UNAVAILABLE,
                          "the cluster has no app yet, with which its settings come");
     if (code != ERROR_OK) {
-        refuse(host, waiter, &error);
+        reject(host, waiter, &error);
         return;
     }
     settings_payload_encode(&change, scratch_clear(host));

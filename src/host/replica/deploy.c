@@ -167,9 +167,9 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
     if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index;
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,
-                 "the app %016" PRIx64 " is refused at index %" PRIu64 ", nothing has changed: %s",
+                 "the app %016" PRIx64 " is rejected at index %" PRIu64 ", nothing has changed: %s",
                  bundle_name(apply->bundle), entry->index, apply->error.text);
-        return apply_refuse(host, code, "the app is refused, nothing has changed: %.400s",
+        return apply_reject(host, code, "the app is rejected, nothing has changed: %.400s",
                             apply->error.text);
     }
     struct machine_entry stamps = stamps_of(host, entry);
@@ -211,9 +211,9 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
     const struct system *system = host->system;
     struct payload deploy;
     if (!read_payload(entry->payload.bytes, &deploy)) return apply_unknown(host, entry);
-    if (skip_due(host, entry->index)) return refuse_skipped(host);
+    if (skip_due(host, entry->index)) return reject_skipped(host);
     if (!system->initialised)
-        return apply_refuse(
+        return apply_reject(
             host, ERROR_CONFLICT,
             "the cluster has no app yet: its first one comes with the nodes' start");
     if (host->app_loaded && slice_equal(deploy.bundle, system_bundle(system))) {
@@ -221,13 +221,13 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
         return ERROR_OK;
     }
     if (!deploy.any && deploy.replaces != system->app_hash)
-        return apply_refuse(host, ERROR_CONFLICT,
+        return apply_reject(host, ERROR_CONFLICT,
                             "it is meant to follow the app %016" PRIx64
                             ", and the cluster's is %016" PRIx64
                             ": look at what that changed, and deploy again",
                             deploy.replaces, system->app_hash);
     if (restore_is_staged(host))
-        return apply_refuse(host, ERROR_CONFLICT,
+        return apply_reject(host, ERROR_CONFLICT,
                             "a backup is being restored: wait until it is done, or give it up with "
                             "`moonclave restore --abort`");
     return begin(host, entry, &deploy);

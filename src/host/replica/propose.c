@@ -9,7 +9,7 @@
 
 #include <assert.h>
 
-#define SMALL_COMMAND_BYTES 1024 /* see checks_early and refuse_for_space */
+#define SMALL_COMMAND_BYTES 1024 /* see checks_early and reject_for_space */
 
 static struct raft_entry *batch_entry(struct host *host, size_t i)
 {
@@ -75,7 +75,7 @@ static size_t gather(struct host *host)
     return count;
 }
 
-static void refuse_from(struct host *host, size_t bytes_min, const char *text)
+static void reject_from(struct host *host, size_t bytes_min, const char *text)
 {
     struct waiter *next;
     for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL;
@@ -89,19 +89,19 @@ static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 /* Below the free-space threshold, only small commands enter the log. They are marked with
  * NO_GROWTH, so every node runs those that delete and rolls back those that add data. During a
  * restore no snapshot can shorten the log, so the remaining space is kept for the restore. */
-static void refuse_for_space(struct host *host)
+static void reject_for_space(struct host *host)
 {
     if (host->role != RAFT_LEADER) return;
     if (host->sql_full)
-        refuse_from(
+        reject_from(
             host, 0,
             "the leader's disk has no space for the rows of the SQL tables: free some space");
     else if (host->space.below && restore_is_staged(host))
-        refuse_from(host, 0,
+        reject_from(host, 0,
                     "the leader is low on disk space while a backup is being restored: wait, free "
                     "some space, or cancel the restore with `moonclave restore --abort`");
     else if (host->space.below)
-        refuse_from(host, SMALL_COMMAND_BYTES + 1,
+        reject_from(host, SMALL_COMMAND_BYTES + 1,
                     "the leader is low on disk space, so commands of more than 1 KiB are rejected: "
                     "free some space, or delete data with smaller commands");
 }
@@ -144,7 +144,7 @@ static void batch_accepted(struct host *host, size_t count)
 
 /* The entries were certainly not appended, so the commands may go to another leader. A command that
  * an earlier attempt may have executed cannot be rejected, so it is retried. */
-static void batch_refused(struct host *host, size_t count, enum error_code code)
+static void batch_rejected(struct host *host, size_t count, enum error_code code)
 {
     bool transferring = code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE;
     bool temporary = code == ERROR_OVERLOADED || code == ERROR_DISK_FULL;
@@ -174,7 +174,7 @@ static bool propose_commands(struct host *host)
         host->batch->awaits_commits =
             host->now_us < host->batch->proposed_us + timeouts_us(host, 1) / 2;
         if (host->batch->awaits_commits) return false;
-        batch_refused(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
+        batch_rejected(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
         return true;
     }
     enum error_code code = propose_batch(host, count);
@@ -182,7 +182,7 @@ static bool propose_commands(struct host *host)
     if (code == ERROR_OK) {
         batch_accepted(host, count);
     } else {
-        batch_refused(host, count, code);
+        batch_rejected(host, count, code);
     }
     return true;
 }
@@ -199,8 +199,8 @@ void propose_poll(struct host *host)
     /* A halted node cannot learn the outcome of a command. Waiting commands would fill the limit,
      * and lock out the operator who wants to skip the entry. */
     while (host->halted && commands->first != NULL)
-        skip_refuse(host, commands->first);
-    refuse_for_space(host);
+        skip_reject(host, commands->first);
+    reject_for_space(host);
     bool more = true;
     while (more && commands->count > 0 && host_runs(host))
         more = propose_commands(host);
@@ -266,7 +266,7 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
                  struct slice payload)
 {
     if (!state_trusted(host) && depends_on_state(type)) {
-        divergence_refuse(host, waiter);
+        divergence_reject(host, waiter);
         return;
     }
     enum error_code code = propose_one(host, type, payload);

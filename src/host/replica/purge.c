@@ -30,7 +30,7 @@ void purge_propose(struct host *host, struct waiter *waiter, struct slice argume
 enum error_code apply_purge(struct host *host, const struct raft_entry *entry)
 {
     if (!host->system->initialised)
-        return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
+        return apply_reject(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
     if (!sessions_erase(&host->system->sessions)) return apply_done(host, "index", 0);
     system_purge(host->system, entry->index);
     return apply_done(host, "index", entry->index);

@@ -27,9 +27,9 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
 /* These three write the reply to an entry: either {key: number}, or an error that says why the
  * entry had no effect. */
 enum error_code apply_done(struct host *host, const char *key, uint64_t number);
-enum error_code apply_refuse(struct host *host, enum error_code code, const char *format, ...)
+enum error_code apply_reject(struct host *host, enum error_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
-enum error_code refuse_skipped(struct host *host);
+enum error_code reject_skipped(struct host *host);
 /* These two stop the node, because the machine is out of memory, or because a newer program wrote
  * the entry. */
 enum error_code machine_failed(struct host *host, raft_index index);
@@ -79,7 +79,7 @@ bool deploying(const struct host *host);
 /* Returns whether a committed SKIP names this entry. */
 bool skip_due(const struct host *host, raft_index index);
 /* Rejects a request because this node has halted. */
-void skip_refuse(struct host *host, struct waiter *waiter);
+void skip_reject(struct host *host, struct waiter *waiter);
 /* Runs the action `skip` on the leader. */
 void skip_ask(struct host *host, struct waiter *waiter, raft_index index);
 

@@ -99,10 +99,10 @@ enum error_code apply_settings(struct host *host, const struct raft_entry *entry
         return error.code;
     }
     if (!host->system->initialised)
-        return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
+        return apply_reject(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
     settings_change_apply(&change, &after);
     if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
-        return apply_refuse(host, ERROR_CONFLICT,
+        return apply_reject(host, ERROR_CONFLICT,
                             "another change came first, and together they are unsafe");
     if (change.revoked.size > 0)
         host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64,

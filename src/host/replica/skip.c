@@ -128,7 +128,7 @@ raft_index host_halted(const struct host *host)
     return host->halted ? host->skips->crash_index : 0;
 }
 
-void skip_refuse(struct host *host, struct waiter *waiter)
+void skip_reject(struct host *host, struct waiter *waiter)
 {
     answer_later(host, waiter, ERROR_UNAVAILABLE,
                  "this node has halted before an entry that crashed it twice");

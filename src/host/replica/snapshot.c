@@ -45,7 +45,7 @@
 void snapshot_ask(struct host *host, struct waiter *waiter)
 {
     if (state_diverged(host)) {
-        divergence_refuse(host, waiter);
+        divergence_reject(host, waiter);
     } else if (!host->system->initialised && !host->restoring) {
         answer_error(host, waiter, ERROR_UNAVAILABLE, "there is nothing to save on this node yet");
     } else if (restore_is_staged(host)) {
@@ -280,7 +280,7 @@ static void finish(struct host *host)
                                           .meta = snapshots->meta});
 }
 
-static void refused(struct host *host, enum error_code code);
+static void rejected(struct host *host, enum error_code code);
 
 /* Returns true if more can be written immediately. */
 static bool write_slice(struct host *host)
@@ -295,7 +295,7 @@ static bool write_slice(struct host *host)
     /* A snapshot that is too large is abandoned before it fills the disk, so that the log can still
      * be written. */
     if (!space_fits(host, host->space.written_bytes + snapshots->piece.size)) {
-        refused(host, ERROR_DISK_FULL);
+        rejected(host, ERROR_DISK_FULL);
         return false;
     }
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) ||
@@ -532,7 +532,7 @@ static void answer_waiters(struct host *host, enum error_code code)
     }
 }
 
-static void refused(struct host *host, enum error_code code)
+static void rejected(struct host *host, enum error_code code)
 {
     struct snapshots *snapshots = host->snapshots;
     if (code == ERROR_DISK_FULL && !snapshots->lacks_space)
@@ -592,7 +592,7 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
     struct snapshots *snapshots = host->snapshots;
     if (snapshots->stage == SNAPSHOT_NONE || report->token != snapshots->token) return;
     if (report->code != ERROR_OK) {
-        refused(host, report->code);
+        rejected(host, report->code);
     } else if (report->kind == HOST_SNAPSHOT_WRITE) {
         assert(snapshots->given > 0);
         snapshots->given--;
@@ -604,8 +604,8 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
 
 void snapshot_reported(struct host *host, const struct host_snapshot_report *report)
 {
-    bool refusal = report->code == ERROR_DISK_FULL || report->code == ERROR_UNAVAILABLE;
-    if (report->code != ERROR_OK && !refusal) {
+    bool rejection = report->code == ERROR_DISK_FULL || report->code == ERROR_UNAVAILABLE;
+    if (report->code != ERROR_OK && !rejection) {
         host_fatal(host, report->error);
         return;
     }
@@ -624,7 +624,7 @@ void snapshot_reported(struct host *host, const struct host_snapshot_report *rep
     case HOST_SNAPSHOT_RECEIVE:
         if (report->code == ERROR_DISK_FULL) host->space.incoming_failed = true;
         chunk_reported(host, report,
-                       refusal ? RAFT_EVENT_SNAPSHOT_FAILED : RAFT_EVENT_CHUNK_WRITTEN);
+                       rejection ? RAFT_EVENT_SNAPSHOT_FAILED : RAFT_EVENT_CHUNK_WRITTEN);
         break;
     case HOST_SNAPSHOT_INSTALL: install_reported(host, report); break;
     case HOST_SNAPSHOT_ABORT:

@@ -86,8 +86,8 @@ void forward_or_suspend(struct host *host, struct waiter *waiter)
 {
     const struct member *leader =
         raft_id_none(&host->leader) ? NULL : member_find(host, host->leader.text);
-    bool refused = waiter->term == host->term;
-    if (!host_runs(host) || leader == NULL || refused || is_self(host, leader->id.text)) {
+    bool rejected = waiter->term == host->term;
+    if (!host_runs(host) || leader == NULL || rejected || is_self(host, leader->id.text)) {
         suspend(host, waiter, waiter->deadline_us);
     } else if (leader->lost_until_us > host->now_us) {
         suspend(host, waiter, leader->lost_until_us);

@@ -25,7 +25,7 @@ struct peaks {
 struct long_queries {
     uint64_t running;         /* the `arrival` of the request whose call runs; 0: none */
     struct raft_payload body; /* a reference to the body of the running plain query */
-    struct error refusal;     /* why the check of a deploy, which runs like a query, has failed */
+    struct error rejection;   /* why the check of a deploy, which runs like a query, has failed */
     raft_index floor;         /* the next query waits until this entry is applied */
     uint64_t yield_until_us;  /* the next query also waits until this time; 0: no delay */
     bool live_next;           /* a live query runs next, if one is waiting */
@@ -132,7 +132,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
  * in one batch, and starts one read round for all queries. */
 void submit_route(struct host *host);
 /* Sends the rejections that answer_later has recorded. */
-void submit_send_refusals(struct host *host);
+void submit_send_rejections(struct host *host);
 
 /* ---- forward.c ---- */
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,

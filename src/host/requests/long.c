@@ -78,7 +78,7 @@ static enum error_code run_check(struct host *host)
     (void)(mp_read_array(&reader, &(uint32_t){0}) && mp_skip(&reader, NULL) &&
            mp_skip(&reader, &arguments) && mp_get_string(arguments, "bundle", &bundle));
     return host->ports.check_selects(host->ports.context, bundle,
-                                     &host->requests->long_queries.refusal);
+                                     &host->requests->long_queries.rejection);
 }
 
 static void check_ended(struct host *host, enum error_code code)
@@ -87,8 +87,8 @@ static void check_ended(struct host *host, enum error_code code)
     blob_unref(host->requests->long_queries.body.blob);
     if (waiter != NULL && code == ERROR_SCRIPT) {
         struct error shown;
-        error_set(&shown, code, "the app is refused, nothing has changed: %.400s",
-                  host->requests->long_queries.refusal.text);
+        error_set(&shown, code, "the app is rejected, nothing has changed: %.400s",
+                  host->requests->long_queries.rejection.text);
         answer_error(host, waiter, code, shown.text);
     } else if (waiter != NULL) {
         waiter->checked = code == ERROR_OK;

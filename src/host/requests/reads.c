@@ -51,7 +51,7 @@ void reads_add(struct host *host, struct waiter *waiter)
     if (waiter->consistency == CONSISTENCY_STALE) {
         waiter_move(&host->waiters, waiter, WAITER_READING);
     } else if (host->halted) {
-        skip_refuse(host, waiter);
+        skip_reject(host, waiter);
     } else {
         if (*round == NULL) *round = round_new(reads);
         assert(!(*round)->answered); /* a query never joins a round that began before it */
@@ -242,7 +242,7 @@ static void leave_unreachable(struct host *host)
         for (struct waiter *waiter = round->waiters.first; waiter != NULL; waiter = next) {
             next = waiter->next;
             if (host->halted) {
-                skip_refuse(host, waiter);
+                skip_reject(host, waiter);
             } else if (!snapshot_is_asked(waiter)) {
                 arrive_again(host, waiter);
             }

@@ -226,7 +226,7 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
     if (stale || host_divergence(host)->consistency == HOST_DISPUTED)
-        divergence_refuse(host, waiter);
+        divergence_reject(host, waiter);
     else if (waiter->remote && host->role != RAFT_LEADER)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     else
@@ -301,7 +301,7 @@ static void route(struct host *host, struct waiter *waiter)
 /* ---- deadlines and rejections ---- */
 
 /* Names the limit that was reached and its value, so that users know what to change. */
-static void send_refusal(struct host *host, struct waiter *waiter)
+static void send_rejection(struct host *host, struct waiter *waiter)
 {
     char text[ERROR_TEXT_MAX], value[SETTING_TEXT_MAX];
     const char *message = waiter->message;
@@ -377,7 +377,7 @@ static void wake_due(struct host *host)
     while ((waiter = waiters_first_due(&host->waiters)) != NULL &&
            waiter->wake_us <= host->now_us) {
         if (waiter->state == WAITER_ANSWERED)
-            send_refusal(host, waiter);
+            send_rejection(host, waiter);
         else if (waiter->state == WAITER_LIVE)
             live_leave(host, waiter, true);
         else if (waiter->deadline_us <= host->now_us)
@@ -401,9 +401,9 @@ void submit_route(struct host *host)
     reads_ask(host);
 }
 
-void submit_send_refusals(struct host *host)
+void submit_send_rejections(struct host *host)
 {
     struct waiter_list *answered = &host->waiters.lists[WAITER_ANSWERED];
     while (answered->first != NULL)
-        send_refusal(host, answered->first);
+        send_rejection(host, answered->first);
 }

@@ -34,7 +34,7 @@ void sessions_put(struct sessions *sessions, struct state_table *table, struct s
 }
 
 /* Replies with an error whose text is the same on every node. */
-__attribute__((format(printf, 4, 5))) static bool refuse(enum error_code *code,
+__attribute__((format(printf, 4, 5))) static bool reject(enum error_code *code,
                                                          struct buffer *reply, enum error_code why,
                                                          const char *format, ...)
 {
@@ -179,7 +179,7 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
     if (session != NULL)
         touch(sessions, session);
     else
-        refuse(code, reply, ERROR_SESSION_EXPIRED,
+        reject(code, reply, ERROR_SESSION_EXPIRED,
                "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
                "to make room for other sessions, or was opened with a token of another name",
                entry->session);
@@ -346,11 +346,11 @@ static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
     return same_inputs || kept->command_hash == command_hash(entry);
 }
 
-static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code,
+static bool reject_reuse(const struct raft_entry *entry, enum error_code *code,
                          struct buffer *reply)
 {
     if (entry->provenance.inputs_hash != 0)
-        return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
+        return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                       "this idempotency key was used for another request, or the handler "
                       "sent another command in an earlier attempt: what was done then stands, and "
                       "this command was "
@@ -358,7 +358,7 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code,
                       "queries what its "
                       "command changes, make random values and times in the command, with "
                       "ctx.random() and ctx.time");
-    return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
+    return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
                   "not done",
                   entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
@@ -369,9 +369,9 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code,
 static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code,
                    struct buffer *reply)
 {
-    if (!is_retry(entry, kept)) return refuse_reuse(entry, code, reply);
+    if (!is_retry(entry, kept)) return reject_reuse(entry, code, reply);
     if (kept->code == KEPT_ERASED)
-        return refuse(code, reply, KEPT_ERASED,
+        return reject(code, reply, KEPT_ERASED,
                       "this command was executed before, and a purge has erased its reply: it was "
                       "not executed again. Query the state to learn its outcome");
     *code = kept->code;
@@ -396,22 +396,22 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     name_of(entry, name);
     if (idempotency_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
     if (idempotency_share_is_full(&sessions->keys, settings, sharer_of(entry)))
-        return refuse(code, reply, ERROR_OVERLOADED,
+        return reject(code, reply, ERROR_OVERLOADED,
                       "this client's recent idempotency keys fill its share of "
                       "idempotency_bytes_max: the command was "
                       "not done. Send fewer commands");
     if (!idempotency_full(&sessions->keys, settings)) return true;
-    return refuse(code, reply, ERROR_OVERLOADED,
+    return reject(code, reply, ERROR_OVERLOADED,
                   "the idempotency keys of the last %" PRIu64
                   " s fill idempotency_bytes_max, %" PRIu64 " bytes: the command was not done. %s",
                   sessions->keys.min_ms / 1000, settings->idempotency_bytes_max,
                   limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
 }
 
-static bool refuse_bytes(const struct settings *settings, enum error_code *code,
+static bool reject_bytes(const struct settings *settings, enum error_code *code,
                          struct buffer *reply)
 {
-    return refuse(code, reply, ERROR_OVERLOADED,
+    return reject(code, reply, ERROR_OVERLOADED,
                   "the replies kept in busy sessions fill session_bytes_max, %" PRIu64
                   " bytes: it was not done. %s",
                   settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
@@ -425,7 +425,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     struct session *session = use(sessions, entry, code, reply);
     if (session == NULL) return false;
     if (sequence == 0 || sequence > INT64_MAX)
-        return refuse(code, reply, ERROR_BAD_REQUEST,
+        return reject(code, reply, ERROR_BAD_REQUEST,
                       "a sequence in a session is from 1 to 2^63 - 1");
     struct state_value value = state_get(session->replies, state_key_integer((int64_t)sequence));
     if (value.type == STATE_STRING) {
@@ -435,7 +435,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
         return replay(entry, &kept, code, reply);
     }
     if (sequence <= session->floor)
-        return refuse(code, reply, ERROR_SEQUENCE_TOO_OLD,
+        return reject(code, reply, ERROR_SEQUENCE_TOO_OLD,
                       "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64
                       " was not done now",
                       entry->session, session->floor, sequence);
@@ -444,7 +444,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
     return make_room(sessions, settings->session_bytes_max + freed) ||
-           refuse_bytes(settings, code, reply);
+           reject_bytes(settings, code, reply);
 }
 
 bool sessions_admit(struct sessions *sessions, const struct settings *settings,
@@ -531,13 +531,13 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
 {
     while (sessions->count >= settings->sessions_max) {
         if (close_idle(sessions, SESSION_IDLE_MS)) continue;
-        return refuse(code, reply, ERROR_OVERLOADED,
+        return reject(code, reply, ERROR_OVERLOADED,
                       "%zu sessions were used within the last second, and sessions_max is %" PRIu64
                       ". %s",
                       sessions->count, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
     }
     if (!make_room(sessions, settings->session_bytes_max))
-        return refuse_bytes(settings, code, reply);
+        return reject_bytes(settings, code, reply);
     /* A session from before a recovery was opened with another offset, so it may already have this
      * id. */
     while (find(sessions, id) != NULL)

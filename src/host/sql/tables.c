@@ -385,7 +385,7 @@ bool sql_poll(struct host *host)
     if (!tables->active || host->dead) return false;
     bool more = selects_poll(host);
     copies_poll(host);
-    bool waited = !sql_let_apply(host), refused = !sql_let_propose(host);
+    bool waited = !sql_let_apply(host), rejected = !sql_let_propose(host);
     if (tables->restores && tables->open && !tables->discards &&
         tables->file.index >= tables->restored.index)
         tables->restores = false; /* An earlier process has already replaced the file. */
@@ -410,7 +410,7 @@ bool sql_poll(struct host *host)
     }
     queue_pending(host);
     note_lack(host);
-    return more || (waited && sql_let_apply(host)) || (refused && sql_let_propose(host));
+    return more || (waited && sql_let_apply(host)) || (rejected && sql_let_propose(host));
 }
 
 uint64_t sql_wakes_us(const struct host *host)
@@ -479,7 +479,7 @@ static void opened(struct host *host, const struct sql_job *job, const struct sq
     if (has_pending) forget_pending(tables, host->applied);
 }
 
-static void refused(struct host *host, const struct sql_job *job, const struct error *error)
+static void rejected(struct host *host, const struct sql_job *job, const struct error *error)
 {
     struct sql *tables = host->sql;
     if (error->code == ERROR_CORRUPT && job->kind != SQL_DISCARD) {
@@ -501,7 +501,7 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
     struct sql *tables = host->sql;
     tables->busy = false;
     if (report->error.code != ERROR_OK)
-        refused(host, job, &report->error);
+        rejected(host, job, &report->error);
     else if (job->kind == SQL_WRITE)
         written(host, job, report);
     else
@@ -529,7 +529,7 @@ void sql_queued(struct host *host, const struct sql_job *job, const struct sql_r
     assert(host->sql->queuing);
     struct sql *tables = host->sql;
     if (report->error.code != ERROR_OK) {
-        refused(host, job, &report->error);
+        rejected(host, job, &report->error);
     } else if (!tables->queue_is_stale) {
         const struct sql_job write = {.kind = SQL_WRITE,
                                       .position = job->position,

@@ -65,7 +65,7 @@ struct log_thread {
     struct jobs queue, done;
     struct log_thread_counters counters;
     /* A full disk has rejected a write, and the loop does not know it yet. Writes are dropped. */
-    bool refused;
+    bool rejected;
     /* Counts the rejected writes that the loop has collected. Writes that were submitted in an
      * earlier epoch are dropped, even if the thread has already taken them from the queue. */
     uint64_t epoch;
@@ -144,8 +144,8 @@ void log_thread_flush(struct log_thread *thread)
 static void accept_writes_again(struct log_thread *thread)
 {
     uv_mutex_lock(&thread->mutex);
-    assert(thread->refused);
-    thread->refused = false;
+    assert(thread->rejected);
+    thread->rejected = false;
     thread->epoch++;
     uv_mutex_unlock(&thread->mutex);
 }
@@ -202,7 +202,7 @@ static void complete(struct log_thread *thread, const struct job *given)
     bool first = STAILQ_EMPTY(&thread->done);
     STAILQ_INSERT_TAIL(&thread->done, result, link);
     thread->counters.store = store_counters(thread->store);
-    if (result->kind == JOB_PERSIST && result->code == ERROR_DISK_FULL) thread->refused = true;
+    if (result->kind == JOB_PERSIST && result->code == ERROR_DISK_FULL) thread->rejected = true;
     uv_mutex_unlock(&thread->mutex);
     if (first) thread->wake(thread->wake_context);
 }
@@ -213,10 +213,10 @@ static void complete(struct log_thread *thread, const struct job *given)
 static void maintain(struct log_thread *thread)
 {
     struct job result = {.kind = JOB_MAINTAIN};
-    uint64_t refusals = store_counters(thread->store).refusals, now_ns = uv_hrtime();
+    uint64_t rejections = store_counters(thread->store).rejections, now_ns = uv_hrtime();
     result.code = store_maintain(thread->store, &result.error);
     thread->maintenance_failed =
-        result.code != ERROR_OK || store_counters(thread->store).refusals > refusals;
+        result.code != ERROR_OK || store_counters(thread->store).rejections > rejections;
     if (now_ns >= thread->next_check_ns) {
         thread->next_check_ns = now_ns + CHECK_INTERVAL_NS;
         result.code =
@@ -261,11 +261,11 @@ static struct job *persist_group(struct log_thread *thread, struct job *job)
     struct job result = {.kind = JOB_PERSIST};
     size_t count = 0, entries = 0;
     uv_mutex_lock(&thread->mutex);
-    bool refused = thread->refused;
+    bool rejected = thread->rejected;
     uint64_t epoch = thread->epoch;
     uv_mutex_unlock(&thread->mutex);
     for (; job != NULL && job->kind == JOB_PERSIST; job = STAILQ_NEXT(job, link)) {
-        if (refused || job->epoch != epoch) continue;
+        if (rejected || job->epoch != epoch) continue;
         thread->writes =
             memory_grow(thread->writes, count, &thread->writes_capacity, sizeof *thread->writes);
         thread->writes[count++] = &job->persist;

@@ -16,15 +16,15 @@
 /* With larger snapshots, the log between three of them would outgrow the journal. */
 #define SNAPSHOT_BYTES (256u << 20)
 
-void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
+void history_check_space(struct history *history, raft_index newest, uint64_t rejections,
                          uint64_t free_bytes)
 {
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, newest);
     if (history->folder == NULL || meta == NULL) return;
-    bool refused = refusals != history->refusals;
-    history->refusals = refusals;
+    bool rejected = rejections != history->rejections;
+    history->rejections = rejections;
     history->has_space =
-        !refused && free_bytes >= FREE_BYTES + 2 * meta->size && meta->size <= SNAPSHOT_BYTES;
+        !rejected && free_bytes >= FREE_BYTES + 2 * meta->size && meta->size <= SNAPSHOT_BYTES;
 }
 
 void history_shorten(struct history *history)

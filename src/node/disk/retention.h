@@ -19,12 +19,12 @@ struct history {
     const char *folder;     /* null: no history is kept */
     raft_index released;    /* Raft needs no entry up to here */
     _Atomic raft_index cut; /* the history has no entry up to here */
-    uint64_t refusals; /* the number of writes that a full disk had rejected at the last check */
+    uint64_t rejections; /* the number of writes that a full disk had rejected at the last check */
     _Atomic bool has_space; /* there is enough disk space for the history */
 };
 
-/* Updates `has_space`. `refusals` counts all writes that a full disk has rejected. */
-void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
+/* Updates `has_space`. `rejections` counts all writes that a full disk has rejected. */
+void history_check_space(struct history *history, raft_index newest, uint64_t rejections,
                          uint64_t free_bytes);
 /* Drops from the history the entries that Raft has released, and their snapshots. */
 void history_shorten(struct history *history);

@@ -62,7 +62,7 @@ struct snapshot_thread {
     raft_index newest; /* the snapshot that the node would start from */
     raft_index needed; /* Raft needs no snapshot before this one */
     struct history history;
-    uint64_t refusals;
+    uint64_t rejections;
     uint64_t free_bytes; /* as last measured; UINT64_MAX: not known */
     bool hurried;        /* space is short, so a snapshot is written without pauses */
     /* These limit the hold for an archiver: see apply_hold. */
@@ -305,11 +305,11 @@ static enum error_code delete_older(struct snapshot_thread *thread, struct work 
  * node has overtaken. */
 static enum error_code release_files(struct snapshot_thread *thread, struct work *work)
 {
-    uint64_t log_errors = log_thread_counters(thread->log_thread).store.refusals;
-    uint64_t errors = log_errors + snapshot_thread_counters(thread).refusals;
+    uint64_t log_errors = log_thread_counters(thread->log_thread).store.rejections;
+    uint64_t errors = log_errors + snapshot_thread_counters(thread).rejections;
     thread->was_full = errors != thread->full_disk_errors;
     thread->full_disk_errors = errors;
-    history_check_space(&thread->history, thread->newest, thread->refusals + log_errors,
+    history_check_space(&thread->history, thread->newest, thread->rejections + log_errors,
                         work->release.spare ? 0 : thread->free_bytes);
     if (work->release.history || work->release.purge != 0) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
@@ -436,7 +436,7 @@ static void complete(struct snapshot_thread *thread, struct work *work)
     uv_mutex_lock(&thread->mutex);
     bool first = STAILQ_EMPTY(&thread->done);
     thread->counters.waiting -= work->measured == NULL;
-    thread->counters.refusals += work->code == ERROR_DISK_FULL;
+    thread->counters.rejections += work->code == ERROR_DISK_FULL;
     if (work->code == ERROR_OK) {
         thread->counters.taken += work->job.kind == HOST_SNAPSHOT_FINISH;
         thread->counters.installed += work->job.kind == HOST_SNAPSHOT_INSTALL;
@@ -461,7 +461,7 @@ static void run_work(struct snapshot_thread *thread, struct work *work)
         }
     }
     bool no_file = work->code == ERROR_UNAVAILABLE && work->job.kind == HOST_SNAPSHOT_BEGIN;
-    thread->refusals += work->code == ERROR_DISK_FULL || no_file;
+    thread->rejections += work->code == ERROR_DISK_FULL || no_file;
     complete(thread, work);
 }
 

@@ -89,7 +89,7 @@ raft_index snapshot_thread_history_base(struct snapshot_thread *thread);
 struct snapshot_thread_counters { /* since the start */
     uint64_t taken;               /* by this node */
     uint64_t installed;           /* received from a leader */
-    uint64_t refusals;            /* reports of a full disk */
+    uint64_t rejections;          /* reports of a full disk */
     uint64_t written_bytes, read_bytes;
     uint64_t waiting; /* jobs, right now */
 };

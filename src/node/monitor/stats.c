@@ -37,7 +37,7 @@ static void add_calls(void *context, const char *kind, struct slice name, const 
     mp_put_text(&map, "kind", kind);
     mp_put_u64(&map, "longest_us", stats->of[STAT_LONGEST_NS] / 1000);
     mp_write_string(mp_put(&map, "name"), name);
-    mp_put_u64(&map, "refusals", stats->of[STAT_REFUSALS]);
+    mp_put_u64(&map, "rejections", stats->of[STAT_REJECTIONS]);
     mp_put_u64(&map, "time_us", stats->of[STAT_TIME_NS] / 1000);
 }
 

@@ -46,7 +46,7 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "disk_commits", disk.store.commits);
     mp_put_u64(&map, "disk_entries", disk.store.entries);
     mp_put_u64(&map, "disk_entries_per_commit_max", disk.entries_max);
-    mp_put_u64(&map, "disk_refusals", disk.store.refusals);
+    mp_put_u64(&map, "disk_rejections", disk.store.rejections);
     mp_put_u64(&map, "disk_rows_inserted", disk.store.inserted);
     mp_put_u64(&map, "disk_rows_trimmed", disk.store.trimmed);
     mp_put_u64(&map, "disk_writes", disk.store.writes);
@@ -60,7 +60,7 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "redis_commands", server->extension_commands);
     mp_put_u64(&map, "snapshot_jobs", files.waiting);
     mp_put_u64(&map, "snapshot_read_bytes", files.read_bytes);
-    mp_put_u64(&map, "snapshot_refusals", files.refusals);
+    mp_put_u64(&map, "snapshot_rejections", files.rejections);
     mp_put_u64(&map, "snapshot_written_bytes", files.written_bytes);
     mp_put_u64(&map, "snapshots_installed", files.installed);
     mp_put_u64(&map, "snapshots_taken", files.taken);

@@ -50,10 +50,10 @@ static void incoming_close(struct incoming *incoming)
     if (!incoming->reading) memory_free(incoming);
 }
 
-static void refuse(struct incoming *incoming, enum error_code code, const char *text)
+static void reject(struct incoming *incoming, enum error_code code, const char *text)
 {
     struct buffer *out = net_stream_output(incoming->stream);
-    struct wire_frame frame = {.type = WIRE_HELLO_REFUSED, .refused = {code, slice_text(text)}};
+    struct wire_frame frame = {.type = WIRE_HELLO_REJECTED, .rejected = {code, slice_text(text)}};
     if (!incoming->accepted) buffer_append_text(out, WIRE_MAGIC);
     wire_encode(&frame, out);
     net_stream_finish(incoming->stream);
@@ -101,11 +101,11 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
     if (code != ERROR_OK) {
         bool temporary = code == ERROR_UNAVAILABLE;
         struct log_gate *gate =
-            &node->peers->refusals[hash_bytes(error.text, strlen(error.text)) % 8];
+            &node->peers->rejections[hash_bytes(error.text, strlen(error.text)) % 8];
         if (temporary || net_may_log(node->net, gate, error.text))
-            log_write(temporary ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, "net", "refused %s at %s: %s",
+            log_write(temporary ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, "net", "rejected %s at %s: %s",
                       hello->identity.id, hello->address, error.text);
-        refuse(incoming, code, error.text);
+        reject(incoming, code, error.text);
         return false;
     }
     if (hello->leads_until != 0) node->leader_commit = hello->committed;

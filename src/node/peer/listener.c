@@ -41,7 +41,7 @@ static void report_closed(struct node *node, const struct net_stream *stream, co
                   why);
 }
 
-static void refuse_protocol(struct node *node, struct net_stream *stream, uint8_t first,
+static void reject_protocol(struct node *node, struct net_stream *stream, uint8_t first,
                             enum wire_protocol protocol)
 {
     char why[128];
@@ -55,11 +55,11 @@ static void refuse_protocol(struct node *node, struct net_stream *stream, uint8_
 }
 
 /* Tells a node without the secret why it is rejected, so that it can log the reason. */
-static void refuse_node(struct node *node, struct net_stream *stream)
+static void reject_node(struct node *node, struct net_stream *stream)
 {
     static const char why[] = "the cluster has a secret: start the node with --secret-file";
-    struct wire_frame frame = {.type = WIRE_HELLO_REFUSED,
-                               .refused = {ERROR_UNAUTHORIZED, slice_text(why)}};
+    struct wire_frame frame = {.type = WIRE_HELLO_REJECTED,
+                               .rejected = {ERROR_UNAUTHORIZED, slice_text(why)}};
     report_closed(node, stream, "it is a node without this cluster's secret");
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     wire_encode(&frame, net_stream_output(stream));
@@ -90,13 +90,13 @@ static void received(void *context)
     bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 &&
                    auth_accepts(node->server, credential);
     if (protocol == WIRE_PROTOCOL_NODE && auth_required(node->server) && !is_node)
-        refuse_node(node, stream);
+        reject_node(node, stream);
     else if (protocol == WIRE_PROTOCOL_NODE)
         peers_incoming(node, stream);
     else if (protocol == WIRE_PROTOCOL_RPC)
         server_accept(node->server, SERVER_RPC, stream);
     else
-        refuse_protocol(node, stream, first, protocol);
+        reject_protocol(node, stream, first, protocol);
 }
 
 static void closed(void *context, const char *why)

@@ -282,16 +282,16 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
     host_peer_reached(node->host, &peer->id);
 }
 
-static void refused(struct outgoing *peer, const struct wire_frame *frame)
+static void rejected(struct outgoing *peer, const struct wire_frame *frame)
 {
     struct error why, reason;
-    enum error_code code = frame->refused.code;
-    int size = (int)(frame->refused.text.size < ERROR_TEXT_MAX ? frame->refused.text.size
-                                                               : ERROR_TEXT_MAX);
-    error_set(&reason, code, "%.*s", size, (const char *)frame->refused.text.data);
-    error_set(&why, code, "it refuses this node: %s", reason.text);
+    enum error_code code = frame->rejected.code;
+    int size = (int)(frame->rejected.text.size < ERROR_TEXT_MAX ? frame->rejected.text.size
+                                                                : ERROR_TEXT_MAX);
+    error_set(&reason, code, "%.*s", size, (const char *)frame->rejected.text.data);
+    error_set(&why, code, "it rejects this node: %s", reason.text);
     drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, why.text);
-    host_refused(peer->node->host, &peer->id, code, reason.text);
+    host_rejected(peer->node->host, &peer->id, code, reason.text);
 }
 
 /* Tries the IP address at which a third node has seen a peer, unless this node has a connection to
@@ -316,8 +316,8 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         return peers_receive(peer->node, &peer->from, frame, error);
     if (frame->type == WIRE_HELLO)
         hello_received(context, &frame->hello);
-    else if (frame->type == WIRE_HELLO_REFUSED)
-        refused(context, frame);
+    else if (frame->type == WIRE_HELLO_REJECTED)
+        rejected(context, frame);
     else if (frame->type == WIRE_SEEN && peer->ready)
         seen_received(peer->node, frame);
     else

@@ -6,7 +6,7 @@
  * (incoming.c). frames.c splits a stream into frames for both directions.
  *
  * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it. The other node
- * answers with its own HELLO, or with HELLO_REFUSED. When a node's hello changes, for example
+ * answers with its own HELLO, or with HELLO_REJECTED. When a node's hello changes, for example
  * because it has become a member, the node sends it again on every open connection. Every HELLO on
  * an incoming connection is answered, which also lets a node find out whether another process is
  * still running.
@@ -72,7 +72,7 @@ struct peers {
     struct wire_entries entries; /* reused for every frame decoded */
     struct log_gate gate;
     /* limit the log lines about rejected hellos, by the hash of the reason */
-    struct log_gate refusals[8];
+    struct log_gate rejections[8];
 };
 
 void peers_write_hello(struct node *node, struct buffer *out);

@@ -178,7 +178,7 @@ static const char *check_head(struct http_connection *connection)
 
 #define STOP (-1) /* not 1, which from on_head would mean that the request has no body */
 
-static int refuse(struct http_connection *connection, const char *why)
+static int reject(struct http_connection *connection, const char *why)
 {
     error_set(&connection->failure, ERROR_BAD_REQUEST, "%s", why);
     return STOP;
@@ -272,7 +272,7 @@ static int on_head(http_parser *parser)
     struct http_connection *connection = parser->data;
     const char *wrong = fill_headers(connection);
     if (!wrong) wrong = check_head(connection);
-    if (wrong) return refuse(connection, wrong);
+    if (wrong) return reject(connection, wrong);
     parser->upgrade = 0; /* an offer to switch protocols is declined by answering as usual */
     connection->request.method = slice_text(http_method_str(parser->method));
     connection->head_only = parser->method == HTTP_HEAD;
@@ -343,7 +343,7 @@ static int decompress_body(struct http_connection *connection)
     connection->body = plain;
     if (code == ERROR_TOO_LARGE) return body_too_large(connection);
     if (code)
-        return refuse(connection,
+        return reject(connection,
                       "the body is not gzip, or is incomplete, though content-encoding says so");
     size_t kept = 0;
     for (size_t i = 0; i < connection->request.header_count; i++) {

@@ -70,9 +70,9 @@ static const struct field own_fields[][18] = {
         {.name = "version", PLAIN(hello.platform.version)},
         {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
     },
-    [WIRE_HELLO_REFUSED - WIRE_HELLO] = {
-        {.name = "code", PLAIN(refused.code)},
-        {.name = "text", PLAIN(refused.text)},
+    [WIRE_HELLO_REJECTED - WIRE_HELLO] = {
+        {.name = "code", PLAIN(rejected.code)},
+        {.name = "text", PLAIN(rejected.text)},
     },
     [WIRE_FORWARD - WIRE_HELLO] = {
         {.name = "request_id", PLAIN(forward.request_id)},
@@ -212,7 +212,7 @@ static bool check_fields(struct wire_frame *frame)
     struct reply *reply = &frame->forward_reply.reply;
     switch (frame->type) {
     case WIRE_HELLO: return frame->hello.identity.incarnation != 0 && frame->hello.boot_id != 0;
-    case WIRE_HELLO_REFUSED: normalize_code(&frame->refused.code); return true;
+    case WIRE_HELLO_REJECTED: normalize_code(&frame->rejected.code); return true;
     case WIRE_FORWARD: return is_value(frame->forward.request.body);
     case WIRE_FORWARD_REPLY:
         normalize_code(&reply->code);

@@ -2,7 +2,7 @@
  * Frames: the messages between nodes, as bytes. No sockets here.
  *
  * In both directions a connection begins with WIRE_MAGIC and a HELLO frame. A node that rejects the
- * other's hello answers HELLO_REFUSED and closes. After an accepted hello other frames follow, in
+ * other's hello answers HELLO_REJECTED and closes. After an accepted hello other frames follow, in
  * any order.
  *
  * A frame, little-endian:
@@ -56,7 +56,7 @@ enum wire_protocol wire_protocol_of(uint8_t first);
 /* clang-format off */
 #define WIRE_TABLE(X) \
     X(HELLO,             64, "hello") \
-    X(HELLO_REFUSED,     65, "hello_refused") \
+    X(HELLO_REJECTED,     65, "hello_rejected") \
     X(FORWARD,           66, "forward") \
     X(FORWARD_REPLY,     67, "forward_reply") \
     X(SUBSCRIPTIONS,     68, "subscriptions") \
@@ -83,7 +83,7 @@ struct wire_frame {
         struct {
             enum error_code code; /* INTERNAL if the peer's number is unknown here */
             struct slice text;
-        } refused;
+        } rejected;
         struct {
             uint64_t request_id;
             struct request request; /* body: one msgpack value, checked to be one */

@@ -18,7 +18,7 @@ static void write_text(lua_State *L, const char *text)
     lua51_write(L, text, strlen(text));
 }
 
-static int refuse(lua_State *L, int at, const char *why)
+static int reject(lua_State *L, int at, const char *why)
 {
     return luaL_error(L, "Cannot serialise %s: %s", luaL_typename(L, at), why);
 }
@@ -43,7 +43,7 @@ static void encode_string(lua_State *L, struct slice text)
 static void encode_number(lua_State *L, int at)
 {
     char text[NUMBER_TEXT_MAX];
-    if (!isfinite(lua_tonumber(L, at))) refuse(L, at, "must not be NaN or Inf");
+    if (!isfinite(lua_tonumber(L, at))) reject(L, at, "must not be NaN or Inf");
     budget_charge(L, 16);
     lua51_write(L, text, numbers_text_51(text, lua_tonumber(L, at), 14));
 }
@@ -60,7 +60,7 @@ static lua_Integer array_length(lua_State *L, int at)
     }
     budget_charge(L, 4 + 2 * (uint64_t)count);
     if (indexes < count) return 0;
-    if (highest > 2 * count && highest > 10) refuse(L, at, "excessively sparse array");
+    if (highest > 2 * count && highest > 10) reject(L, at, "excessively sparse array");
     return highest;
 }
 
@@ -80,7 +80,7 @@ static void encode_object(lua_State *L, int at, int depth)
         if (type == LUA_TSTRING) {
             encode_string(L, value_text(L, -2));
         } else {
-            if (type != LUA_TNUMBER) refuse(L, -2, "table key must be a number or string");
+            if (type != LUA_TNUMBER) reject(L, -2, "table key must be a number or string");
             write_text(L, "\"");
             encode_number(L, -2);
             write_text(L, "\"");
@@ -117,7 +117,7 @@ static void encode(lua_State *L, int depth)
     case LUA_TTABLE: encode_table(L, at, depth + 1); break;
     case LUA_TNIL:
     case LUA_TLIGHTUSERDATA: write_text(L, "null"); break;
-    default: refuse(L, at, "type not supported");
+    default: reject(L, at, "type not supported");
     }
     lua_settop(L, at - 1);
 }

@@ -181,7 +181,7 @@ static int note_location(lua_State *L)
 
 /* ---- globals ---- */
 
-static int refuse_missing(lua_State *L)
+static int reject_missing(lua_State *L)
 {
     if (!budget_of(L)->lua51) return 0;
     if (!lua_isstring(L, 2))
@@ -207,7 +207,7 @@ static int module_globals(lua_State *L)
     }
     lua_settop(L, 2);
     lua_createtable(L, 0, 1);
-    lua_pushcfunction(L, refuse_missing);
+    lua_pushcfunction(L, reject_missing);
     lua_setfield(L, -2, "__index");
     lua_setmetatable(L, 2);
     lua51_make_facade(L);

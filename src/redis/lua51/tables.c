@@ -98,7 +98,7 @@ void lua51_new_table(lua_State *L, int elements, int fields)
 
 /* ---- facades ---- */
 
-static int refuse_change(lua_State *L)
+static int reject_change(lua_State *L)
 {
     return luaL_error(L, "Attempt to modify a readonly table");
 }
@@ -106,7 +106,7 @@ static int refuse_change(lua_State *L)
 void lua51_make_facade(lua_State *L)
 {
     lua_newtable(L);
-    push_private(L, refuse_change);
+    push_private(L, reject_change);
     lua_pushboolean(L, true);
     lua_rawseti(L, -2, FACADE);
     lua_rotate(L, -3, -1);

@@ -31,7 +31,7 @@ void lua51_check_known(lua_State *L, int at)
 }
 
 /* Raises an error if a script uses an unknown number. The app sees an ordinary table. */
-static int refuse(lua_State *L)
+static int reject(lua_State *L)
 {
     for (int at = 1; at <= lua_gettop(L) && budget_of(L)->lua51; at++)
         lua51_check_known(L, at);
@@ -52,7 +52,7 @@ int lua51_unknown(lua_State *L)
     budget_charge(L, 64);
     lua51_push_own(L, 3);
     for (size_t i = 0; i < sizeof events / sizeof *events; i++) {
-        lua_pushcfunction(L, refuse);
+        lua_pushcfunction(L, reject);
         lua_setfield(L, 4, events[i]);
     }
     lua_pushvalue(L, 2);

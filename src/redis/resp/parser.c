@@ -114,12 +114,12 @@ static inline enum length read_length(struct slice input, size_t *at, int64_t *l
 }
 
 /* Begins to skip an argument that is too large. Only the first error of a command is reported. */
-static enum error_code refuse(struct resp_parser *parser, int64_t length, size_t bytes_max,
+static enum error_code reject(struct resp_parser *parser, int64_t length, size_t bytes_max,
                               struct error *error)
 {
-    bool reported = parser->refused;
+    bool reported = parser->rejected;
     *parser = (struct resp_parser){
-        .missing = parser->missing - 1, .skipping = (uint64_t)length + 2, .refused = true};
+        .missing = parser->missing - 1, .skipping = (uint64_t)length + 2, .rejected = true};
     if (length >= BULK_IMPLAUSIBLE) *parser = (struct resp_parser){0};
     if (reported) return ERROR_OK;
     if (length > BULK_MAX)
@@ -141,10 +141,10 @@ static enum error_code parse_words(struct resp_parser *parser, struct slice inpu
         enum length read = read_length(input, &at, &length);
         if (read == LENGTH_INCOMPLETE) return ERROR_OK;
         if (read == LENGTH_INVALID || length < 0) return violation(error, "invalid bulk length");
-        if (parser->refused ||
+        if (parser->rejected ||
             at + (uint64_t)length + 2 + (parser->missing - 1) * WORD_BYTES_MIN > bytes_max) {
             *used = length >= BULK_IMPLAUSIBLE ? input.size : at;
-            return refuse(parser, length, bytes_max, error);
+            return reject(parser, length, bytes_max, error);
         }
         if (at + (size_t)length + 2 > input.size) return ERROR_OK;
         add_word(command, input.data + at, (size_t)length);
@@ -165,7 +165,7 @@ enum error_code resp_parse(struct resp_parser *parser, struct slice input, size_
     bool resumed = parser->missing > 0;
     if (!resumed) {
         int64_t count;
-        parser->refused = false;
+        parser->rejected = false;
         if (input.data[0] != '*') return parse_line(parser, input, command, used, error);
         enum length read = read_length(input, &parser->scanned, &count);
         if (read == LENGTH_INCOMPLETE) return ERROR_OK;

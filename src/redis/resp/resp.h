@@ -14,7 +14,7 @@ struct resp_parser {
     size_t scanned;    /* bytes of an incomplete command that need not be scanned again */
     uint64_t missing;  /* arguments of that command that have not begun */
     uint64_t skipping; /* bytes that are left of a rejected argument */
-    bool refused;      /* the rest of the command is skipped */
+    bool rejected;     /* the rest of the command is skipped */
 };
 
 /* A command's name and arguments, which borrow from the input and from this struct. Initialize it

@@ -274,7 +274,7 @@ static void encode_rejection(lua_State *L, int at, struct buffer *out)
 {
     fsm_make_plain(L, at);
     if (lua_type(L, at) != LUA_TSTRING && !lua_istable(L, at))
-        luaL_error(L, "the error of a refused command is a string or a plain table, not a %s",
+        luaL_error(L, "the error of a rejected command is a string or a plain table, not a %s",
                    luaL_typename(L, at));
     value_push_rejection(L, at, error_help(ERROR_REJECTED));
     fsm_encode_plain(L, lua_gettop(L), out);

@@ -107,10 +107,10 @@ static void sweep(uv_timer_t *timer)
 /* ---- input ---- */
 
 /* After bytes that are not valid HTTP, nothing on this connection can be understood. */
-static void refuse(struct web_connection *connection, const struct error *error)
+static void reject(struct web_connection *connection, const struct error *error)
 {
     int status = http_error_status(connection->parser, error->code);
-    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s",
+    log_write(LOG_LEVEL_DEBUG, "http", "rejected a request from %s: %s",
               net_stream_name(connection->base.stream), error->text);
     cors_prepare(connection, http_head(connection->parser));
     http_write_error(net_stream_output(connection->base.stream), error->code, status, error->text,
@@ -184,7 +184,7 @@ static bool take_request(struct web_connection *connection)
     if (code != ERROR_OK) {
         /* If a missing or invalid token has caused the low limit, that is the error to report. */
         if (code == ERROR_TOO_LARGE) (void)may_send_body(connection, &error);
-        refuse(connection, &error);
+        reject(connection, &error);
         return false;
     }
     if (request != NULL) {
@@ -196,7 +196,7 @@ static bool take_request(struct web_connection *connection)
     } else if (!may_send_body(connection, &error) ||
                client_memory_check_request(&connection->base, http_body_bytes(connection->parser),
                                            &error) != ERROR_OK) {
-        refuse(connection, &error);
+        reject(connection, &error);
         return false;
     } else if (http_expects_continue(connection->parser)) {
         buffer_append_text(net_stream_output(stream), HTTP_CONTINUE);

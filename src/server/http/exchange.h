@@ -22,7 +22,7 @@ void web_reply(struct web_connection *connection, const struct reply *reply);
 void web_fail(struct web_connection *connection, enum error_code code, const char *message);
 /* Answers with an error, as web_fail does. But a live query that asks for a stream, and may succeed
  * later, gets a stream that ends at once, so that a browser tries again. */
-void web_refuse(struct web_connection *connection, const struct http_request *http,
+void web_reject(struct web_connection *connection, const struct http_request *http,
                 enum error_code code, const char *message);
 /* Answers with the response of a route of api.lua. Below the role operate, the text and traceback
  * of a `command_failed` go to the log instead. If the client's token is no longer valid, the

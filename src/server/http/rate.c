@@ -61,7 +61,7 @@ static void reject(struct web_connection *connection, const struct http_request 
                   "share one limit: list it in --trusted-proxies, and let it send X-Forwarded-For",
                   SLICE_PRINTF(http->address));
     if (live_is_stream(http)) {
-        web_refuse(connection, http, ERROR_OVERLOADED, message);
+        web_reject(connection, http, ERROR_OVERLOADED, message);
         return;
     }
     buffer_clear(&server->error_body);

@@ -291,7 +291,7 @@ static size_t segments_of(const struct operation *operation)
 }
 
 /* Answers 405 for a path that exists with other verbs, and names those. */
-static void refuse_verb(struct web_connection *connection, const struct operation *operation)
+static void reject_verb(struct web_connection *connection, const struct operation *operation)
 {
     char verbs[64] = "", message[128];
     for (; operation != NULL; operation = operation_next(operation)) {
@@ -329,9 +329,9 @@ static void route(struct web_connection *connection, const struct http_request *
         server->api.serve(server->api.context, connection, http, segments_of(operation), false);
     } else if (asked != NULL) {
         const struct call call = {server, connection, http, asked, rest};
-        if (serve(&call, &error) != ERROR_OK) web_refuse(connection, http, error.code, error.text);
+        if (serve(&call, &error) != ERROR_OK) web_reject(connection, http, error.code, error.text);
     } else if (operation != NULL) {
-        refuse_verb(connection, operation);
+        reject_verb(connection, operation);
     } else if (!server->app.loaded) {
         web_fail(connection, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     } else if (path_known) {
@@ -460,7 +460,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     else if (code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on connections */
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
     else
-        web_refuse(connection, &http, error.code, error.text);
+        web_reject(connection, &http, error.code, error.text);
 }
 
 void web_dispatch(struct web_connection *connection, const struct http_request *http)

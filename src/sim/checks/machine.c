@@ -48,7 +48,8 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, hash);
     history_check_load(node, entry->index, code, hash);
     if (code != ERROR_OK && sim->options.next.size > 0 && !sim->options.manual)
-        violate(sim, node, "deploy_accepted", "the app's next version is refused at index %llu: %s",
+        violate(sim, node, "deploy_accepted",
+                "the app's next version is rejected at index %llu: %s",
                 (unsigned long long)entry->index, error->text);
     if (code != ERROR_OK) return code;
     if (history_add(sim, entry, hash)) {
@@ -91,17 +92,17 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     struct slice answer = buffer_from(reply, before);
-    machine->refused_busy = judge_is_busy(sim, &(struct reply){code, answer});
+    machine->rejected_busy = judge_is_busy(sim, &(struct reply){code, answer});
     if (sim->options.front && number == 0 && entry->index > sim->history.applied) {
-        const struct sim_operation operation = {.node = machine->node->number,
-                                                .body = body,
-                                                .outcome = machine->refused_busy ? OUTCOME_DEFINITE
-                                                                                 : OUTCOME_ANSWERED,
-                                                .code = code,
-                                                .reply = answer,
-                                                .returned_us = sim->world.now_us,
-                                                .index = entry->index,
-                                                .time_ms = entry->time_ms};
+        const struct sim_operation operation = {
+            .node = machine->node->number,
+            .body = body,
+            .outcome = machine->rejected_busy ? OUTCOME_DEFINITE : OUTCOME_ANSWERED,
+            .code = code,
+            .reply = answer,
+            .returned_us = sim->world.now_us,
+            .index = entry->index,
+            .time_ms = entry->time_ms};
         sim->options.workload->ended(sim->options.workload->context, &operation);
     }
     history_check_command(machine->node, entry, number, body, machine_reply_hash(code, answer),

@@ -13,7 +13,7 @@ struct sim_machine {
     bool loaded;
     raft_index applied; /* the last index that this process has applied or restored */
     uint64_t time_ms;   /* the time stamp of that entry */
-    bool refused_busy;  /* the last command was refused for the moment, and may be sent again */
+    bool rejected_busy; /* the last command was rejected for the moment, and may be sent again */
     raft_index fired;   /* the last entry before which a timer or an expiry fired */
     /* the time that queries see, and that of the first timer or expiry */
     uint64_t clock_ms, due_ms;

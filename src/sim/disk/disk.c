@@ -55,7 +55,7 @@ static bool model_open(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
     assert(disk->count == 0);
-    assert(disk->batch == 0 && !disk->refusing);
+    assert(disk->batch == 0 && !disk->rejecting);
     snapshots_begin(node);
     disk->report_us = 0;
     disk->fail_next = false;
@@ -96,13 +96,13 @@ void disk_crash(struct sim_node *node)
     uint64_t kind = draw(sim, STREAM_DISK, 4);
     if (kind == 2) keep = disk->count;
     if (kind == 3) keep = draw(sim, STREAM_DISK, disk->count + 1);
-    if (disk->refusing) keep = 0;
+    if (disk->rejecting) keep = 0;
     sim->extension->store->crash(node, keep);
     RECORD(node->sim, node, kept, .values = {keep, disk->count - keep});
     trace_event(sim, TRACE_DISK_CRASH, node->number, keep, disk->log.count);
     forget_ops(disk);
     disk->batch = 0;
-    disk->refusing = false;
+    disk->rejecting = false;
 }
 
 /* ---- queueing ---- */
@@ -162,7 +162,7 @@ void disk_note_persist(struct sim_node *node, const struct raft_persist *persist
     node->sim->result.coverage.persisted_entries += persist->entry_count;
     if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended.count)
         COVER(node->sim, truncations);
-    if (disk->refusing) return; /* refused with the write before it */
+    if (disk->rejecting) return; /* rejected with the write before it */
     if (persist->has_hard_state) disk->intended_hard_state = persist->hard_state;
     if (persist->truncate_from > 0) disk_log_cut(&disk->intended, persist->truncate_from - 1);
     for (size_t i = 0; i < persist->entry_count; i++)
@@ -213,9 +213,9 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
     if (writes && sim->world.now_us < disk->full_until_us) {
         report->code = ERROR_DISK_FULL;
         if (report->kind < DISK_MAINTAIN)
-            COVER(sim, refusals);
+            COVER(sim, rejections);
         else
-            COVER(sim, snapshot_refusals);
+            COVER(sim, snapshot_rejections);
         return 0;
     }
     if (disk->fail_next) {
@@ -258,7 +258,7 @@ static void finish(struct sim_node *node, const struct sim_disk_op *op, struct d
             op->persist.sequence);
 }
 
-/* All queued writes, and those that follow until the node knows of the refusal, are dropped. */
+/* All queued writes, and those that follow until the node knows of the rejection, are dropped. */
 static void drop_writes(struct sim_disk *disk)
 {
     size_t kept = 0;
@@ -268,7 +268,7 @@ static void drop_writes(struct sim_disk *disk)
     }
     disk->count = kept;
     disk->batch = 0;
-    disk->refusing = true;
+    disk->rejecting = true;
 }
 
 static void take_batch(struct sim_node *node)
@@ -312,7 +312,7 @@ static void take_batch(struct sim_node *node)
 void disk_on_done(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    if (node->disk.batch > 0) take_batch(node); /* else a refusal came first */
+    if (node->disk.batch > 0) take_batch(node); /* else a rejection came first */
     kick(node);
 }
 
@@ -340,7 +340,7 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
         node->dying = true; /* as in src/node: the process ends, whatever the host decides */
     } else if (report->code == ERROR_DISK_FULL &&
                (report->kind == DISK_PERSIST || report->kind == DISK_BOOTSTRAP)) {
-        node->disk.refusing = false;
+        node->disk.rejecting = false;
         intend_durable(&node->disk);
     }
     if (report->kind == DISK_PERSIST) {

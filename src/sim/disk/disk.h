@@ -98,7 +98,7 @@ struct sim_disk {
     struct sim_disk_op *ops; /* a queue */
     size_t count, capacity;
     size_t batch;       /* how many operations are being carried out; 0: the disk is idle */
-    bool refusing;      /* a write has failed, and later ones are dropped until the node knows */
+    bool rejecting;     /* a write has failed, and later ones are dropped until the node knows */
     uint64_t report_us; /* when the last report arrives: reports are in order */
     /* What will be durable once the queue is done, which is what the core believes that it has
      * written. */

@@ -120,7 +120,7 @@ enum error_code snapshot_job_fault(struct sim_node *node, const struct host_snap
     struct sim *sim = node->sim;
     if (job->kind == HOST_SNAPSHOT_ABORT || job->kind == HOST_SNAPSHOT_COMPACT) return ERROR_OK;
     if (job->kind != HOST_SNAPSHOT_READ && sim->world.now_us < node->disk.full_until_us) {
-        COVER(sim, snapshot_refusals);
+        COVER(sim, snapshot_rejections);
         return ERROR_DISK_FULL;
     }
     if (!node->disk.fail_next) return ERROR_OK;

@@ -30,7 +30,7 @@ void vfs_lossy_free(struct vfs_lossy *disk);
 enum vfs_lossy_fault {
     /* This call may be half done; every later one fails until a power cut or a kill. */
     VFS_LOSSY_CRASH,
-    /* A write is refused, or done in part. Ignored if that call is not a write. */
+    /* A write is rejected, or done in part. Ignored if that call is not a write. */
     VFS_LOSSY_FULL,
     /* An I/O error, once. A failed sync loses what it should have synced; the next one succeeds. */
     VFS_LOSSY_ERROR,
@@ -40,7 +40,7 @@ enum vfs_lossy_fault {
 
 /* Makes the nth call from now on (1: the next) fail that way. One fault at a time; n 0: none. */
 void vfs_lossy_fail(struct vfs_lossy *disk, enum vfs_lossy_fault fault, uint64_t nth);
-/* Refuses writes that would take all files together past this size; 0: no limit. */
+/* Rejects writes that would take all files together past this size; 0: no limit. */
 void vfs_lossy_quota(struct vfs_lossy *disk, uint64_t bytes);
 uint64_t vfs_lossy_size(const struct vfs_lossy *disk); /* of all files together */
 

@@ -409,7 +409,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
                 index);
         return;
     }
-    if (node->machine.refused_busy) return; /* it was not done */
+    if (node->machine.rejected_busy) return; /* it was not done */
     if (op->applied &&
         op->kind != REQUEST_KEYED) { /* which may run again once its key is forgotten */
         violate(sim, NULL, "command_once",

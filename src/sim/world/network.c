@@ -1,7 +1,7 @@
 /*
  * The network: packets between hosts, and the connections they need.
  *
- * A connection joins two processes after a hello in each direction; if a hello is refused there is
+ * A connection joins two processes after a hello in each direction; if a hello is rejected there is
  * none. Raft's messages are treated worse than TCP would: they may be lost, duplicated, reordered,
  * and outlive the process that sent them or the one they were sent to, as long as the receiver has
  * accepted a hello of the sender's incarnation. Forwarded requests, their replies and state notes
@@ -421,10 +421,10 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     RECORD(sim, to, hello, .peer = from->number,
            .text = code == ERROR_OK ? "accepted" : error.text);
     if (code == ERROR_OK) return true;
-    COVER(sim, hellos_refused);
+    COVER(sim, hellos_rejected);
     if (node_up(from)) {
         node_enter(from);
-        host_refused(from->host, &to->id, code, error.text);
+        host_rejected(from->host, &to->id, code, error.text);
         node_leave(from);
     }
     return false;
@@ -438,7 +438,7 @@ static void notice_loss_later(struct sim *sim, unsigned number, unsigned other)
     world_push_to(node, draw_between(sim, STREAM_NETWORK, 100, 5000), EVENT_PEER_LOST, other);
 }
 
-/* Both nodes send a hello. If the second one is refused, or the connection is cut in between, the
+/* Both nodes send a hello. If the second one is rejected, or the connection is cut in between, the
  * first is void, too. */
 static bool handshake(struct sim *sim, struct sim_node *a, struct sim_node *b)
 {

@@ -130,13 +130,13 @@ local function check_done(app, tally, findings)
     local finding = finding_of("fsm.lua", "never done", one.text)
     finding.text = ("every %s %s, %d of %d: %s%s"):format(
       one.what,
-      one.raised and "fails" or "is refused",
+      one.raised and "fails" or "is rejected",
       one.tried,
       one.tried,
       finding.text,
       app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua"
     )
-    -- refusing made-up arguments may be right
+    -- rejecting made-up arguments may be right
     finding.note = not one.raised and not app.scenario_path
     if not forbidden(one.text, findings) then findings[#findings + 1] = finding end
   end

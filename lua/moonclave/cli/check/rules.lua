@@ -147,7 +147,7 @@ local function kept_outside(self, node, variable, what)
     self,
     node.line,
     "kept outside",
-    "%s changes %s, which is not in the state. Nodes refuse that after "
+    "%s changes %s, which is not in the state. Nodes reject that after "
       .. "loading. Keep the value in `state`, or in a local of the command",
     what,
     variable.name

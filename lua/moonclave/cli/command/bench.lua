@@ -94,7 +94,7 @@ local function connect(options)
     CONNECT_S,
     function(state) return ("connecting: %d of %d"):format(state.connected, options.clients) end
   )
-  if state.refused then
+  if state.rejected then
     fail(
       "unavailable",
       "%s: no node answers (%s): start the nodes first; --addr A,B,C names them%s",
@@ -181,7 +181,7 @@ local function explain_failure(options, state)
   for _, row in ipairs(state.errors) do
     if row.code == "unauthorized" or row.code == "401 unauthorized" then
       error(
-        cluster.explain_refusal({
+        cluster.explain_rejection({
           code = "unauthorized",
           message = address .. " does not accept this secret or " .. "token",
         }, address),
@@ -193,7 +193,7 @@ local function explain_failure(options, state)
     local _ <close>, err =
       moonclave.connect { addresses = { address }, timeout = CONNECT_S, session = false }
     if err and err.code == "unauthorized" then
-      error(cluster.explain_refusal(err, address), 0)
+      error(cluster.explain_rejection(err, address), 0)
     end
   end
   fail(

@@ -165,7 +165,7 @@ return {
 A setting belongs to the cluster or to one node; `list` shows them separately, with the source of each value. Changes
 of cluster settings go through the log: ask any node, every node applies the change at the same index, and it is
 permanent. A node's own setting changes at once on the node at --addr, until it restarts: to keep it, also put it into
-the config file or command line. Some settings need a restart, and say why. Unsafe combinations are refused.
+the config file or command line. Some settings need a restart, and say why. Unsafe combinations are rejected.
 
   moonclave config list --changed
   moonclave config get command_steps_max

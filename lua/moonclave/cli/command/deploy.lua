@@ -94,7 +94,7 @@ local function dry_run(options, cluster, found)
   local select = lookups.on_cluster(cluster, { timeout = options.timeout })
   found.trial = trials.run(reader, about, found.bundle, log, options.drop_data, select)
   reports.complete(found)
-  if not found.trial.refused then
+  if not found.trial.rejected then
     check_selects(found, found.trial.machine)
     check_space(options, cluster, found, found.trial.machine)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
@@ -154,9 +154,9 @@ end
 -- Prints the report. Raises an error if the app must not be sent.
 local function review(options, found)
   local report = found.report
-  local why = not report.refused and not options.force and objection(found)
+  local why = not report.rejected and not options.force and objection(found)
   if not options.json then print(reports.text(found)) end
-  if not report.refused and not why then return end
+  if not report.rejected and not why then return end
   if options.json then print(require "moonclave.cli.printer".json(report)) end
   io.stdout:flush()
   if why then fail("script_error", "nothing was sent: %s --force sends it anyway", why) end
@@ -165,8 +165,8 @@ local function review(options, found)
   end
   fail(
     "script_error",
-    "the cluster would refuse this app, nothing was sent: %s",
-    report.refused
+    "the cluster would reject this app, nothing was sent: %s",
+    report.rejected
   )
 end
 
@@ -254,7 +254,7 @@ Commands and queries wait meanwhile; none is lost. The command ends when every n
 
 A dry run comes first. It fetches the state and tries the new version on it in this process, with the cluster's own
 budgets. It shows what would change: versions, files, commands and queries, items of the state, and how long the switch
-takes. If the cluster would refuse the app, nothing is sent: exit code 1, with the reason. Findings of `moonclave check`
+takes. If the cluster would reject the app, nothing is sent: exit code 1, with the reason. Findings of `moonclave check`
 are shown as warnings. `access` lists who may call what in the new version, and `opens` lists each command, query and
 route that more callers may call than before. Then it asks.
 
@@ -267,9 +267,9 @@ new version are named, and the deploy suspends them; that needs --force too, unl
   To roll back, deploy the older files. If their `version` is lower, the running app's fsm.rollback converts the state,
   and without one the deploy is rejected: `moonclave help apps/roll-back-a-deploy`.
   api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
-  refused unless you give --force: the file may need what only the nodes have.
+  rejected unless you give --force: the file may need what only the nodes have.
   SQL tables, indexes, and columns that are optional or have a default may be added. A version that drops a table or a
-  column, or keeps rows for a shorter time, is refused unless you give --drop-data.
+  column, or keeps rows for a shorter time, is rejected unless you give --drop-data.
   So is a version that lacks the command of a pending timer, or rejects its arguments. --drop-data deletes those timers.
   If a node lacks the disk space to add an index or to drop a column, nothing is sent unless you give --force.
   Every node is asked whether it has the secrets of api.secrets. If one is missing, nothing is sent.

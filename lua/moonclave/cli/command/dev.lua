@@ -80,7 +80,7 @@ function dev:run_cluster()
   for i, node in ipairs(plan.nodes) do
     addresses[i] = node.address
   end
-  reload.running, reload.refused = fsm.bundle(self.options[1]), false
+  reload.running, reload.rejected = fsm.bundle(self.options[1]), false
   reload.saved = nil -- makes the reloader check this version, too
   function plan.ready() self:welcome() end
   local function show_line(node, line, replays)

@@ -328,7 +328,7 @@ return {
 The cluster must be running. It may be new, and have any app. All nodes switch at the same log index. The state, the SQL
 tables, the app with its config, and the idempotency keys come from the backup. A backup of another cluster also brings
 its settings, but does not raise state_bytes_max. The members and the log stay the cluster's own. Sessions end: a
-command that is sent again in one is refused (session_expired), not done twice. ctx.index and ctx.term go on far above
+command that is sent again in one is rejected (session_expired), not done twice. ctx.index and ctx.term go on far above
 the backup's.
 
 FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.

@@ -3,7 +3,7 @@ return {
   usage = "> FILE",
   help = [[
 Prints a new secret: 32 random bytes as one line of text. The file it is written to can be read by its owner only. Copy
-it to each machine and start all nodes with it. They encrypt their traffic, and refuse nodes, commands and clients
+it to each machine and start all nodes with it. They encrypt their traffic, and reject nodes, commands and clients
 without the secret.
 
   moonclave secret > cluster.secret

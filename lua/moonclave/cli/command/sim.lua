@@ -11,7 +11,8 @@ The members never change, and the app's policy.lua does not run.
 APP/sim.lua defines what clients ask, a model that judges the answers, and invariants of the state (copy
 examples/kv/sim.lua to start). Without it, every command and query is called with made-up arguments.
 
---deploy NEXT tests an upgrade: each seed deploys NEXT at some moment. A refused deploy (its migrate fails on some
+--deploy NEXT tests an upgrade: each seed deploys NEXT at some moment. A rejected deploy (its
+--migrate fails on some
 state) counts as a violation, and so does an invariant that no longer holds afterwards.
 
 A failing seed is shrunk to a short schedule and printed, with a command that repeats it. Exit codes: 0 no violation, 1

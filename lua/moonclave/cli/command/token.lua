@@ -16,7 +16,8 @@ make tokens, even while no node is running.
 Roles, each with the rights of those before it: read (queries, status, metrics), write (commands), operate (members,
 leadership, snapshots, backups, settings), admin (deploy, restore, skip).
 
---revoke waits until every member refuses the name. If one does not confirm that within 5 s, the exit code is 1.
+--revoke waits until every member rejects the name. If one does not confirm that within 5 s, the
+--exit code is 1.
 ]],
   connects = true,
   flags = {
@@ -29,7 +30,7 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
       default = 90,
     },
     { "name", "who uses the token: letters, digits, - and _", value = "NAME" },
-    { "revoke", "refuse all tokens with that name from now on", value = "NAME" },
+    { "revoke", "reject all tokens with that name from now on", value = "NAME" },
     {
       "role",
       "what the token allows (read)",
@@ -55,6 +56,6 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
     return token, token
   end,
   run = function(options, cluster)
-    return cluster:revoke(options.revoke), "all nodes refuse tokens of " .. options.revoke
+    return cluster:revoke(options.revoke), "all nodes reject tokens of " .. options.revoke
   end,
 }

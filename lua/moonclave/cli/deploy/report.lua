@@ -72,14 +72,14 @@ local function count_of(changes) return changes.added + changes.removed + change
 -- Reports if the running version would not get the present state back after this rollback. If the
 -- rollback has changed nothing either, migrate would convert data that it has converted before.
 local function check_forward(report, trial)
-  local changes, refused = trial.forward.changes, trial.forward.refused
-  if refused then
+  local changes, rejected = trial.forward.changes, trial.forward.rejected
+  if rejected then
     table.insert(
       report.warnings,
-      "the running version could not be deployed again: " .. refused
+      "the running version could not be deployed again: " .. rejected
     )
   end
-  if refused or count_of(changes) == 0 then return end
+  if rejected or count_of(changes) == 0 then return end
   local first = differences(changes)[1]
   local text = ("%d item%s, first %s  %s -> %s"):format(
     count_of(changes),
@@ -114,9 +114,9 @@ function M.complete(found)
   local running = fsm.files(found.app.bundle)
   report.files, report.logged = files.compare(running, found.contents), trial.logged
   compare_tzdata(report, tzdata_of(running), tzdata_of(found.contents))
-  report.refused, report.traceback = trial.refused, trial.traceback
+  report.rejected, report.traceback = trial.rejected, trial.traceback
   if trial.had_app then report.version = { from = trial.from, to = trial.to } end
-  if trial.refused then return end
+  if trial.rejected then return end
   for _, kind in ipairs { "commands", "queries" } do
     report[kind] = {
       added = missing(trial.after[kind], trial.before[kind]),
@@ -295,7 +295,7 @@ function M.text(found)
     report.replaces
   )
   -- Version 0 may mean that the app failed before its version was known.
-  if version and not (report.refused and version.to == 0) then
+  if version and not (report.rejected and version.to == 0) then
     add(
       lines,
       "version   %s",

@@ -135,7 +135,7 @@ end
 -- count the failures with each version, and `error` is the first error. The list itself has the
 -- totals in the same fields.
 local function try_commands(old, new, log, last)
-  local list, refused, deadline =
+  local list, rejected, deadline =
     { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
   apply_each(new, log, last, function(i, name, code, reply)
     local one = list[name]
@@ -143,11 +143,11 @@ local function try_commands(old, new, log, last)
       one = { name = name, tried = 0, before = 0, after = 0 }
       list[#list + 1], list[name] = one, one
     end
-    list.tried, one.tried, refused[i] = i, one.tried + 1, code == "rejected"
+    list.tried, one.tried, rejected[i] = i, one.tried + 1, code == "rejected"
     if code ~= "ok" then
       one.after = one.after + 1
-      if not one.error or not one.raised and not refused[i] then one.error = reply.message end
-      one.raised = one.raised or not refused[i]
+      if not one.error or not one.raised and not rejected[i] then one.error = reply.message end
+      one.raised = one.raised or not rejected[i]
     end
     return channel.clock() > deadline
   end)
@@ -162,7 +162,7 @@ local function try_commands(old, new, log, last)
   apply_each(old, log, last, function(i, name, code)
     local one = list[name]
     if code == "rejected" then
-      one.after = one.after - (refused[i] and 1 or 0)
+      one.after = one.after - (rejected[i] and 1 or 0)
     elseif code ~= "ok" then
       one.before = one.before + 1
     end
@@ -188,12 +188,12 @@ local function is_rollback(trial)
 end
 
 -- Deploys `bundle` and then the running app on `again`, which is a copy of `old`.
--- Returns { changes } with the differences from the present state, or { refused }.
+-- Returns { changes } with the differences from the present state, or { rejected }.
 local function roll_forward(app, old, again, bundle, entry)
   check("", again:upgrade(bundle, entry))
   local code, text = again:upgrade(app.bundle, entry)
   check_outcome(code)
-  return code == "ok" and { changes = changes.between(old, again) } or { refused = text }
+  return code == "ok" and { changes = changes.between(old, again) } or { rejected = text }
 end
 
 -- ---- the whole trial ----
@@ -242,7 +242,7 @@ local function run(reader, about, bundle, log, may_drop, remote)
   check_outcome(code)
   if code ~= "ok" then
     local frames = new:traceback() -- It helps only if it has a line of the app.
-    trial.refused, trial.traceback =
+    trial.rejected, trial.traceback =
       text, failures.positions(frames, true) and lines_of(frames) or nil
     return trial
   end
@@ -263,7 +263,7 @@ end
 -- reads the cluster's rows (../rows/lookups.lua).
 --
 -- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
--- result also has `refused` and `traceback`. Otherwise it also has:
+-- result also has `rejected` and `traceback`. Otherwise it also has:
 --   before, after              the names that each version serves
 --   changes                    the differences between the states, as in changes.lua
 --   bytes_before, bytes_after  the sizes of the states

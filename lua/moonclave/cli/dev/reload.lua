@@ -74,7 +74,7 @@ function reload:work(addresses, send)
       :gsub("^.-nothing was sent: ", "")
       :gsub(": nodes that cannot load .*", "")
     return send(
-      "refused " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", "")
+      "rejected " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", "")
     )
   end
   send(result.same and "same " or "reloaded " .. summary(result))
@@ -106,17 +106,17 @@ function reload:handle_message(kind, text)
     self.left_out = text
     return
   end
-  if kind == "refused" then
+  if kind == "rejected" then
     self.show:problem("error", text, self.sent)
     self.show:say("waiting", "the old version keeps running")
   else
     self.running = self.sent
     if kind == "reloaded" then self.show:say(kind, text) end
-    if kind == "same" and self.refused then
+    if kind == "same" and self.rejected then
       self.show:say("ready", "the files match the running version again")
     end
   end
-  self.deploying, self.refused = false, kind == "refused"
+  self.deploying, self.rejected = false, kind == "rejected"
 end
 
 -- Shows what the child has found since the last call.
@@ -136,7 +136,7 @@ function reload:listen()
   if self.deploying or ending.status ~= 0 then
     local how = ending.signal and "signal " .. ending.signal or "exit code " .. ending.status
     self:handle_message(
-      self.deploying and "refused" or "finding",
+      self.deploying and "rejected" or "finding",
       ("the app ended the process that tried it (%s) %s"):format(how, ending.output)
     )
   end

@@ -8,21 +8,21 @@ local PATH_MAX = 24 -- the most levels of tables in the state
 local TIME_MAX = (1 << 53) - 1
 local FIELDS = { path = true, value = true, expires = true }
 
-local function refuse(text, ...) error(text:format(...), 0) end
+local function reject(text, ...) error(text:format(...), 0) end
 
 local function is_key(key) return type(key) == "string" or math.type(key) == "integer" end
 
 local function from_pairs(list)
   local map = channel.object {}
   if type(list) ~= "table" or list[1] == nil and printer.json(list) ~= "[]" then
-    refuse '"$pairs" must be a list of [key, value]'
+    reject '"$pairs" must be a list of [key, value]'
   end
   for _, pair in ipairs(list) do
     if type(pair) ~= "table" or #pair ~= 2 or not is_key(pair[1]) then
-      refuse 'each element of "$pairs" must be [key, value], with a string or an integer as its key'
+      reject 'each element of "$pairs" must be [key, value], with a string or an integer as its key'
     end
     if map[pair[1]] ~= nil then
-      refuse('"$pairs" has the key %s twice', printer.line(pair[1]))
+      reject('"$pairs" has the key %s twice', printer.line(pair[1]))
     end
     map[pair[1]] = pair[2]
   end
@@ -35,7 +35,7 @@ local function untagged(value, path, undecided)
   if type(value) ~= "table" then return value end
   local tag, content = next(value)
   if tag == "$table" and next(value, tag) == nil then
-    if content ~= "undecided" then refuse 'the string of "$table" must be undecided' end
+    if content ~= "undecided" then reject 'the string of "$table" must be undecided' end
     undecided[#undecided + 1] = { table.unpack(path) }
     return channel.object {}
   end
@@ -70,13 +70,13 @@ end
 -- position.
 local function pack(line)
   local fine, bytes = pcall(channel.pack, line)
-  return fine and bytes or refuse("%s", (bytes:gsub("^%.", "")))
+  return fine and bytes or reject("%s", (bytes:gsub("^%.", "")))
 end
 
 local function check(line)
   for name in pairs(line) do
     if not FIELDS[name] then
-      refuse(
+      reject(
         'there is no field %s: a line has "path", and "value" or "expires"',
         printer.line(name)
       )
@@ -84,36 +84,36 @@ local function check(line)
   end
   local path, expires = line.path, line.expires
   if type(path) ~= "table" or path[1] == nil then
-    refuse '"path" must be a list of keys, as in ["items", "a"]'
+    reject '"path" must be a list of keys, as in ["items", "a"]'
   end
   for i = 1, #path do
-    if not is_key(path[i]) then refuse('key %d of "path" must be a string or an integer', i) end
+    if not is_key(path[i]) then reject('key %d of "path" must be a string or an integer', i) end
   end
-  if #path > PATH_MAX then refuse('"path" has more than %d keys', PATH_MAX) end
-  if line.value == nil and expires == nil then refuse '"value" or "expires" is missing' end
+  if #path > PATH_MAX then reject('"path" has more than %d keys', PATH_MAX) end
+  if line.value == nil and expires == nil then reject '"value" or "expires" is missing' end
   if
     expires ~= nil and (math.type(expires) ~= "integer" or expires < 0 or expires > TIME_MAX)
   then
-    refuse '"expires" must be an integer: the milliseconds since 1970'
+    reject '"expires" must be an integer: the milliseconds since 1970'
   end
 end
 
 local function check_row(line)
   for name in pairs(line) do
     if name ~= "table" and name ~= (line.row == nil and "rows" or "row") then
-      refuse(
+      reject(
         'there is no field %s: a line for an SQL table has "table" and "row"',
         printer.line(name)
       )
     end
   end
-  if type(line.table) ~= "string" then refuse '"table" must be the name of an SQL table' end
+  if type(line.table) ~= "string" then reject '"table" must be the name of an SQL table' end
   if line.rows ~= nil then
     if printer.json(line.rows) == "[]" then return end
-    refuse '"rows" must be [], which empties the table: write each row on a line of its own'
+    reject '"rows" must be [], which empties the table: write each row on a line of its own'
   end
   if type(line.row) ~= "table" or line.row[1] ~= nil then
-    refuse '"row" must be an object with the values by column'
+    reject '"row" must be an object with the values by column'
   end
 end
 
@@ -145,19 +145,19 @@ local TYPES = {
 -- tables, as /v1/app lists them.
 function M.check_columns(line, tables)
   local declared, known =
-    tables[line.table] or refuse("the app has no SQL table %s", printer.line(line.table)), {}
+    tables[line.table] or reject("the app has no SQL table %s", printer.line(line.table)), {}
   if line.rows then return end
   for _, column in ipairs(declared.columns) do
     known[column.name] = true
   end
   for name in pairs(line.row) do
-    if not known[name] then refuse("%s has no column %s", line.table, printer.line(name)) end
+    if not known[name] then reject("%s has no column %s", line.table, printer.line(name)) end
   end
   for _, column in ipairs(declared.columns) do
     local value, wanted, fits = line.row[column.name], table.unpack(TYPES[column.type])
     local is_missing = value == nil or value == channel.null
     if not (is_missing and (column.optional or column.default ~= nil) or fits(value)) then
-      refuse(
+      reject(
         "%s.%s must be %s, but it is %s",
         line.table,
         column.name,
@@ -175,7 +175,7 @@ function M.fence(export)
   local index, offset = export.index, export.fence_offset or 0
   for _, number in ipairs { index, offset } do
     if math.type(number) ~= "integer" or number < 0 or number >= 1 << 51 then
-      refuse "the index and the fence_offset of an export must be integers from 0 to 2^51"
+      reject "the index and the fence_offset of an export must be integers from 0 to 2^51"
     end
   end
   return index + offset
@@ -187,7 +187,7 @@ end
 -- import. With `without_expiries`, a line loses its field `expires`, and gets `dropped_expiry`.
 function M.read(line, bytes, may_have_tags, keys, without_expiries)
   if type(line) ~= "table" or line[1] ~= nil then
-    refuse 'a line must be an object: {"path": [...], "value": ...}'
+    reject 'a line must be an object: {"path": [...], "value": ...}'
   end
   if (line.export or line["end"]) and next(line, (next(line))) == nil then return line end
   if line.table ~= nil or line.row ~= nil then

@@ -4,7 +4,7 @@
 local sim = require "moonclave.sim"
 
 describe("@NAME@", function()
-  it("counts items, and refuses what it does not have", function()
+  it("counts items, and rejects what it does not have", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 3, seed = 1 }
     assert.same(
       { name = "apple", count = 3 },
@@ -47,9 +47,9 @@ describe("@NAME@", function()
       })
       assert.same({ 200, { name = "apple", count = 3 } }, { response.status, response:json() })
     end
-    local refused = assert(cluster:request { method = "GET", path = "/items?limit=0" })
-    assert.equal(400, refused.status)
-    assert.matches("'limit' must be an integer from 1", refused:json().error.message)
+    local rejected = assert(cluster:request { method = "GET", path = "/items?limit=0" })
+    assert.equal(400, rejected.status)
+    assert.matches("'limit' must be an integer from 1", rejected:json().error.message)
   end)
 
   it("reports to its webhook, and tries again after a failure", function()

@@ -5,8 +5,8 @@
 ---@type moonclave.fsm
 local fsm = { version = 1, commands = {}, queries = {} }
 
--- The arguments of the commands and queries. Other calls are refused (400), and the error names the
--- argument.
+-- The arguments of the commands and queries. Other calls are rejected (400), and the error names
+-- the argument.
 local NAME = { type = "string", required = true, min = 1, max = 200 }
 local COUNT = { type = "integer", required = true, min = 1, max = 1000000000 }
 fsm.arguments = {
@@ -21,14 +21,14 @@ function fsm.init(config)
   return { items = {}, count_max = config.count_max or 1000000, webhook = config.webhook }
 end
 
-local function refuse(code, message) return nil, { code = code, message = message } end
+local function reject(code, message) return nil, { code = code, message = message } end
 
 -- Commands change the state, through the log. They return the answer, or nil and an error to
--- refuse.
+-- reject.
 function fsm.commands.add(state, command)
   local count = (state.items[command.name] or 0) + command.count
   if count > state.count_max then
-    return refuse("too_many", ("at most %d of an item"):format(state.count_max))
+    return reject("too_many", ("at most %d of an item"):format(state.count_max))
   end
   state.items[command.name] = count
   return { name = command.name, count = count }
@@ -37,7 +37,7 @@ end
 function fsm.commands.take(state, command)
   local count = (state.items[command.name] or 0) - command.count
   if count < 0 then
-    return refuse("not_enough", ("there are %d"):format(count + command.count))
+    return reject("not_enough", ("there are %d"):format(count + command.count))
   end
   state.items[command.name] = count > 0 and count or nil
   return { name = command.name, count = count }

@@ -40,7 +40,7 @@ local function publish(cluster)
   assert(os.rename(path .. ".new", path))
 end
 
-local function refuse_ended(nodes)
+local function reject_ended(nodes)
   for _, node in ipairs(nodes) do
     if node.over then
       return ('%s is not running: start "%s" starts it'):format(node.id, node.id)
@@ -49,7 +49,7 @@ local function refuse_ended(nodes)
 end
 
 function M.kill(cluster, nodes)
-  if refuse_ended(nodes) then return nil, refuse_ended(nodes) end
+  if reject_ended(nodes) then return nil, reject_ended(nodes) end
   for _, node in ipairs(nodes) do
     signal(node, "KILL")
   end
@@ -79,7 +79,7 @@ function M.start(cluster, nodes)
 end
 
 function M.pause(_, nodes)
-  if refuse_ended(nodes) then return nil, refuse_ended(nodes) end
+  if reject_ended(nodes) then return nil, reject_ended(nodes) end
   for _, node in ipairs(nodes) do
     signal(node, "STOP")
     node.is_paused = true

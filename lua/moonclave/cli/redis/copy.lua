@@ -150,7 +150,7 @@ local function report(job, list, database, name, text)
   job.cluster:wait_text(nil)
   job.cluster:print(
     ("%s: db%d %s: %s"):format(
-      list == job.refused and "not copied" or "differs",
+      list == job.rejected and "not copied" or "differs",
       database.from,
       quoted(name),
       text
@@ -224,7 +224,7 @@ local function copy_key(job, name, database)
   local problem, exists = rounds.try(values.copy, job.source, job.target, name)
   if problem then
     rounds.try(rounds.ask, job.target.write, { "DEL", name })
-    if not source_lacks(job, name) then report(job, job.refused, database, name, problem) end
+    if not source_lacks(job, name) then report(job, job.rejected, database, name, problem) end
   elseif exists then
     job.copied = job.copied + 1
   elseif database.their_keys > 0 then
@@ -234,12 +234,12 @@ end
 
 -- Copies the function libraries, which are also part of a Redis server's data.
 local function copy_functions(job)
-  local function refuse(what, problem)
-    job.refused[#job.refused + 1] = { functions = what, problem = problem }
+  local function reject(what, problem)
+    job.rejected[#job.rejected + 1] = { functions = what, problem = problem }
     job.cluster:print(("not copied: %s: %s"):format(what, problem))
   end
   local libraries = job.source.scan { { "FUNCTION", "LIST", "WITHCODE" } }[1]
-  if libraries.err then refuse("the libraries of functions", libraries.err) end
+  if libraries.err then reject("the libraries of functions", libraries.err) end
   for _, flat in ipairs(libraries) do
     local library = {}
     for i = 1, #flat, 2 do
@@ -247,7 +247,7 @@ local function copy_functions(job)
     end
     local reply =
       job.target.write { { "FUNCTION", "LOAD", "REPLACE", library.library_code } }[1]
-    if type(reply) == "table" then refuse("the library " .. library.library_name, reply.err) end
+    if type(reply) == "table" then reject("the library " .. library.library_name, reply.err) end
   end
 end
 
@@ -291,7 +291,7 @@ local function summary(job, equal)
   )
   if job.deleted > 0 then text = ("%d deleted; %s"):format(job.deleted, text) end
   if job.mode ~= "compare" then text = ("%s copied; %s"):format(keys_text(job.copied), text) end
-  if job.refused[1] then text = ("%s; %d not copied"):format(text, #job.refused) end
+  if job.rejected[1] then text = ("%s; %d not copied"):format(text, #job.rejected) end
   if not job.different[1] then return text end
   text = ("%s; %d %s"):format(text, #job.different, job.different[2] and "differ" or "differs")
   if job.mode == "compare" then return text end
@@ -316,7 +316,7 @@ function M.run(options, cluster, inward)
     target = inward and ours or theirs,
     copied = 0,
     deleted = 0,
-    refused = {},
+    rejected = {},
     different = {},
   }
   local their_number = options.redis.database
@@ -348,11 +348,11 @@ function M.run(options, cluster, inward)
     copied = job.copied,
     deleted = job.deleted,
     equal = equal,
-    not_copied = job.refused,
+    not_copied = job.rejected,
     different = job.different,
   },
     summary(job, equal),
-    (job.refused[1] or job.different[1]) and 1 or 0
+    (job.rejected[1] or job.different[1]) and 1 or 0
 end
 
 return M

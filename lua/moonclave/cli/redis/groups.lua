@@ -66,7 +66,7 @@ local function read_groups(side, name)
       pending = read_pending(side, name, about.name),
     }
     if side.gives_back and ask(side.read, { "XINFO", "RETURNED", name, about.name }) > 0 then
-      rounds.refuse(
+      rounds.reject(
         "its group %q has entries that a waiting client did not collect, which Redis would never "
           .. "deliver: read them with XREADGROUP first",
         about.name

@@ -112,7 +112,7 @@ function connection:reply()
   self.at = after
   if kind == "+" then return line end
   if kind == "-" then
-    return FATAL[line:match "^%u*"] and self:refused(line) or { err = line }
+    return FATAL[line:match "^%u*"] and self:rejected(line) or { err = line }
   end
   local number = math.tointeger(tonumber(line)) or self:lost "it does not speak Redis' protocol"
   if kind == ":" then return number end
@@ -129,7 +129,7 @@ function connection:reply()
   return self.input:sub(self.at - number - 2, self.at - 3)
 end
 
-function connection:refused(line)
+function connection:rejected(line)
   local advice = FATAL[line:match "^%u*"]
   fail(
     advice == PASSWORD and "unauthorized" or "rejected",
@@ -161,7 +161,7 @@ end
 function connection:call(...)
   local reply = self:run { { ... } }[1]
   if type(reply) == "table" and reply.err then
-    fail("rejected", "%s refuses %s: %s", self.name, ..., reply.err)
+    fail("rejected", "%s rejects %s: %s", self.name, ..., reply.err)
   end
   return reply
 end

@@ -5,7 +5,7 @@ local M = {}
 local PROBLEM = {}
 
 -- Raises a problem of one key. It ends the work on that key only.
-function M.refuse(text, ...) error(setmetatable({ text = text:format(...) }, PROBLEM), 0) end
+function M.reject(text, ...) error(setmetatable({ text = text:format(...) }, PROBLEM), 0) end
 
 local function outcome(done, ...)
   if done then return nil, ... end
@@ -33,7 +33,7 @@ function M.ask(send, ...)
   local replies = queue.replies
   for i = first, last do
     local reply = replies[i]
-    if type(reply) == "table" and reply.err then M.refuse("%s: %s", queue[i][1], reply.err) end
+    if type(reply) == "table" and reply.err then M.reject("%s: %s", queue[i][1], reply.err) end
   end
   return table.unpack(replies, first, last)
 end

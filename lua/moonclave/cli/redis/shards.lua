@@ -29,7 +29,7 @@ end
 -- Returns the addresses of the masters, and for each slot the position of its master among them.
 local function read_slots(seed, url)
   local ranges = seed.read { { "CLUSTER", "SLOTS" } }[1]
-  if ranges.err then fail("rejected", "%s refuses CLUSTER SLOTS: %s", seed.name, ranges.err) end
+  if ranges.err then fail("rejected", "%s rejects CLUSTER SLOTS: %s", seed.name, ranges.err) end
   local addresses, positions, owners, served = {}, {}, {}, 0
   for _, range in ipairs(ranges) do
     -- A master without a host name is on the URL's host.

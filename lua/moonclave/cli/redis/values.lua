@@ -5,7 +5,7 @@ local rounds = require "moonclave.cli.redis.rounds"
 
 local M = {}
 
-local ask, refuse = rounds.ask, rounds.refuse
+local ask, reject = rounds.ask, rounds.reject
 
 local PIECE_BYTES = 131072
 -- The overhead that is counted for each word, so that a piece has at most 8,192 words.
@@ -90,7 +90,7 @@ local function check_fields_stay(side, name, items)
     request[#request + 1] = items[i]
   end
   for _, ms in ipairs(ask(side.read, request)) do
-    if ms >= 0 then refuse "some of its fields expire, and in the app only whole keys can" end
+    if ms >= 0 then reject "some of its fields expire, and in the app only whole keys can" end
   end
 end
 
@@ -150,7 +150,7 @@ local function read_head(side, name)
     ms >= 0 and ms + (now and rounds.time_ms(now) or 0) or nil
 end
 
-local function type_of(name) return TYPES[name] or refuse("its type %s is from a module", name) end
+local function type_of(name) return TYPES[name] or reject("its type %s is from a module", name) end
 
 -- Returns the size at which a request for this side ends. Only a single item makes a request
 -- larger.
@@ -176,7 +176,7 @@ local function copy_string(source, target, name, write)
   local command, step = "SET", request_bytes(target)
   for piece in pieces(source, name, TYPES.string) do
     if piece[1] == "" and ask(source.read, { "EXISTS", name }) == 0 then
-      refuse "it was deleted during the copy"
+      reject "it was deleted during the copy"
     end
     for at = 1, math.max(#piece[1], 1), step do
       write { command, name, piece[1]:sub(at, at + step - 1) }

@@ -145,7 +145,7 @@ M.functions = {
     "deploy",
     'deploy "APP"',
     "deploy a new version of the app; shows what would change, and asks first",
-    "The new version is first tried on a copy of the state. If the cluster would refuse "
+    "The new version is first tried on a copy of the state. If the cluster would reject "
       .. "it, nothing is sent. "
       .. "dry_run = true only shows the changes, and drop_data = true allows dropping data "
       .. "of SQL tables, and timers. "

@@ -41,7 +41,7 @@ local function connect(where)
   local addresses, socket = parse_target(where)
   local client, err = open_client(addresses)
   if not client then
-    if err.code == "unauthorized" then return nil, cluster.explain_refusal(err, where) end
+    if err.code == "unauthorized" then return nil, cluster.explain_rejection(err, where) end
     if socket then
       err.message = ("%s: is the node running, and is this its data folder? (%s)"):format(
         where,

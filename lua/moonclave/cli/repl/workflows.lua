@@ -89,7 +89,7 @@ end
 
 local function outcome(step, waits)
   if step.failed then return "failed" end
-  if step.error then return "refused" end
+  if step.error then return "rejected" end
   if step.dropped then return "dropped" end
   return step.done and "done"
     or (waits[step.place] or step.kind ~= "undo") and "waits"

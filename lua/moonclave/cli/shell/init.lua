@@ -13,7 +13,7 @@ local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 }
 
 local function write(text) io.stdout:write(text, "\n") end
 
-local function refuse_unknown(word, group)
+local function reject_unknown(word, group)
   local typed, meant =
     (group and group .. " " or "") .. word:sub(1, 64), commands.suggest(word, group)
   if meant then flags.usage('there is no command "%s": did you mean %s?', typed, meant) end
@@ -31,7 +31,7 @@ local function take_name(words)
   local first = table.remove(words, 1)
   first = ({ ["--help"] = "help", ["-h"] = "help", ["--version"] = "version" })[first] or first
   local command = not first:find " " and commands.load(first)
-  if not command then refuse_unknown(first) end
+  if not command then reject_unknown(first) end
   if not command.subcommands or not words[1] then return first end
   if words[1]:find "^%-" then
     for _, word in ipairs(words) do
@@ -45,7 +45,7 @@ local function take_name(words)
     return "help"
   end
   local second = table.remove(words, 1)
-  if not commands.load(first .. " " .. second) then refuse_unknown(second, first) end
+  if not commands.load(first .. " " .. second) then reject_unknown(second, first) end
   return first .. " " .. second
 end
 

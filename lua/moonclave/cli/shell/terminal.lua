@@ -47,7 +47,7 @@ local function open(address, seconds)
     moonclave.connect { addresses = { address }, timeout = seconds, session = false }
   if client then return client end
   if err.code == "unauthorized" then
-    return nil, err.message, cluster.explain_refusal(err, address)
+    return nil, err.message, cluster.explain_rejection(err, address)
   end
   local why = err.message:match "^no node answers %((.*)%)$" or err.message
   return nil, why:sub(1, #address + 2) == address .. ": " and why:sub(#address + 3) or why
@@ -57,10 +57,10 @@ end
 -- other answers.
 local function open_any(addresses)
   local fallback, fallback_address
-  local failures, refusal = {}, nil
+  local failures, rejection = {}, nil
   for i, address in ipairs(addresses) do
-    local client, why, refused = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
-    refusal = refusal or refused
+    local client, why, rejected = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
+    rejection = rejection or rejected
     if client and (#addresses == 1 or client:leader()) then return client, address end
     if client and fallback then client:close() end
     if client and not fallback then
@@ -68,8 +68,8 @@ local function open_any(addresses)
     end
     failures[i] = ("%s (%s)"):format(address, why)
   end
-  if refusal and fallback then fallback:close() end
-  if refusal then error(refusal, 0) end
+  if rejection and fallback then fallback:close() end
+  if rejection then error(rejection, 0) end
   if fallback then return fallback, fallback_address end
   local all = table.concat(failures, ", ")
   local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all)

@@ -94,7 +94,7 @@ local function merge_call(all, row)
   for _, field in ipairs {
     "calls",
     "errors",
-    "refusals",
+    "rejections",
     "time_us",
     "longest_us",
     "rate",

@@ -221,7 +221,7 @@ local function draw_app(self, top, spared)
     "calls",
     "calls/s",
     "errors",
-    "refused",
+    "rejected",
     "mean",
     "longest",
     "busy"
@@ -236,7 +236,7 @@ local function draw_app(self, top, spared)
       amount(call.calls),
       amount(call.rate),
       amount(call.errors),
-      amount(call.refusals),
+      amount(call.rejections),
       duration(call.time_us / call.calls),
       duration(call.longest_us),
       ("%.0f%%"):format(call.busy * 100)

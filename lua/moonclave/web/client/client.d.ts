@@ -1,6 +1,6 @@
 // The types of /v1/client.js. Each node serves them at /v1/client.d.ts.
 
-/** What the cluster or the app has refused. An app's own error keeps all its fields. */
+/** What the cluster or the app has rejected. An app's own error keeps all its fields. */
 export class MoonclaveError extends Error {
   /** One of the codes in /docs/http, the app's own code, or "network" if no node has answered. */
   code: string;
@@ -16,10 +16,10 @@ export interface Options {
   /** The nodes, as "https://host:port" or "host:port", tried in turn. Default: where the module was loaded from. */
   addresses?: string | string[];
   /**
-   * Sent as `Authorization: Bearer`. A function is called before the first request, and with `refused` after a 401.
+   * Sent as `Authorization: Bearer`. A function is called before the first request, and with `rejected` after a 401.
    * It may also renew a cookie, and return nothing.
    */
-  token?: string | ((reason: { refused: boolean }) => string | void | Promise<string | void>);
+  token?: string | ((reason: { rejected: boolean }) => string | void | Promise<string | void>);
   /** Sends cookies to other origins too, which api.cors must allow. The page's own origin always gets them. */
   cookies?: boolean;
   /** For how many seconds a command or query is tried: 30 by default, and at most 240. */
@@ -41,7 +41,7 @@ export interface Client {
   query<Result = any>(name: string, args?: unknown, options?: CallOptions): Promise<Result>;
   /**
    * Calls onResult with the query's result, and again whenever that changes, but never with an older one.
-   * onError gets the query's own errors, after which it goes on, and the refusal that ends it, such as "forbidden".
+   * onError gets the query's own errors, after which it goes on, and the rejection that ends it, such as "forbidden".
    * Returns the function that ends it.
    */
   live<Result = any>(name: string, args: unknown, onResult: (result: Result) => void,

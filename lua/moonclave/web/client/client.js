@@ -16,7 +16,7 @@ export class MoonclaveError extends Error {
   }
 }
 
-// An app may use the same codes for its own refusals, which then have the status 409.
+// An app may use the same codes for its own rejections, which then have the status 409.
 const isTransient = ({ code, status = 503 }) =>
   (status === 429 || status > 500) && (NOT_DONE.includes(code) || MAYBE_DONE.includes(code));
 const networkError = cause => new MoonclaveError({ code: "network", message: `no answer: ${cause.message}`, cause });
@@ -97,10 +97,10 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
   let turn = 0; // urls[turn % urls.length] is asked next
   let signedIn; // a promise of the current token
 
-  // Returns a promise of a token. All requests that were refused with the token `stale` share one new sign-in.
+  // Returns a promise of a token. All requests that were rejected with the token `stale` share one new sign-in.
   function signIn(stale) {
     if (signedIn && signedIn !== stale) return signedIn;
-    const asked = (async () => typeof token === "function" ? token({ refused: !!stale }) : token)();
+    const asked = (async () => typeof token === "function" ? token({ rejected: !!stale }) : token)();
     asked.catch(() => { if (signedIn === asked) signedIn = undefined; });
     return signedIn = asked;
   }
@@ -163,7 +163,7 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
           await pause(failures, signal, error);
           if (!isOver()) continue;
         }
-        // These refusals come before the node looks at the key, so they say nothing about an earlier attempt.
+        // These rejections come before the node looks at the key, so they say nothing about an earlier attempt.
         const isOutcome = error.status && !isTransient(error) && ![401, 403, 408, 429].includes(error.status) &&
           (error.status < 500 || error.code === "command_failed");
         if (!maybeDone || isOutcome) throw error;

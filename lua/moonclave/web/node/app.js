@@ -60,12 +60,12 @@ function userHeader(text) {
 function form(app, kind, name, signal) {
   const path = `/v1/${kind}/${encodeURIComponent(name)}`;
   const rule = app.access[kind === "query" ? "queries" : "commands"][name];
-  const refusal = lacks(rule === "user" && kind === "command" ? "write" : rule);
+  const rejection = lacks(rule === "user" && kind === "command" ? "write" : rule);
   const user = field("Call as user", { type: "string", text: "id, or a JSON object with an id" });
   const offersUser = (rule === "user" || rule === "public") && !lacks("admin");
   const fields = app.arguments[kind][name].map(argument => field(argument, app.types[name]?.[argument]));
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
-  const run = h("button.primary", { disabled: !!refusal }, "Run"), watch = h("button", {}, "Watch");
+  const run = h("button.primary", { disabled: !!rejection }, "Run"), watch = h("button", {}, "Watch");
   let stream;
 
   function stop() {
@@ -136,6 +136,6 @@ function form(app, kind, name, signal) {
     rule && h("small", {}, `access: ${rule}`)),
     h("p.soft", {}, app.about[kind][name].split("`").map((part, i) => i % 2 ? h("code", {}, part) : part || null)),
     fields.map(one => one.label), offersUser && user.label,
-    h("div.row", {}, run, kind === "query" && watch, h("small", {}, refusal)),
+    h("div.row", {}, run, kind === "query" && watch, h("small", {}, rejection)),
     h("details", {}, h("summary.soft", {}, "Arguments as JSON"), raw), curl);
 }

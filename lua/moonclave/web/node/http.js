@@ -5,7 +5,7 @@ export const token = sessionStorage.getItem("token");
 export const [, role, holder] = token?.split(".") ?? [];
 export const sleep = ms => new Promise(done => setTimeout(done, ms));
 
-// Why the token is not enough, or "". This only spares a refusal: the node decides.
+// Why the token is not enough, or "". This only spares a rejection: the node decides.
 export const lacks = needed => token && ROLES.indexOf(role) < ROLES.indexOf(needed)
   ? `This needs a token with the role ${needed}. Yours has ${role}.` : "";
 
@@ -28,7 +28,7 @@ export async function ask(path, body, { headers, ms = 60000 } = {}) {
   return parse(await (await send(path, body, { headers, signal: AbortSignal.timeout(ms) })).text());
 }
 
-// Server-sent events, since EventSource cannot send a token. Connects again until `signal` ends it or the node refuses.
+// Server-sent events, since EventSource cannot send a token. Connects again until `signal` ends it or the node rejects.
 // `listener` has heard(type, data), and may have broken(error, final) and `headers`. Its `id` says where to go on.
 export async function follow(path, body, signal, listener) {
   for (; !signal.aborted; await sleep(1000)) {

@@ -47,7 +47,7 @@ function showGone(error) {
   const name = status ? `${status.id}, the node of this page,` : "The node of this page";
   const others = status?.configuration.map(server => server.id).filter(id => id !== status.id) ?? [];
   document.title = "No answer · Moonclave";
-  show($("gone"), h("h2", {}, name, error.status ? ` refuses: ${error.message}` : " does not answer"),
+  show($("gone"), h("h2", {}, name, error.status ? ` rejects: ${error.message}` : " does not answer"),
     heardAt && `What you see is from ${clock(heardAt)}. `,
     others.length > 0 && `The cluster may be fine: open the page of ${others.join(" or ")}. `,
     "This page keeps trying.");
@@ -62,7 +62,7 @@ function showLogin(error) {
   document.title = "Sign in · Moonclave";
   show($("gone"));
   show($("node"));
-  show($("refusal"), token && error.message);
+  show($("rejection"), token && error.message);
   route();
   $("login").token.focus();
 }

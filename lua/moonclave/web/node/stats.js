@@ -25,7 +25,7 @@ function callRow(call) {
   return h("tr", {},
     h("td", {}, kind === "route" ? name : h("a", { href: link("app", kind, name) }, name), h("small", {}, ` ${kind}`)),
     cell("", short(calls)), cell(".wide", short(call.rate)), cell(errors > 0 ? ".bad" : "", short(errors)),
-    cell(".wide", short(call.refusals)), cell("", micros(calls > 0 ? call.time_us / calls : null)),
+    cell(".wide", short(call.rejections)), cell("", micros(calls > 0 ? call.time_us / calls : null)),
     cell(".wide", micros(calls > 0 ? call.longest_us : null)));
 }
 

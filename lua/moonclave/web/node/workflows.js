@@ -63,7 +63,7 @@ function showList([counts, page], modules) {
 // ---- one workflow ----
 
 function stepRow(step, wait) {
-  const [tone, state] = step.failed ? ["bad", "failed"] : step.error ? ["bad", "refused"]
+  const [tone, state] = step.failed ? ["bad", "failed"] : step.error ? ["bad", "rejected"]
     : step.dropped ? ["soft", "dropped"]
     : step.done ? ["good", "done"] : wait || step.kind !== "undo" ? ["accent", "waits"] : ["soft", "registered"];
   const value = step.error ?? step.result ?? step.input, text = JSON.stringify(value);

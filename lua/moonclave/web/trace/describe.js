@@ -14,7 +14,7 @@ const entries = (n) => n + (n === 1 ? " entry" : " entries");
 const MESSAGE_WORDS = {
   request_vote: (m) => (m.pre ? "would you vote for me? t" : "vote for me, t") + m.term + ", last " + m.lastIndex + ":"
     + m.lastTerm,
-  vote: (m) => (m.pre ? "pre-vote " : "vote ") + (m.granted ? "granted" : "refused") + ", t" + m.term,
+  vote: (m) => (m.pre ? "pre-vote " : "vote ") + (m.granted ? "granted" : "rejected") + ", t" + m.term,
   append: (m) => (m.entries ? entries(m.entries) + " " + range(m.prevIndex + 1, m.prevIndex + m.entries) : "heartbeat")
     + ", t" + m.term + ", after " + m.prevIndex + ":" + m.prevTerm + ", commit " + m.commit + ", round " + m.round,
   append_result: (m) => (m.success ? "holds up to " + m.match : "no, conflict at " + m.conflictIndex + ":"
@@ -23,7 +23,7 @@ const MESSAGE_WORDS = {
     + " of " + m.size : "snapshot of " + m.index + ", " + m.size + " bytes: from where?") + ", t" + m.term
     + ", attempt " + m.attempt,
   snapshot_result: (m) => ["wants snapshot of " + m.index + " from " + m.offset, "holds up to " + m.match
-    + " by snapshot", "refuses snapshot of " + m.index][m.status] + ", t" + m.term + ", attempt " + m.attempt,
+    + " by snapshot", "rejects snapshot of " + m.index][m.status] + ", t" + m.term + ", attempt " + m.attempt,
   forward: () => "a client's request",
   forward_reply: () => "its reply",
   clock_request: () => "a request for a clock entry",

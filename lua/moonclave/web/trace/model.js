@@ -84,7 +84,7 @@ let violationRow = -1, clients = 0;
 const STYLES = {
   append: ["--m-append", 1.6, "entries"], beat: ["--m-beat", 1, "heartbeat, or no new entries"],
   result: ["--m-result", 1, "answer: has the entries"], vote: ["--m-vote", 1.3, "asks for a vote"],
-  granted: ["--m-granted", 1.3, "vote granted"], no: ["--m-no", 1.2, "refused, or does not match"],
+  granted: ["--m-granted", 1.3, "vote granted"], no: ["--m-no", 1.2, "rejected, or does not match"],
   forward: ["--m-forward", 1.2, "forwarded request, its reply"], other: ["--m-other", 1.3, "other messages"],
 };
 function styleOf(fields) {

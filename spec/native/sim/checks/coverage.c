@@ -17,9 +17,9 @@ enum { ROLE_UNINITIALIZED = RAFT_LEADER + 1, ROLES };
     X(PRE_VOTE_REQUEST, "a pre-vote request") \
     X(VOTE_REQUEST, "a vote request") \
     X(PRE_VOTE_GRANTED, "a pre-vote") \
-    X(PRE_VOTE_REFUSED, "a refused pre-vote") \
+    X(PRE_VOTE_REJECTED, "a rejected pre-vote") \
     X(VOTE_GRANTED, "a vote") \
-    X(VOTE_REFUSED, "a refused vote") \
+    X(VOTE_REJECTED, "a rejected vote") \
     X(ENTRIES, "entries") \
     X(HEARTBEAT, "a heartbeat") \
     X(ACK, "an ack") \
@@ -64,8 +64,8 @@ static enum received received_of(const struct raft_message *message)
         return message->request_vote.pre ? GETS_PRE_VOTE_REQUEST : GETS_VOTE_REQUEST;
     case RAFT_VOTE:
         if (message->vote.pre)
-            return message->vote.granted ? GETS_PRE_VOTE_GRANTED : GETS_PRE_VOTE_REFUSED;
-        return message->vote.granted ? GETS_VOTE_GRANTED : GETS_VOTE_REFUSED;
+            return message->vote.granted ? GETS_PRE_VOTE_GRANTED : GETS_PRE_VOTE_REJECTED;
+        return message->vote.granted ? GETS_VOTE_GRANTED : GETS_VOTE_REJECTED;
     case RAFT_APPEND: return message->append.entry_count > 0 ? GETS_ENTRIES : GETS_HEARTBEAT;
     case RAFT_APPEND_RESULT: return message->append_result.success ? GETS_ACK : GETS_CONFLICT;
     case RAFT_TIMEOUT_NOW: return GETS_TIMEOUT_NOW;
@@ -164,7 +164,7 @@ bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected)
     if (cell >= CELLS) return false;
     *expected = reachable(cell);
     if (cell >= CELLS_ADMIN) {
-        static const char *const outcomes[ADMIN_OUTCOMES] = {"is done", "is refused",
+        static const char *const outcomes[ADMIN_OUTCOMES] = {"is done", "is rejected",
                                                              "is not known to be done"};
         unsigned admin = cell - CELLS_ADMIN;
         snprintf(name, size, "an operator's %s %s",

@@ -102,7 +102,7 @@ const struct raft_server *configuration_names(const struct raft_configuration *c
 
 static void add(struct sim_electorates *electorates, struct sim_electorate electorate)
 {
-    if (electorate.voters == 0) return; /* the host refuses such a change */
+    if (electorate.voters == 0) return; /* the host rejects such a change */
     for (size_t i = 0; i < electorates->count; i++) {
         const struct sim_electorate *it = &electorates->items[i];
         if (it->voters == electorate.voters && it->named == electorate.named &&
@@ -147,7 +147,7 @@ static struct sim_electorate after(const struct sim_admin_request *admin,
     case ACTION_PROMOTE: electorate.voters |= subject & electorate.named; break;
     case ACTION_DEMOTE: electorate.voters &= ~subject; break;
     case ACTION_SET:
-        if (admin->set & ~electorate.named) break; /* the host refuses such a change */
+        if (admin->set & ~electorate.named) break; /* the host rejects such a change */
         leave = electorate.voters & ~admin->set;
         electorate.voters = admin->set;
         break;

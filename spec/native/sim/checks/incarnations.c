@@ -8,7 +8,7 @@
  * leaders. Let A lead term T by a configuration C that names the previous incarnation, and B lead T
  * by a later one that names the new one. Between them lies a configuration D that names neither,
  * and B's log has all three. D was committed before the new incarnation was let in (a known id with
- * another incarnation is refused), in a term S < T, because B's log ends before T when it
+ * another incarnation is rejected), in a term S < T, because B's log ends before T when it
  * campaigns. So a majority of D had D in its log in term S. D differs from the configuration before
  * it by one voter (or both halves of a joint configuration decided), so that majority and any
  * majority of C, taken one step at a time, share a server that has D and voted for A afterwards. So

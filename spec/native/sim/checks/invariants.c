@@ -151,7 +151,7 @@ void check_persist(struct sim_node *node, const struct raft_persist *persist)
     if (disk->extra->sequence > 0 && persist->sequence != disk->extra->sequence + 1)
         breach(sim, node, "persist_order", "persist %" PRIu64 " follows %" PRIu64,
                persist->sequence, disk->extra->sequence);
-    if (disk->refusing) return; /* the write is not done, whatever it says */
+    if (disk->rejecting) return; /* the write is not done, whatever it says */
     const struct raft_hard_state *before = &disk->intended_hard_state;
     const struct raft_hard_state *after = persist->has_hard_state ? &persist->hard_state : before;
     if (after->term < before->term)
@@ -415,7 +415,7 @@ static bool is_configuration(const struct sim *sim, const struct raft *raft, raf
 
 /* The effective configuration is a pure function of the log: its newest CONFIGURATION entry, or the
  * one at the log's beginning. It is compared when it has changed, or when the log may have been
- * truncated. If a full disk refuses an entry that was not sent either, the ledger has not seen it;
+ * truncated. If a full disk rejects an entry that was not sent either, the ledger has not seen it;
  * then the comparison is repeated later. */
 static void check_configuration(struct sim_node *node, const struct raft *raft,
                                 const struct raft_status *status)

@@ -72,7 +72,7 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
     if (code == ERROR_INTERNAL) return code; /* no result: the host must stop the node */
     uint64_t after = machine->inner.hash(machine->inner.context);
     if (code != ERROR_OK && before != after)
-        violate(sim, node, "deploy_whole", "version %u is refused, and has changed the state",
+        violate(sim, node, "deploy_whole", "version %u is rejected, and has changed the state",
                 version);
     if (code == ERROR_TIMEOUT) return code;
     if (code == ERROR_OK) machine->node->extra->machine.code = version;

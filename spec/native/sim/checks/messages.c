@@ -90,7 +90,7 @@ static void check_vote(struct sim_node *node, const struct raft_message *message
     const struct sim_node *candidate = node_find(sim, &message->to);
     node->extra->checker.answers_vote = true;
     if (!message->vote.granted) {
-        COUNT(sim, votes_refused);
+        COUNT(sim, votes_rejected);
         return;
     }
     COUNT(sim, votes_granted);
@@ -315,7 +315,7 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     }
 }
 
-/* An acknowledgement takes effect; a refusal takes effect only if it is not stale. */
+/* An acknowledgement takes effect; a rejection takes effect only if it is not stale. */
 static void check_result(struct sim_node *node, const struct raft_message *message,
                          const struct raft_status *after, const struct sim_received *before)
 {
@@ -343,8 +343,8 @@ static void check_result(struct sim_node *node, const struct raft_message *messa
     bool offered = strcmp(is->progress, "snapshot") == 0;
     bool moved = (strcmp(was->progress, is->progress) != 0 && !offered) || is->next < was->next;
     if (!result->success && stray && moved) {
-        breach(sim, node, "stray_refusal",
-               "a refusal of what follows %" PRIu64 " is stale: %s has %" PRIu64
+        breach(sim, node, "stray_rejection",
+               "a rejection of what follows %" PRIu64 " is stale: %s has %" PRIu64
                ", and is sent %" PRIu64 " next",
                result->prev_index, message->from.text, was->match, was->next);
     }

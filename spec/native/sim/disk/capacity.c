@@ -28,10 +28,10 @@ static uint64_t free_bytes(const struct sim_node *node)
     return filled || used > disk->extra->capacity_bytes ? 0 : disk->extra->capacity_bytes - used;
 }
 
-bool capacity_refuses(struct sim_node *node, uint64_t bytes)
+bool capacity_rejects(struct sim_node *node, uint64_t bytes)
 {
     if (node->disk.extra->capacity_bytes == 0 || bytes <= free_bytes(node)) return false;
-    COUNT(node->sim, small_disk_refusals);
+    COUNT(node->sim, small_disk_rejections);
     return true;
 }
 

@@ -93,10 +93,10 @@ raft_term disk_term(const struct sim_disk *disk, raft_index index);
 /* The data is lost for good and the node stays down, as when an operator finds that its store does
  * not open. */
 void disk_abandon(struct sim_node *node);
-/* repeats a compaction that a full disk has refused */
+/* repeats a compaction that a full disk has rejected */
 void disk_compact_again(struct sim_node *node);
 /* Is a small disk too full for so many more bytes? */
-bool capacity_refuses(struct sim_node *node, uint64_t bytes);
+bool capacity_rejects(struct sim_node *node, uint64_t bytes);
 bool snapshots_rot(struct sim_node *node); /* false: there is no complete file to damage */
 void disk_on_measured(struct sim *sim, struct sim_event *event);
 

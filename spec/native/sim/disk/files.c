@@ -42,7 +42,7 @@ static enum error_code model_job(struct sim_node *node, const struct host_snapsh
     bool frees = job->kind == HOST_SNAPSHOT_ABORT || job->kind == HOST_SNAPSHOT_COMPACT;
     bool reads = job->kind == HOST_SNAPSHOT_READ,
          full = node->sim->world.now_us < node->disk.full_until_us;
-    if (!frees && !reads && !full && capacity_refuses(node, job->bytes.bytes.size))
+    if (!frees && !reads && !full && capacity_rejects(node, job->bytes.bytes.size))
         return ERROR_DISK_FULL;
     enum error_code code = snapshot_job_fault(node, job);
     if (code != ERROR_OK || !reads || !over_rot(node->disk.extra, job)) return code;

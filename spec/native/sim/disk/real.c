@@ -6,7 +6,7 @@
  * model at once. A write that failed, or during which the process died, is in doubt: that
  * transaction is there as a whole or not at all. The next start opens the folder again, and what
  * the store then reports as durable must equal the model, with or without the transaction in doubt.
- * Anything else breaks the contract (store.h), unless data has rotted: then the store may refuse to
+ * Anything else breaks the contract (store.h), unless data has rotted: then the store may reject to
  * open, or may have lost the end of the log in the cases listed in rot.c.
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
@@ -93,9 +93,9 @@ static bool check_open(struct sim_node *node, enum error_code code, const struct
     if (struck(real)) {
         COUNT(sim, store_failed_opens);
     } else if (code == ERROR_DISK_FULL && real->limited) {
-        COVER(sim, refusals);
+        COVER(sim, rejections);
     } else if (node->disk.extra->rotten) {
-        COUNT(sim, store_rots_refused);
+        COUNT(sim, store_rots_rejected);
         disk_abandon(node);
     } else {
         violate(sim, node, "store_contract", "its store does not open: %s", error->text);
@@ -524,7 +524,7 @@ enum error_code real_failing(struct sim_node *node, enum error_code code, const 
     struct sim_real *real = node->disk.extra->real;
     if (code == ERROR_OK) return code;
     TRACE(sim, node, "its store: %s", error->text);
-    if (code == ERROR_DISK_FULL) COVER(sim, refusals);
+    if (code == ERROR_DISK_FULL) COVER(sim, rejections);
     bool explained = struck(real) || real->struck_before || node->disk.extra->rotten ||
                      (code == ERROR_DISK_FULL && real->limited);
     if (!explained)
@@ -564,7 +564,7 @@ static size_t writes_from(const struct sim_disk *disk, size_t at, size_t max)
     return count == 0 && at < max && disk->ops[at].kind != DISK_READ ? 1 : count;
 }
 
-/* Carries out the first `keep` operations. Returns false if the store has failed or refuses. */
+/* Carries out the first `keep` operations. Returns false if the store has failed or rejects. */
 static bool finish_kept(struct sim_node *node, size_t keep)
 {
     struct sim_disk *disk = &node->disk;
@@ -617,7 +617,7 @@ void real_crash(struct sim_node *node, size_t keep)
         if (disk->ops[i].kind != DISK_READ) COVER(sim, lost_writes); /* except for those in doubt */
     }
     if (alive && !node->stopped && chance(sim, STREAM_DISK, 600))
-        die_midway(node, disk->refusing ? disk->count : keep);
+        die_midway(node, disk->rejecting ? disk->count : keep);
     if (alive && node->stopped) {
         if (chance(sim, STREAM_DISK, 300))
             arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 40));

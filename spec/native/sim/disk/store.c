@@ -127,7 +127,7 @@ void disk_see_persist(struct sim_node *node, const struct raft_persist *persist)
     struct extension_disk *extra = node->disk.extra;
     extra->sequence = persist->sequence;
     if (extra->asked_us == 0) extra->asked_us = node->sim->world.now_us;
-    if (!node->disk.refusing) extra->retries = false;
+    if (!node->disk.rejecting) extra->retries = false;
 }
 
 void disk_see_report(struct sim_node *node, const struct disk_report *report)
@@ -185,7 +185,7 @@ static size_t run_batch(struct sim_node *node, struct disk_report *report)
     struct sim_disk *disk = &node->disk;
     if (disk->extra->real) return real_batch(node, report);
     bool writes = report->kind != DISK_READ, full = node->sim->world.now_us < disk->full_until_us;
-    if (writes && !full && capacity_refuses(node, batch_bytes(disk))) {
+    if (writes && !full && capacity_rejects(node, batch_bytes(disk))) {
         report->code = ERROR_DISK_FULL;
         return 0;
     }

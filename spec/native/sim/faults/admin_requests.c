@@ -170,7 +170,7 @@ void sim_admin_node_died(struct sim_node *node)
     }
 }
 
-/* Operators also ask for the impossible, so some refusals are expected. */
+/* Operators also ask for the impossible, so some rejections are expected. */
 static void judge_error(struct sim_node *node, const struct sim_admin_request *admin,
                         const struct reply *reply)
 {

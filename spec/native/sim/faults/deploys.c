@@ -7,7 +7,7 @@
  * replaced, or its code fails; a backup's version. Every machine gets exactly that version, with
  * the same result on every node, and runs it from that index on. A snapshot brings the version of
  * its index, with the time stamps it was loaded by. A deploy that an operator is told has succeeded
- * happened once, after it was asked for; one that was refused did not happen.
+ * happened once, after it was asked for; one that was rejected did not happen.
  */
 #include "native/sim/extension.h"
 
@@ -129,7 +129,7 @@ static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index i
     return NULL;
 }
 
-/* During a restore a DEPLOY is refused. Only the machines know whether a restore is under way, so
+/* During a restore a DEPLOY is rejected. Only the machines know whether a restore is under way, so
  * they are asked. */
 static void follow_deploy(struct sim_node *node, raft_index index, raft_term term)
 {
@@ -147,7 +147,8 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
                        : stale ? "follows another"
                                : "is tried";
     TRACE(sim, node, "index %" PRIu64 " deploys version %u: it %s%s", index, seen->what.version,
-          rule, made ? made->code == ERROR_OK ? ", and runs" : ", and refused" : ", and not tried");
+          rule,
+          made ? made->code == ERROR_OK ? ", and runs" : ", and rejected" : ", and not tried");
     if (same) COUNT(sim, deploys_same);
     if (stale && !same) COUNT(sim, deploys_stale);
     if ((made != NULL) != wanted && !(may_wait && wanted)) {
@@ -345,7 +346,7 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin,
 
 /* Is there an entry with this deploy before INIT, or with `skipped` one that an operator had
  * skipped? */
-static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool skipped)
+static bool may_be_rejected(struct sim *sim, const struct sim_deploy *what, bool skipped)
 {
     for (size_t i = 0; i < sim->extra->deploys.seen_count; i++) {
         const struct sim_deploy_seen *seen = &sim->extra->deploys.seen[i];
@@ -359,8 +360,8 @@ static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool 
 
 /* Was this deploy applied from an entry that must not grow the state, and did its migrate try
  * that? */
-static bool refused_for_disk(struct sim *sim, const struct sim_deploy *what,
-                             const struct reply *reply)
+static bool rejected_for_disk(struct sim *sim, const struct sim_deploy *what,
+                              const struct reply *reply)
 {
     static const char reason[] = "disk has no space";
     if (!memmem(reply->body.data, reply->body.size, reason, sizeof reason - 1)) return false;
@@ -385,12 +386,12 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin,
     case ERROR_OK: judge_done(node, admin, reply); return;
     case ERROR_CONFLICT:
         sound = !admin->deploy.any || sim->extra->options.restores ||
-                may_be_refused(sim, &admin->deploy, false);
+                may_be_rejected(sim, &admin->deploy, false);
         break;
     case ERROR_SCRIPT:
-        sound = !bundle->always_loads || refused_for_disk(sim, &admin->deploy, reply);
+        sound = !bundle->always_loads || rejected_for_disk(sim, &admin->deploy, reply);
         break;
-    case ERROR_COMMAND_FAILED: sound = may_be_refused(sim, &admin->deploy, true); break;
+    case ERROR_COMMAND_FAILED: sound = may_be_rejected(sim, &admin->deploy, true); break;
     default: sound = false;
     }
     if (sound) return;
@@ -429,7 +430,7 @@ void deploys_judge_end(struct sim *sim)
         violate(sim, NULL, "deploy_once",
                 "version %u was deployed %zu times; %zu requests may have done that, the others "
                 "were told that it was "
-                "refused",
+                "rejected",
                 made->version, done, asked);
     }
 }

@@ -62,7 +62,7 @@ void policy_on_decided(struct sim *sim, struct sim_event *event);
  * the leader, and for each node that has answered it within an election timeout. */
 void policy_judge_change(struct sim_node *node, const struct raft_configuration *before,
                          uint64_t heard_nodes, const struct raft_configuration *now);
-/* Is the app's own policy at work? It may refuse servers. */
+/* Is the app's own policy at work? It may reject servers. */
 bool policy_is_own(const struct sim *sim);
 /* the port; it answers later */
 void policy_note(void *context, uint64_t request_id, struct slice view);

@@ -8,7 +8,7 @@
  * failed. While a healed majority must make progress, policies only admit learners, because clients
  * may be asking those. No disks are lost in runs with policies, since the policy decides which are
  * needed. In the end the default policy and the dice admit and promote every server. An app's own
- * policy may refuse servers, and is not asked about members any more, so that membership comes to
+ * policy may reject servers, and is not asked about members any more, so that membership comes to
  * rest.
  */
 #include "native/sim/extension.h"
@@ -110,7 +110,7 @@ static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions,
     if (admission) {
         uint64_t decision = draw(sim, STREAM_POLICY, 5);
         mp_write_array(actions, 1);
-        write_action(actions, decision == 0 ? "refuse" : "admit",
+        write_action(actions, decision == 0 ? "reject" : "admit",
                      decision <= 1 ? "voter" : "learner");
         return true;
     }
@@ -233,7 +233,7 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     struct raft_status status = node_status(node);
     struct host_counters now = host_counters(node->host);
     sim->extra->counts.policy_done += now.policy_done - before->counters.policy_done;
-    sim->extra->counts.policy_refused += now.policy_refused - before->counters.policy_refused;
+    sim->extra->counts.policy_rejected += now.policy_rejected - before->counters.policy_rejected;
     sim->extra->counts.policy_failed += now.policy_failed - before->counters.policy_failed;
     bool changed = status.configuration_index != before->index;
     bool moves = !raft_id_equal(&status.transfer_target, &before->target) &&

@@ -72,7 +72,7 @@ void settings_schedule(struct sim *sim)
         ->number = EXTENSION_SETTINGS;
 }
 
-/* The settings of a request are mostly of one scope. A request that mixes scopes is refused. */
+/* The settings of a request are mostly of one scope. A request that mixes scopes is rejected. */
 static void send_change(struct sim *sim)
 {
     struct sim_admin_request admin = {.action = ACTION_CONFIG};
@@ -152,7 +152,7 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
     assert(seen != NULL); /* check_entry_seen has seen it */
     settings_change_apply(&seen->change, &after);
     if (!is_allowed(&before, &after)) {
-        COUNT(sim, settings_refused);
+        COUNT(sim, settings_rejected);
         return;
     }
     COUNT(sim, settings_changed);

@@ -456,7 +456,7 @@ function Run:print(entry, outcome, changes, other)
       "    => ",
       self:answer(outcome),
       other and other.differs and ", next app: " .. self:answer(other) or "",
-      command and not outcome.ran and "  (not run: a duplicate, or refused)" or "",
+      command and not outcome.ran and "  (not run: a duplicate, or rejected)" or "",
       "\n"
     )
   end
@@ -774,7 +774,8 @@ node has kept, or at an archive's newest snapshot. --key searches the whole arch
 it; if it passes a gap, the exit code is 1. The first line tells which entries there are, and the last which were
 replayed.
 
---profile counts steps by command, function and line. --debug opens a prompt inside one command, with
+--profile counts steps by command, function and line. --debug opens a prompt inside one command,
+--with
 breakpoints. `moonclave help debugging` shows both at work. --query also takes a backup without a history.
 
   moonclave inspect replay data/n1 --key prices.7

@@ -6,7 +6,7 @@ return {
   usage = "ID HOST:PORT [--learner] [--label zone=a] [--force] [flags]",
   help = [[
 Run this command first, then start the node with --join and an empty data folder. The node gets the log as a learner
-and votes once it has caught up; this command waits until then. If the membership policy refuses the node, its reason
+and votes once it has caught up; this command waits until then. If the membership policy rejects the node, its reason
 is printed.
 
 You need this command only to add a learner, or to make a node vote at once: a node that is started with --join asks to

@@ -3,7 +3,7 @@ return {
   usage = "ID [flags]",
   help = [[
 Nodes compare their states all the time, and a node that differs from a majority repairs itself. If states differ and no
-majority agrees, the nodes refuse commands and queries. First start the voters that are down: they may settle it.
+majority agrees, the nodes reject commands and queries. First start the voters that are down: they may settle it.
 Otherwise look at each state, with `state` in `moonclave repl DATA` on each machine, and name the node that is right.
 Every node with another state saves it in its data folder and takes the chosen one. No entry of the log is lost.
 

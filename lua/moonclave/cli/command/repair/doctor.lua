@@ -87,8 +87,8 @@ local function ask(about, peer)
     status, err = client:call("status", nil, { address = peer.address, timeout = ANSWER_S })
   end
   if not status then
-    peer.refusal = err.code == "unauthorized"
-      and cluster.explain_refusal(err, peer.address).message
+    peer.rejection = err.code == "unauthorized"
+      and cluster.explain_rejection(err, peer.address).message
     peer.why = err.message:match "^no node answers %(.-: (.*)%)$" or err.message
     return peer
   end
@@ -113,7 +113,7 @@ local function ask_all(case, list)
     end
   end
   for _, peer in ipairs(case.peers) do
-    case.refused = case.refused or peer.refusal
+    case.rejected = case.rejected or peer.rejection
     if peer.status and not peer.foreign then
       case.answered = true
       case.has_rows = case.has_rows or peer.status.tables ~= "lacking"
@@ -314,7 +314,7 @@ local function advise(case)
       folder
     )
     step("%s member list --addr %s   (until %s is a voter again)", program, leader.address, id)
-  elseif case.refused then
+  elseif case.rejected then
     step(
       "%s repair doctor %s --secret-file FILE   (with the cluster's secret, to ask the others)",
       program,
@@ -373,8 +373,8 @@ end
 
 local function line_of_peer(peer)
   local name, status = (peer.id and peer.id .. " " or "") .. peer.address, peer.status
-  if peer.refusal then
-    return ("%s: cannot be asked: %s"):format(peer.id or peer.address, peer.refusal)
+  if peer.rejection then
+    return ("%s: cannot be asked: %s"):format(peer.id or peer.address, peer.rejection)
   end
   if not status then return ("%s: no answer: %s"):format(name, peer.why) end
   if peer.foreign then return name .. ": it belongs to another cluster" end

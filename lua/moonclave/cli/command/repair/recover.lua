@@ -145,7 +145,7 @@ $id becomes the only member of a cluster that continues from this folder.
         entries that never reached a majority and were never acknowledged
   lost  what only $lost had acknowledged; this folder does not show whether there was anything.
         If `$program restore --verify ARCHIVE`, or a backup, shows a higher index than $index, restore that afterwards
-$compare  gone  $gone: never start them on their folders again. They are refused from now on, but a majority
+$compare  gone  $gone: never start them on their folders again. They are rejected from now on, but a majority
         of the old cluster, if it came back, would continue without this node
   undo  a copy of the folder is kept; until $id is started, you can put the copy back
 ]]
@@ -230,7 +230,7 @@ of that log counts as committed from then on; what only the lost nodes had ackno
 If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave repair
 doctor` shows it. The others join again with an empty folder; keep their old ones. A copy of the original folder is kept beside it.
 
-The lost nodes must not come back. They are refused from then on, but a majority of the old cluster, if it
+The lost nodes must not come back. They are rejected from then on, but a majority of the old cluster, if it
 came back, would continue without this node.
 
   moonclave repair recover data/n1 --compare /mnt/n4/data
@@ -240,11 +240,11 @@ came back, would continue without this node.
   flags = {
     {
       "compare",
-      "folders of other survivors: refuse if one of them has more",
+      "folders of other survivors: reject if one of them has more",
       value = "DATA,...",
     },
     { "trust-tables", "do not check the SQL tables, which takes long if they are large" },
-    { "id", "refuse if the folder belongs to another node", value = "ID" },
+    { "id", "reject if the folder belongs to another node", value = "ID" },
     { "yes", "do not ask for confirmation" },
   },
   run = function(options)
