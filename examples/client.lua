@@ -9,13 +9,13 @@ local addresses = #arg > 0 and { table.unpack(arg) }
 local client <close> = assert(moonclave.connect { addresses = addresses, timeout = 5 })
 
 -- A command is done exactly once, even if connections break or leaders crash.
-local written = assert(client:propose("put", { key = "greeting", value = "hello" }))
+local written = assert(client:command("put", { key = "greeting", value = "hello" }))
 print("written at revision " .. written.revision)
 
 -- Errors at run time are returned as nil and an error, which has a code for programs and a text for
 -- people.
 local done, err =
-  client:propose("cas", { key = "greeting", expected = "bye", value = "good evening" })
+  client:command("cas", { key = "greeting", expected = "bye", value = "good evening" })
 if not done then print("rejected: " .. err.code .. ", it is " .. err.value) end
 
 -- A query reads the newest state. A stale query reads one node's state: it costs less, and may be

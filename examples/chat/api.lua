@@ -39,10 +39,10 @@ end
 api.routes["POST /sign-in"] = function(request)
   local name, password = credentials(request)
   local attempt = { name = name, address = request.address }
-  local hash, err = cluster.propose("attempt", attempt, { key = false })
+  local hash, err = cluster.command("attempt", attempt, { key = false })
   if err then error(err) end
   if crypto.verify_password(password, hash) then
-    cluster.propose("signed_in", attempt, { key = false })
+    cluster.command("signed_in", attempt, { key = false })
     return 200, { token = jwt.sign({ sub = name }, login) }
   end
   error { code = "unauthorized", message = "wrong name or password" }

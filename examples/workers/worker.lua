@@ -57,7 +57,7 @@ end
 local function exchange(answers)
   local arguments = { answers = answers, actions = ACTIONS, take = 4, lease_ms = 10000 }
   while true do
-    local work, err = client:propose("flows.work", arguments)
+    local work, err = client:command("flows.work", arguments)
     if work then return work end
     if err.code == "command_failed" then arguments.careful = true end
     io.stderr:write(tostring(err), "\n")

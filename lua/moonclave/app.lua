@@ -68,7 +68,7 @@ local function raise_failure(result, err, has_failed)
   return result
 end
 
--- Returns call, try, query, has and check. `host` is filled when the app is assembled.
+-- Returns command, try, query, has and check. `host` is filled when the app is assembled.
 local function calls_of(host)
   local function attempt(kind, name, arguments)
     if not host.ctx then
@@ -114,7 +114,9 @@ local function calls_of(host)
     return ...
   end
   return {
-    call = function(name, arguments) return raise_failure(attempt("command", name, arguments)) end,
+    command = function(name, arguments)
+      return raise_failure(attempt("command", name, arguments))
+    end,
     query = function(name, arguments) return raise_failure(attempt("query", name, arguments)) end,
     try = function(name, arguments)
       return hide_failure(name, attempt("command", name, arguments))
@@ -471,7 +473,7 @@ end
 local function handle_of(name, module, calls)
   local handle = {}
   for own in pairs(module.commands or {}) do
-    handle[own] = function(arguments) return calls.call(name .. "." .. own, arguments) end
+    handle[own] = function(arguments) return calls.command(name .. "." .. own, arguments) end
   end
   for own in pairs(module.queries or {}) do
     handle[own] = function(arguments) return calls.query(name .. "." .. own, arguments) end

@@ -3,7 +3,7 @@
 -- To drive a cluster step by step in a spec:
 --   local sim = require "moonclave.sim"
 --   local cluster <close> = sim.cluster { app = "examples/kv", nodes = 3, seed = 7 }
---   cluster:propose("put", { key = "a", value = "1" })
+--   cluster:command("put", { key = "a", value = "1" })
 --   cluster:isolate(cluster:leader())
 --   assert.linearizable(cluster:history())
 -- To run an app under random faults, which are derived from seeds:

@@ -200,7 +200,7 @@ end
 ---@return any result      may be nil without an error
 ---@return table? err has `code`, `message`, and the app's own fields. After the code "timeout" the
 ---  command may have been applied: send it again with `err.key` to learn its outcome
-function client:propose(name, arguments, options)
+function client:command(name, arguments, options)
   options = options or {}
   local call = new_call(self, "command", name, arguments, options, "timeout, key")
   call.key = options.key or new_key()

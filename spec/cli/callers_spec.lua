@@ -23,7 +23,7 @@ describe("the caller of a call", function()
       ["anonymous/"] = { caller = { role = "anonymous" } },
       ["admin/eve"] = { user = { id = "ann" }, caller = { role = "admin", name = "eve" } },
     } do
-      assert.equal(expected, (c:propose("act", {}, options)))
+      assert.equal(expected, (c:command("act", {}, options)))
       assert.equal(expected, (c:query("who", {}, options)))
       assert.equal(expected, (c:live("who", {}, options)()))
     end

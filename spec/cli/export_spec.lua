@@ -560,7 +560,7 @@ describe("a cluster's state", function()
   it("is explained by the REPL's help, which also searches the guide", function()
     for word, wanted in pairs {
       restore = "usage: moonclave restore",
-      propose = "client:propose(name, arguments",
+      ["client:command"] = "client:command(name, arguments",
       undecided = 'help "backup/export-and-import"',
       ["dry-run"] = 'help "deploy"',
     } do

@@ -81,7 +81,7 @@ describe("moonclave help", function()
       cors = "cors",
       profile = "--profile",
       export = "JSON lines",
-      ["client:propose"] = "client:propose(name",
+      ["client:command"] = "client:command(name",
       connect = "moonclave.connect(options)",
       ["no-open"] = "help dev\n",
       kill = 'kill "n2"',

@@ -195,7 +195,7 @@ describe("the rock", function()
       [[
       local sim = require "moonclave.sim"
       local cluster <close> = sim.cluster { app = "shop", nodes = 3, seed = 7 }
-      io.write(cluster:propose("add", { name = "apple", count = 3 }).count)]]
+      io.write(cluster:command("add", { name = "apple", count = 3 }).count)]]
     )
     assert.equal(
       "3",

@@ -8,10 +8,10 @@ describe("examples/billing", function()
 
   local function subscribe(tenant, zone)
     local plan = { tenant = tenant, zone = zone, quota = 100, unit_cents = 3 }
-    assert.is_nil((select(2, c:propose("subscribe", plan))))
+    assert.is_nil((select(2, c:command("subscribe", plan))))
   end
   local function send(command, tenant, id, units)
-    local result, err = c:propose(command, { tenant = tenant, id = id, units = units })
+    local result, err = c:command(command, { tenant = tenant, id = id, units = units })
     return err and err.code or result
   end
   -- Moves the time to the next beginning of a month in UTC, plus an offset.

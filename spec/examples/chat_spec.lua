@@ -17,7 +17,7 @@ end
 -- Returns a function that sends this user's commands, and returns the result or the error code.
 local function person(c, name)
   local function send(command, arguments)
-    local result, err = c:propose(command, arguments or {}, { user = { id = name } })
+    local result, err = c:command(command, arguments or {}, { user = { id = name } })
     return err and err.code or result
   end
   send "here"
@@ -46,7 +46,7 @@ describe("the chat example", function()
     assert.equal(409, post("/sign-up", "ann", "another one").status)
     assert.equal(401, post("/sign-in", "ann", "another one").status)
     for _ = 2, 10 do
-      assert(c:propose("attempt", { name = "ann", address = "127.0.0.1" }))
+      assert(c:command("attempt", { name = "ann", address = "127.0.0.1" }))
     end
     assert.equal(429, post("/sign-in", "ann", "long enough").status)
     c:run(61)
@@ -89,7 +89,7 @@ describe("the chat example", function()
     local form = { name = "ann", password = "long enough" }
     local function guesses(address)
       for passed = 0, 20 do
-        if not c:propose("attempt", { name = "ann", address = address }) then return passed end
+        if not c:command("attempt", { name = "ann", address = address }) then return passed end
       end
     end
     c:request { path = "/sign-up", json = form }

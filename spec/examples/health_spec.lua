@@ -5,8 +5,8 @@ describe("the health of a queue", function()
   local QUEUE = 'fsm.use("jobs", require "moonclave.queue")'
 
   local function fail_next(c)
-    local job = c:propose "jobs.take"
-    return c:propose(
+    local job = c:command "jobs.take"
+    return c:command(
       "jobs.fail",
       { id = job.id, attempt = job.attempt, reason = "no such inbox" }
     )
@@ -16,21 +16,21 @@ describe("the health of a queue", function()
     local c <close> = problems.start(QUEUE)
     local ids = {}
     for i = 1, 2 do
-      ids[i] = c:propose("jobs.push", { attempts = 1 })
+      ids[i] = c:command("jobs.push", { attempts = 1 })
       assert.equal("dead", fail_next(c))
     end
     local all, first = problems.of(c)
     assert.equal("jobs.dead_letters 2", all)
     assert.matches("jobs.revive", first.text)
     assert.equal(("%d, %d. %d: no such inbox"):format(ids[1], ids[2], ids[1]), first.detail)
-    assert(c:propose("jobs.revive", { id = ids[1] }))
-    assert(c:propose("jobs.discard", { id = ids[2] }))
+    assert(c:command("jobs.revive", { id = ids[1] }))
+    assert(c:command("jobs.discard", { id = ids[2] }))
     assert.equal("", (problems.of(c)))
   end)
 
   it("names a single job that nobody takes or that fails, but not a delayed job", function()
     local c <close> = problems.start(QUEUE)
-    local id = c:propose("jobs.push", { delay_ms = 100000, retry_ms = 50000 })
+    local id = c:command("jobs.push", { delay_ms = 100000, retry_ms = 50000 })
     c:run(150)
     assert.equal("", (problems.of(c)))
     c:run(20)
@@ -39,18 +39,18 @@ describe("the health of a queue", function()
     fail_next(c)
     c:run(35)
     assert.equal("jobs.failing 1", (problems.of(c)))
-    assert(c:propose("jobs.discard", { id = id }))
+    assert(c:command("jobs.discard", { id = id }))
     assert.equal("", (problems.of(c)))
   end)
 
   it("does not ask for a worker while one works through a backlog of many groups", function()
     local c <close> = problems.start(QUEUE)
     for customer = 1, 10 do
-      assert(c:propose("jobs.push", { group = "c" .. customer }))
+      assert(c:command("jobs.push", { group = "c" .. customer }))
     end
     for _ = 1, 4 do
       c:run(20)
-      assert(c:propose("jobs.ack", { id = c:propose "jobs.take".id, attempt = 1 }))
+      assert(c:command("jobs.ack", { id = c:command "jobs.take".id, attempt = 1 }))
     end
     assert.equal("jobs.workers_busy? 6", (problems.of(c)))
     c:run(61)
@@ -75,7 +75,7 @@ describe("the health of a scheduler", function()
 
   local function set(c, schedule)
     schedule.name, schedule.cron = "daily", "* * * * *"
-    assert(c:propose("cron.set", schedule))
+    assert(c:command("cron.set", schedule))
   end
 
   it("names a schedule whose last run has failed, until a run succeeds", function()
@@ -83,13 +83,13 @@ describe("the health of a scheduler", function()
     set(c, { command = "report" })
     c:run(61)
     assert.equal("", (problems.of(c)))
-    c:propose("set", { mode = "fails" })
+    c:command("set", { mode = "fails" })
     c:run(60)
     local all, first = problems.of(c)
     assert.equal("cron.schedule_failed 1", all)
     assert.matches("^daily. daily: .*no printer", first.detail)
     assert.not_matches("daily", first.text)
-    c:propose "set"
+    c:command "set"
     c:run(60)
     assert.equal("", (problems.of(c)))
   end)
@@ -105,19 +105,19 @@ describe("the health of a scheduler", function()
     set(c, { command = "report", arguments = { day = "monday" } })
     c:run(61)
     assert.equal("cron.schedule_failed 1", (problems.of(c)))
-    assert(c:propose("cron.remove", { name = "daily" }))
+    assert(c:command("cron.remove", { name = "daily" }))
     assert.equal("", (problems.of(c)))
   end)
 
   it("names a schedule whose command exceeds a limit that cannot be caught", function()
     local c <close> = problems.start(APP)
-    c:propose("set", { mode = "exceeds" })
+    c:command("set", { mode = "exceeds" })
     set(c, { command = "report" })
     c:run(125)
     local all, first = problems.of(c)
     assert.matches("^cron.schedule_failed 1, timer_failed", all)
     assert.equal("daily. daily: the command has not ended", first.detail)
-    c:propose "set"
+    c:command "set"
     c:run(60)
     assert.not_matches("cron", (problems.of(c)))
   end)
@@ -129,7 +129,7 @@ describe("the health of a scheduler", function()
     local all, first = problems.of(c)
     assert.equal("cron.schedule_late 1", all)
     local id = first.detail:match "^daily. daily: .* late, waiting for (.*)$"
-    assert(c:propose("flows.cancel", { id = id }))
+    assert(c:command("flows.cancel", { id = id }))
     c:run(35)
     assert.equal("", (problems.of(c)))
   end)
@@ -138,7 +138,7 @@ describe("the health of a scheduler", function()
     local seconds = 4
     local c <close> = problems.start(APP, nil, function() return { seconds = seconds } end)
     local schedule = { name = "a", cron = "*/2 * * * * *", url = "http://a/", missed = "all" }
-    assert(c:propose("cron.set", schedule))
+    assert(c:command("cron.set", schedule))
     c:run(150)
     local all, first = problems.of(c)
     assert.equal("cron.schedule_late 1", all)

@@ -28,8 +28,8 @@ local function checkout(script, cents, steer)
   local http, books = service(script, function() return clock:now() end)
   local cluster <close> = sim.cluster { app = "examples/orders", nodes = 1, http = http }
   clock = cluster
-  cluster:propose("stock", { item = "tea", count = 1 })
-  assert(cluster:propose("order", { id = "o", item = "tea", cents = cents }))
+  cluster:command("stock", { item = "tea", count = 1 })
+  assert(cluster:command("order", { id = "o", item = "tea", cents = cents }))
   cluster:run(0.2)
   if steer then steer(cluster) end
   for ended in cluster:live("flows.result", { id = "o" }, { timeout = 120 }) do
@@ -39,7 +39,7 @@ local function checkout(script, cents, steer)
 end
 
 local function disapprove(cluster)
-  assert(cluster:propose("flows.signal", { id = "o", name = "approved", value = false }))
+  assert(cluster:command("flows.signal", { id = "o", name = "approved", value = false }))
 end
 
 -- Responses that do not tell the outcome.
@@ -86,7 +86,7 @@ describe("examples/orders", function()
       local workflow, books = checkout(
         { ["/charges"] = responses },
         450,
-        function(cluster) assert(cluster:propose("flows.cancel", { id = "o" })) end
+        function(cluster) assert(cluster:command("flows.cancel", { id = "o" })) end
       )
       assert.same({ "cancelled", 0 }, { workflow.status, books.cents })
     end)

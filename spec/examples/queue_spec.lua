@@ -86,8 +86,8 @@ describe("a job that nobody has taken", function()
   it("is not completed by an ack of attempt 0", function()
     local c <close> =
       require("support.problems").start 'fsm.use("jobs", require "moonclave.queue")'
-    local id = c:propose("jobs.push", {})
-    assert.is_nil((c:propose("jobs.ack", { id = id, attempt = 0 })))
-    assert.equal(id, c:propose("jobs.take").id)
+    local id = c:command("jobs.push", {})
+    assert.is_nil((c:command("jobs.ack", { id = id, attempt = 0 })))
+    assert.equal(id, c:command("jobs.take").id)
   end)
 end)

@@ -56,7 +56,7 @@ describe("the locks example", function()
     function()
       local c <close> = sim.cluster { app = "examples/locks" }
       local function acquire(owner)
-        return c:propose("locks.acquire", { name = "a", owner = owner, ttl_ms = 20000 })
+        return c:command("locks.acquire", { name = "a", owner = owner, ttl_ms = 20000 })
       end
       local token = acquire "ann".token
       c:run(15)
@@ -66,7 +66,7 @@ describe("the locks example", function()
       assert.equal("held", rejection(acquire "bob"))
       assert.equal(
         "not_held",
-        rejection(c:propose("locks.release", { name = "a", owner = "bob" }))
+        rejection(c:command("locks.release", { name = "a", owner = "bob" }))
       )
       c:run(7.5) -- The lease is longer by the time of the failover.
       assert.same({}, { c:query("locks.holder", { name = "a" }) })
@@ -92,17 +92,17 @@ describe("the bank example", function()
     function()
       local c <close> = sim.cluster { app = "examples/bank" }
       local function transfer(to, amount)
-        return c:propose("transfer", { from = "an", to = to, amount = amount })
+        return c:command("transfer", { from = "an", to = to, amount = amount })
       end
       for _, name in ipairs { "an", "ann" } do
-        assert(c:propose("open", { account = name, amount = 10 }))
+        assert(c:command("open", { account = name, amount = 10 }))
       end
       assert.equal("insufficient_funds", rejection(transfer("ann", 11)))
       assert.equal("bad_request", rejection(transfer("ann", -1)))
       assert.equal("not_found", rejection(transfer("nobody", 1)))
       assert.equal(
         "bad_request",
-        rejection(c:propose("open", { account = "rich", amount = math.maxinteger }))
+        rejection(c:command("open", { account = "rich", amount = math.maxinteger }))
       )
       assert.same({ 10, 0 }, { transfer("an", 10), transfer("ann", 10) })
       local amounts = {}
@@ -118,13 +118,13 @@ describe("the leaderboard example", function()
   it("ranks by score, and equal scores by name", function()
     local c <close> = sim.cluster { app = "examples/leaderboard" }
     local function score(player, points)
-      return c:propose("score", { player = player, points = points }).rank
+      return c:command("score", { player = player, points = points }).rank
     end
     assert.same(
       { 1, 1, 2, 4, 1 },
       { score("cy", 9), score("bob", 10), score("ann", 9), score("di", -3), score("cy", 2) }
     )
-    assert.equal(10, c:propose("remove", { player = "bob" }))
+    assert.equal(10, c:command("remove", { player = "bob" }))
     assert.same(
       { { rank = 2, player = "ann", score = 9 }, { rank = 3, player = "di", score = -3 } },
       c:query("top", { from = 2 })
@@ -137,55 +137,55 @@ describe("the queue example", function()
     "delays a job, retries it after a timeout and a failure, and keeps it as a dead letter",
     function()
       local c <close> = sim.cluster { app = "examples/queue" }
-      local id = c:propose("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
+      local id = c:command("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
       local function comes_after(seconds, jitter, attempt)
         c:run(seconds - 1)
-        assert.same({}, { c:propose("queue.take", {}) })
+        assert.same({}, { c:command("queue.take", {}) })
         c:run(1.1 + jitter)
-        assert.same({ id = id, attempt = attempt, body = "x" }, c:propose("queue.take", {}))
+        assert.same({ id = id, attempt = attempt, body = "x" }, c:command("queue.take", {}))
       end
       c:crash(c:leader())
       comes_after(10, 0, 1)
       comes_after(30 + 10, 2.5, 2)
-      assert.equal("not_taken", rejection(c:propose("queue.fail", { id = id, attempt = 1 })))
-      assert.equal("bad_request", rejection(c:propose("queue.end_lease", tostring(id))))
-      assert.equal("delayed", c:propose("queue.fail", { id = id, attempt = 2 }))
+      assert.equal("not_taken", rejection(c:command("queue.fail", { id = id, attempt = 1 })))
+      assert.equal("bad_request", rejection(c:command("queue.end_lease", tostring(id))))
+      assert.equal("delayed", c:command("queue.fail", { id = id, attempt = 2 }))
       comes_after(20, 5, 3)
-      assert.equal("dead", c:propose("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
+      assert.equal("dead", c:command("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
       c:run(100)
       assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("queue.dead", {}))
-      assert(c:propose("queue.revive", { id = id }))
-      assert(c:propose("queue.ack", { id = id, attempt = c:propose("queue.take", {}).attempt }))
+      assert(c:command("queue.revive", { id = id }))
+      assert(c:command("queue.ack", { id = id, attempt = c:command("queue.take", {}).attempt }))
       assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
     end
   )
 
   it("keeps a job with a worker that renews its lease, and accepts a late ack", function()
     local c <close> = sim.cluster { app = "examples/queue" }
-    local attempt = { id = c:propose("queue.push", { attempts = 1 }), attempt = 1 }
-    c:propose("queue.take", {})
-    assert(c:propose("queue.release", attempt))
-    attempt.attempt = c:propose("queue.take", { lease_ms = 5000 }).attempt
+    local attempt = { id = c:command("queue.push", { attempts = 1 }), attempt = 1 }
+    c:command("queue.take", {})
+    assert(c:command("queue.release", attempt))
+    attempt.attempt = c:command("queue.take", { lease_ms = 5000 }).attempt
     for _ = 1, 3 do
       c:run(4)
-      assert(c:propose("queue.renew", attempt))
+      assert(c:command("queue.renew", attempt))
     end
     c:run(6)
-    assert.equal("not_taken", rejection(c:propose("queue.renew", attempt)))
+    assert.equal("not_taken", rejection(c:command("queue.renew", attempt)))
     assert.equal(1, c:query("queue.counts", {}).dead)
-    assert(c:propose("queue.ack", attempt))
+    assert(c:command("queue.ack", attempt))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
   end)
 
   it("discards a dead letter", function()
     local c <close> = sim.cluster { app = "examples/queue" }
-    local id = c:propose("queue.push", { attempts = 1 })
-    assert.equal("not_found", rejection(c:propose("queue.discard", { id = id + 1 })))
+    local id = c:command("queue.push", { attempts = 1 })
+    assert.equal("not_found", rejection(c:command("queue.discard", { id = id + 1 })))
     assert.equal(
       "dead",
-      c:propose("queue.fail", { id = id, attempt = c:propose("queue.take", {}).attempt })
+      c:command("queue.fail", { id = id, attempt = c:command("queue.take", {}).attempt })
     )
-    assert(c:propose("queue.discard", { id = id }))
+    assert(c:command("queue.discard", { id = id }))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
   end)
 
@@ -193,17 +193,17 @@ describe("the queue example", function()
     local c <close> = sim.cluster { app = "examples/queue" }
     local ids = {}
     for i, delay_ms in ipairs { 0, 0, 60000 } do
-      ids[i] = c:propose("queue.push", { body = "personal", delay_ms = delay_ms })
+      ids[i] = c:command("queue.push", { body = "personal", delay_ms = delay_ms })
     end
-    local taken = c:propose("queue.take", {})
+    local taken = c:command("queue.take", {})
     for _, id in ipairs(ids) do
-      assert(c:propose("queue.discard", { id = id }))
+      assert(c:command("queue.discard", { id = id }))
     end
     assert.equal(
       "not_taken",
-      rejection(c:propose("queue.ack", { id = taken.id, attempt = taken.attempt }))
+      rejection(c:command("queue.ack", { id = taken.id, attempt = taken.attempt }))
     )
-    assert(c:propose("queue.release", { id = taken.id, attempt = taken.attempt }))
+    assert(c:command("queue.release", { id = taken.id, attempt = taken.attempt }))
     assert.same({ pushed = 3, ready = 0, dead = 0, done = 3 }, c:query("queue.counts", {}))
     assert.same({}, c:state(c:leader()).queue.calls)
     assert.equal(0, c:status(c:leader()).timers.pending)
@@ -233,25 +233,25 @@ describe("the mailer example", function()
     function()
       local c <close> = sim.cluster { app = "examples/mailer" }
       local function send(delay_ms)
-        return c:propose("send", { from = "a", to = "b", text = "", delay_ms = delay_ms })
+        return c:command("send", { from = "a", to = "b", text = "", delay_ms = delay_ms })
       end
       assert.equal("bad_request", rejection(send(-1)))
       assert(send() and send() and send())
       assert.equal("exhausted", rejection(send()))
       assert.equal(
         "bad_request",
-        rejection(c:propose("quota.take", { name = "a", limit = 100 }))
+        rejection(c:command("quota.take", { name = "a", limit = 100 }))
       )
       assert(
-        c:propose("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" })
+        c:command("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" })
       )
       c:crash(c:leader())
       c:run(60.5)
       assert.equal(4, c:query("outbox.counts", {}).pushed)
       for _ = 1, 3 do
-        c:propose("outbox.take", {})
+        c:command("outbox.take", {})
       end
-      assert.equal("3 sent, 0 undeliverable", c:propose("outbox.take", {}).body.text)
+      assert.equal("3 sent, 0 undeliverable", c:command("outbox.take", {}).body.text)
     end
   )
 end)
@@ -273,8 +273,8 @@ describe("the failures of jobs and schedules", function()
       'return { actions = { work = function() error "private" end } }'
     )
     local c <close> = sim.cluster { app = folder.path, nodes = 1 }
-    assert(c:propose("jobs.push", { body = {} }))
-    assert(c:propose("cron.set", { name = "a", cron = "* * * * *", command = "bug" }))
+    assert(c:command("jobs.push", { body = {} }))
+    assert(c:command("cron.set", { name = "a", cron = "* * * * *", command = "bug" }))
     c:run(61)
     local function check(text, options)
       assert.matches(text, c:query("jobs.dead", {}, options)[1].reason)
@@ -299,7 +299,7 @@ describe("the rate limiter", function()
     end
     function fsm.commands.many(_, a)
       local codes = {}
-      for i = 1, 4 do codes[i] = select(2, fsm.call("guess", {})).code end
+      for i = 1, 4 do codes[i] = select(2, fsm.command("guess", {})).code end
       error { code = table.concat(codes, " ") }
     end
     function fsm.commands.later(_, _, ctx) ctx.after(1, "guess", {}) end
@@ -308,7 +308,7 @@ describe("the rate limiter", function()
     local cluster = require "moonclave.cluster"
     return { routes = {
       ["POST /relay"] = function() return cluster.relay("guess", {}) end,
-      ["POST /raise"] = function() assert(cluster.propose("guess", {})) end,
+      ["POST /raise"] = function() assert(cluster.command("guess", {})) end,
     } }]]
 
   it("counts the attempts of rejected commands, and answers 429 with Retry-After", function()
@@ -323,8 +323,8 @@ describe("the rate limiter", function()
       assert.equal(409, c:request { path = "/relay", json = {}, headers = headers }.status)
     end
     assert.equal(1, (used()))
-    assert.equal("command_failed", rejection(c:propose("guess", { fails = true })))
-    c:propose("later", {})
+    assert.equal("command_failed", rejection(c:command("guess", { fails = true })))
+    c:command("later", {})
     c:run(1)
     for _, path in ipairs { "/v1/command/guess", "/relay", "/raise" } do
       local response = c:request { path = path, json = {} }
@@ -335,7 +335,7 @@ describe("the rate limiter", function()
       )
     end
     c:run(61)
-    assert.equal("wrong_code wrong_code wrong_code exhausted", rejection(c:propose("many", {})))
+    assert.equal("wrong_code wrong_code wrong_code exhausted", rejection(c:command("many", {})))
     assert.equal(3, c:query("tries.used", { name = "ann" }))
     assert.is_nil(c:state("n1").changed)
     assert.same({}, c:sql "SELECT id FROM rows")

@@ -10,16 +10,16 @@ local connect, with, strike_once, ANSWER_BYTES =
 describe("the client's session", function()
   it("is reopened after it expires if the command was certainly not applied", function()
     with(1, {}, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       nodes.machine.sessions = {}
-      assert.are.equal(2, client:propose "add")
+      assert.are.equal(2, client:command "add")
       assert.are.equal(2, nodes.machine.done)
     end)
   end)
 
   it("that expires after an unknown outcome gives an error, not a second execution", function()
     with(1, {}, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       strike_once(nodes[1], "command/add", { first = 0, after = "close" })
       local opened = nodes[1]
       local real = nodes.machine.command
@@ -29,11 +29,11 @@ describe("the client's session", function()
         self.sessions, self.command = {}, nil
         return result
       end
-      local result, err = client:propose "add"
+      local result, err = client:command "add"
       assert.are.same({ nil, "timeout" }, { result, err.code })
       assert.is_truthy(err.message:find("session_expired", 1, true), err.message)
       assert.are.equal(2, nodes.machine.done)
-      assert.are.equal(3, client:propose "add") -- in another session
+      assert.are.equal(3, client:command "add") -- in another session
       assert.is_nil(opened.fault)
     end)
   end)
@@ -42,7 +42,7 @@ describe("the client's session", function()
     with(2, {}, function(client, nodes)
       local bodies = {}
       for i = 1, 20 do
-        bodies[i] = function() assert(client:propose "add") end
+        bodies[i] = function() assert(client:command "add") end
       end
       cluster.all(bodies)
       assert.are.equal(101, nodes.machine.next_session)
@@ -62,7 +62,7 @@ describe("the client's session", function()
         return real(self, ...)
       end
       for i = 1, 40 do
-        bodies[i] = function() assert(client:propose "add") end
+        bodies[i] = function() assert(client:command "add") end
       end
       cluster.all(bodies)
       assert.are.equal(40, nodes.machine.done)
@@ -72,13 +72,13 @@ describe("the client's session", function()
         return request.method == "command/add" and { lose = true } or nil
       end
       for i = 1, 4 do
-        bodies[i] = function() client:propose("add", {}, { timeout = 0.4 }) end
+        bodies[i] = function() client:command("add", {}, { timeout = 0.4 }) end
       end
       for i = 5, 40 do
         bodies[i] = nil
       end
       bodies[5] = function()
-        _, err = client:propose("add", {}, { timeout = 0.2 })
+        _, err = client:command("add", {}, { timeout = 0.2 })
       end
       cluster.all(bodies)
       assert.are.equal("overloaded", err.code)
@@ -89,11 +89,11 @@ describe("the client's session", function()
     local nodes <close> = fake.nodes(1)
     do
       local client <close> = connect(nodes)
-      assert(client:propose "add")
+      assert(client:command "add")
       assert.is_truthy(next(nodes.machine.sessions))
     end
     assert.is_nil(next(nodes.machine.sessions))
-    local function forget() assert(connect(nodes):propose "add") end
+    local function forget() assert(connect(nodes):command "add") end
     forget()
     assert.is_truthy(next(nodes.machine.sessions))
     cluster.eventually("the session is closed", function()
@@ -122,16 +122,16 @@ describe("the cluster's members", function()
       local nodes <close> = fake.nodes(3)
       local client <close> = connect(nodes, { addresses = { nodes[2].address } })
       assert.are.equal("n1* n2 n3", ids(client))
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       assert.are.equal("command/add", nodes[1].seen[#nodes[1].seen]) -- it leads
       nodes[1].leads, nodes[3].leads = false, true
       assert.are.equal("n3", select(2, client:members(), client:leader()))
-      assert.are.equal(2, client:propose "add")
+      assert.are.equal(2, client:command "add")
       assert.are.equal("command/add", nodes[3].seen[#nodes[3].seen])
       nodes[3]:close() -- and comes back elsewhere
       nodes[3].port = nil
       nodes[3]:listen()
-      assert.are.equal(3, client:propose "add")
+      assert.are.equal(3, client:command "add")
       cluster.eventually("the new address of n3", function()
         client:query "get"
         return nodes[3].seen[#nodes[3].seen] == "query/get"
@@ -145,7 +145,7 @@ describe("the cluster's members", function()
       )
       nodes[1]:close()
       nodes[2]:close()
-      assert.are.equal(4, client:propose("add", {}, { session = false }))
+      assert.are.equal(4, client:command("add", {}, { session = false }))
       nodes[3].removed = true -- a node without a cluster: what was known stays
       client:members()
       assert.are.equal("n3* -", ids(client))
@@ -159,12 +159,12 @@ describe("an address given to the client", function()
     local folder = cluster.folder()
     local port = nodes[1].port
     local named <close> = connect(nodes, { addresses = { "localhost:" .. port } })
-    assert.are.equal(1, named:propose "add")
+    assert.are.equal(1, named:command "add")
     nodes[1]:close()
     nodes[1]:listen(folder .. "/socket")
     for i, address in ipairs { folder .. "/socket", "unix:" .. folder .. "/socket" } do
       local client <close> = connect(nodes, { addresses = { address } })
-      assert.are.equal(1 + i, client:propose "add")
+      assert.are.equal(1 + i, client:command "add")
     end
     cluster.remove(folder)
   end)
@@ -272,12 +272,12 @@ end)
 describe("closing", function()
   it("the client fails pending calls with an error, and later calls raise", function()
     with(1, {}, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       nodes[1].fault = function() return { lose = true } end
       local ended = {}
       for i, call in ipairs {
-        function() return client:propose("add") end,
-        function() return client:propose("add", {}, { session = false }) end,
+        function() return client:command("add") end,
+        function() return client:command("add", {}, { session = false }) end,
         function() return client:query("get") end,
       } do
         cluster.spawn(function()
@@ -288,25 +288,25 @@ describe("closing", function()
       client:close()
       client:close()
       assert.are.same({ "timeout", "timeout", "timeout" }, ended)
-      assert.has_error(function() client:propose "add" end, "the client is closed")
+      assert.has_error(function() client:command "add" end, "the client is closed")
     end)
   end)
 
   it("a coroutine that waits for a command releases its place in the session", function()
     with(1, { window = 2 }, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       nodes[1].fault = function(request)
         return request.method == "command/add" and { lose = true } or nil
       end
       for _ = 1, 5 do
         local seen = #nodes[1].seen
-        local thread = cluster.spawn(function() client:propose "add" end)
+        local thread = cluster.spawn(function() client:command "add" end)
         cluster.eventually("it has arrived", function() return #nodes[1].seen > seen end)
         assert.is_true(coroutine.close(thread))
       end
       nodes[1].fault = nil
       for i = 2, 6 do
-        assert.are.equal(i, client:propose "add")
+        assert.are.equal(i, client:command "add")
       end
     end)
   end)
@@ -351,8 +351,8 @@ describe("a blocking script", function()
         end
       end
       local printed = script(nodes, CONNECT .. [[
-      for i = 1, 30 do assert(client:propose "add" == i) end
-      for i = 31, 40 do assert(client:propose("add", {}, { session = false }) == i) end
+      for i = 1, 30 do assert(client:command "add" == i) end
+      for i = 31, 40 do assert(client:command("add", {}, { session = false }) == i) end
       print(client:query "get")
     ]])
       assert.are.equal("40\tnil\n", printed)
@@ -367,7 +367,7 @@ describe("a blocking script", function()
       [[
       local moonclave = require "moonclave"
       client = assert(moonclave.connect { addresses = { table.unpack(arg) } })
-      assert(client:propose "add")
+      assert(client:command "add")
     ]]
     )
     cluster.eventually(
@@ -386,7 +386,7 @@ describe("a blocking script", function()
     local printed = script(nodes, CONNECT .. [[
       local ok, problem = pcall(client.query, client, "slow")
       print(ok, (problem:gsub("^.*: ", "")))
-      print(client:propose("add"))
+      print(client:command("add"))
       print(client:query "get")
     ]], function(process)
       cluster.eventually(
@@ -408,35 +408,35 @@ describe("misuse of the client", function()
         assert.is_truthy(message:find(text, 1, true), message)
         assert.is_truthy(message:find("client_calls_spec.lua:", 1, true), message)
       end
-      raises("propose: the first argument is a name", function() client:propose(nil) end)
+      raises("command: the first argument is a name", function() client:command(nil) end)
       raises("query: the first argument is a name", function() client:query {} end)
       raises(
-        "propose: there is no option tiemout; there are key, session, timeout",
-        function() client:propose("add", {}, { tiemout = 1 }) end
+        "command: there is no option tiemout; there are key, session, timeout",
+        function() client:command("add", {}, { tiemout = 1 }) end
       )
       raises(
-        "propose: timeout is a number of seconds",
-        function() client:propose("add", {}, { timeout = 0 }) end
+        "command: timeout is a number of seconds",
+        function() client:command("add", {}, { timeout = 0 }) end
       )
       raises(
-        "propose: key is a string of 1 to 255 bytes",
-        function() client:propose("add", {}, { key = "" }) end
+        "command: key is a string of 1 to 255 bytes",
+        function() client:command("add", {}, { key = "" }) end
       )
       raises(
         'query: consistency is "linearizable", "lease" or "stale"',
         function() client:query("get", {}, { consistency = "strong" }) end
       )
       raises(
-        "propose: options must be a table, not a number",
-        function() client:propose("add", {}, 5) end
+        "command: options must be a table, not a number",
+        function() client:command("add", {}, 5) end
       )
       raises(
-        "propose: the arguments.a[2]: a function is not plain data",
-        function() client:propose("add", { a = { 1, print } }) end
+        "command: the arguments.a[2]: a function is not plain data",
+        function() client:command("add", { a = { 1, print } }) end
       )
       raises(
-        "propose: the arguments: a table with a metatable is not plain data",
-        function() client:propose("add", setmetatable({}, { __index = {} })) end
+        "command: the arguments: a table with a metatable is not plain data",
+        function() client:command("add", setmetatable({}, { __index = {} })) end
       )
       raises("leader: there is no option id", function() client:leader { id = 3 } end)
       raises("members: there is no option id", function() client:members { id = 3 } end)
@@ -461,8 +461,8 @@ describe("misuse of the client", function()
       )
       local cyclic = {}
       cyclic.self = cyclic
-      raises("nested too deep, or within itself", function() client:propose("add", cyclic) end)
-      assert.are.equal(1, client:propose "add")
+      raises("nested too deep, or within itself", function() client:command("add", cyclic) end)
+      assert.are.equal(1, client:command "add")
     end)
   end)
 end)

@@ -22,7 +22,7 @@ describe("when a connection breaks during a response,", function()
             for _, node in ipairs(nodes) do
               strike_once(node, "command/add", { first = cut, after = how })
               expected = expected + 1
-              local result, err = client:propose("add", { by = 1 })
+              local result, err = client:command("add", { by = 1 })
               assert.are.equal(expected, result, tostring(err))
             end
           end
@@ -38,7 +38,7 @@ describe("when a connection breaks during a response,", function()
           local done = 0
           for cut = 0, ANSWER_BYTES - 1 do
             strike_once(nodes[1], "command/add", { first = cut, after = how })
-            local result, err = client:propose("add", {}, { session = false })
+            local result, err = client:command("add", {}, { session = false })
             done = done + 1
             assert.is_nil(result)
             assert.are.equal("timeout", err.code)
@@ -46,7 +46,7 @@ describe("when a connection breaks during a response,", function()
             assert.are.equal(done, nodes.machine.done)
           end
           strike_once(nodes[1], "command/add", { first = ANSWER_BYTES, after = "close" })
-          assert.are.equal(done + 1, client:propose("add", {}, { session = false }))
+          assert.are.equal(done + 1, client:command("add", {}, { session = false }))
         end)
       end
     )
@@ -80,7 +80,7 @@ describe("when a connection breaks during a response,", function()
       end
       for i = 1, 100 do
         bodies[i] = function()
-          local result, err = client:propose("add", { by = 1 })
+          local result, err = client:command("add", { by = 1 })
           assert.is_truthy(result, tostring(err))
           results[i] = result
         end
@@ -111,7 +111,7 @@ describe("a command without a session", function()
         cluster.sleep(50)
         nodes[1]:close()
       end)
-      assert.are.equal(1, client:propose("add", { pad = big }, { session = false }))
+      assert.are.equal(1, client:command("add", { pad = big }, { session = false }))
       assert.are.equal(1, nodes.machine.done)
     end)
   end)
@@ -120,12 +120,12 @@ describe("a command without a session", function()
     with(3, {}, function(client, nodes)
       nodes[1]:close()
       for i = 1, 5 do
-        assert.are.equal(i, client:propose("add", {}, { session = false }))
+        assert.are.equal(i, client:command("add", {}, { session = false }))
       end
       assert.are.equal(5, nodes.machine.done)
       nodes[2]:close()
       for i = 6, 8 do
-        assert.are.equal(i, client:propose("add", {}, { session = false }))
+        assert.are.equal(i, client:command("add", {}, { session = false }))
       end
     end)
   end)
@@ -134,12 +134,12 @@ end)
 describe("a silent node", function()
   it("delays a request, which another node then answers", function()
     with(2, { timeout = 4 }, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       nodes[1].fault = function(request)
         return request.method:find "/" and { lose = true } or nil
       end
       local began = seconds()
-      assert.are.equal(2, client:propose "add")
+      assert.are.equal(2, client:command "add")
       assert.are.equal(2, client:query "get")
       assert.is_true(seconds() - began < 3.5)
       assert.are.equal(2, nodes.machine.done)
@@ -148,14 +148,14 @@ describe("a silent node", function()
 
   it("causes a timeout at the deadline if all nodes are silent, even with retries", function()
     with(2, {}, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       for _, node in ipairs(nodes) do
         node.fault = function() return { lose = true } end
       end
       for _, options in ipairs { {}, { session = false }, { key = "k" } } do
         options.timeout = 0.3
         local began = seconds()
-        local result, err = client:propose("add", {}, options)
+        local result, err = client:command("add", {}, options)
         local took = seconds() - began
         assert.are.same({ nil, "timeout" }, { result, err.code })
         assert.is_true(took > 0.25 and took < 2, took .. " s")
@@ -216,7 +216,7 @@ describe("a silent node", function()
         filler:close()
       end
       assert.is_truthy(err.code == "unavailable" or err.code == "timeout", tostring(err))
-      assert.are.equal(1, client:propose("add", {}, { session = false }))
+      assert.are.equal(1, client:command("add", {}, { session = false }))
       assert.are.equal(1, nodes.machine.done)
     end
   )
@@ -227,10 +227,10 @@ describe("a response", function()
     with(1, {}, function(client, nodes)
       nodes[1].fault = function() return { by_byte = true } end
       for i = 1, 5 do
-        assert.are.equal(i, client:propose "add")
+        assert.are.equal(i, client:command "add")
       end
       assert.are.equal(5, client:query "get")
-      local _, err = client:propose("add", { reject = "conflict" })
+      local _, err = client:command("add", { reject = "conflict" })
       assert.are.same({ "conflict", "as asked" }, { err.code, err.message })
     end)
   end)
@@ -283,7 +283,7 @@ describe("a malformed response", function()
       for _, bytes in ipairs(strangers) do
         strike_once(nodes[1], "command/add", { bytes = bytes })
         expected = expected + 1
-        assert.are.equal(expected, client:propose "add")
+        assert.are.equal(expected, client:command "add")
         strike_once(nodes[1], "query/get", { bytes = bytes })
         assert.are.equal(expected, client:query "get")
       end
@@ -293,7 +293,7 @@ describe("a malformed response", function()
       nodes[1].fault = function(request)
         return request.method == "command/add" and { bytes = HTTP } or nil
       end
-      local result, err = client:propose("add", {}, { session = false })
+      local result, err = client:command("add", {}, { session = false })
       assert.are.same({ nil, "timeout" }, { result, err.code })
     end)
   end)
@@ -315,7 +315,7 @@ describe("a large response", function()
       assert.is_true(text == client:query "text")
       local got = client:query "list"
       assert.are.same({ 300000, 1, 150000, 300000 }, { #got, got[1], got[150000], got[300000] })
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
     end)
   end)
 end)
@@ -332,7 +332,7 @@ describe("an error response", function()
             strike_once(node, "command/add", { err = code })
           end
           expected = expected + 1
-          assert.are.equal(expected, client:propose("add", {}, options), code)
+          assert.are.equal(expected, client:command("add", {}, options), code)
         end
       end
       assert.are.equal(expected, nodes.machine.done)
@@ -347,7 +347,7 @@ describe("an error response", function()
         end
         cluster.eventually("it is told " .. code, function()
           -- unless the last attempt was overtaken by the deadline
-          local result, err = client:propose("add", {}, { session = false, timeout = 0.15 })
+          local result, err = client:command("add", {}, { session = false, timeout = 0.15 })
           assert.is_nil(result)
           return err.code == code, err.code
         end)
@@ -364,11 +364,11 @@ describe("an error response", function()
           strike_once(node, "command/add", { err = code })
         end
         expected = expected + 1
-        assert.are.equal(expected, client:propose "add")
+        assert.are.equal(expected, client:command "add")
         for _, node in ipairs(nodes) do
           node.fault = function() return { err = code } end
         end
-        local _, err = client:propose("add", {}, { session = false })
+        local _, err = client:command("add", {}, { session = false })
         assert.are.equal(code, err.code)
         for _, node in ipairs(nodes) do
           node.fault = nil
@@ -380,7 +380,7 @@ describe("an error response", function()
 
   it("after an attempt that may have been applied is reported as a timeout", function()
     with(1, {}, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       for _, code in ipairs {
         "too_large",
         "sequence_too_old",
@@ -394,7 +394,7 @@ describe("an error response", function()
           first = false
           return { first = 0, after = "close" } -- done, and not answered
         end
-        local result, err = client:propose "add"
+        local result, err = client:command "add"
         assert.are.same({ nil, "timeout" }, { result, err.code }, code)
         assert.is_truthy(err.message:find(code, 1, true), err.message)
         nodes[1].fault = nil
@@ -420,9 +420,9 @@ describe("an error response", function()
           first = false
           return { first = 0, after = "close" }
         end
-        assert.are.equal(case[3], select(2, client:propose "add").code)
+        assert.are.equal(case[3], select(2, client:command "add").code)
         -- its only attempt was rejected
-        assert.are.equal(case[1], select(2, client:propose "add").code)
+        assert.are.equal(case[1], select(2, client:command "add").code)
       end
     end)
   end)
@@ -439,7 +439,7 @@ describe("an error response", function()
       } do
         for _, options in ipairs { {}, { session = false } } do
           local before = #nodes[1].seen + #nodes[2].seen
-          local result, err = client:propose("add", { reject = code }, options)
+          local result, err = client:command("add", { reject = code }, options)
           assert.are.same({ nil, code, "as asked" }, { result, err.code, err.message })
           assert.are.equal(code .. ": as asked", tostring(err))
           assert.is_true(#nodes[1].seen + #nodes[2].seen - before <= 3, "asked again: " .. code)

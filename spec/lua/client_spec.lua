@@ -64,7 +64,7 @@ local stop = table.remove(arg, 1)
 local client <close> = assert(moonclave.connect { addresses = { table.unpack(arg) }, timeout = 30 })
 io.stdout:setvbuf "line"
 repeat
-  print((assert(client:propose "add")))
+  print((assert(client:command "add")))
   local file = io.open(stop)
 until file
 ]]
@@ -107,7 +107,7 @@ describe("a counter whose leader is killed twice, and then a follower,", functio
       for _ = 1, 4 do
         bodies[#bodies + 1] = function()
           while not stopping do
-            local result, err = client:propose("add")
+            local result, err = client:command("add")
             assert.is_truthy(result, tostring(err))
             acknowledged[#acknowledged + 1] = result
           end
@@ -168,7 +168,7 @@ describe("a client of three nodes", function()
         {},
       }
       for _, value in ipairs(values) do
-        local got, err = client:propose("echo", value)
+        local got, err = client:command("echo", value)
         assert.is_nil(err)
         assert.are.same(value, got)
         assert.are.equal(math.type(value), math.type(got))
@@ -177,17 +177,17 @@ describe("a client of three nodes", function()
         assert.is_nil(err)
         assert.are.same(value, read)
       end
-      local object = client:propose("echo", moonclave.object {})
+      local object = client:command("echo", moonclave.object {})
       assert.are.equal("object", getmetatable(object).__jsontype)
-      assert.are.same({ n = 2 }, table.pack(client:propose "nothing")) -- no result, and no error
+      assert.are.same({ n = 2 }, table.pack(client:command "nothing")) -- no result, and no error
       local text = ("0123456789"):rep(200000)
       assert.is_true(
         text:rep(5) == client:query("repeated", { text = text, times = 5 }, { timeout = 20 })
       )
 
-      assert.are.equal(1, client:propose("add", {}, { key = "once" }))
-      assert.are.equal(1, client:propose("add", {}, { key = "once" }))
-      assert.are.equal(2, client:propose("add", {}, { session = false }))
+      assert.are.equal(1, client:command("add", {}, { key = "once" }))
+      assert.are.equal(1, client:command("add", {}, { key = "once" }))
+      assert.are.equal(2, client:command("add", {}, { session = false }))
       for _, consistency in ipairs { "linearizable", "lease", "stale" } do
         cluster.eventually(
           consistency,
@@ -197,10 +197,10 @@ describe("a client of three nodes", function()
         )
       end
 
-      local _, err = client:propose "fail"
+      local _, err = client:command "fail"
       assert.are.equal("command_failed", err.code)
       assert.is_truthy(err.message:find("on purpose", 1, true) and err.traceback)
-      _, err = client:propose "missing"
+      _, err = client:command "missing"
       assert.are.equal("no_such_command", err.code)
       _, err = client:query "missing"
       assert.are.equal("no_such_command", err.code)
@@ -213,13 +213,13 @@ describe("a client of three nodes", function()
       } do
         local began = seconds()
         local result
-        result, err = client:propose("reject", { code = code })
+        result, err = client:command("reject", { code = code })
         assert.are.same({ code, "no", { 1, 2 } }, { err.code, err.message, err.more })
         assert.is_nil(result)
         assert.is_true(err.rejected)
         assert.is_true(seconds() - began < 4)
       end
-      _, err = client:propose "partly" -- what an app calls by that name is left alone
+      _, err = client:command "partly" -- what an app calls by that name is left alone
       assert.are.same({ "partly", { "b" } }, { err.code, err.rejected })
       _, err = client:status { node = "n9" }
       assert.are.equal(
@@ -233,7 +233,7 @@ describe("a client of three nodes", function()
         "it knows the new leader",
         function() return client:leader() == other end
       )
-      assert.are.equal(3, client:propose "add")
+      assert.are.equal(3, client:command "add")
       assert.is_number(assert(client:admin("snapshot", nil, { node = "n2" })).index)
       local _, rejected = client:admin("remove", { id = "n9" })
       assert.is_string(rejected.code)
@@ -241,7 +241,7 @@ describe("a client of three nodes", function()
       assert.are.equal("voter", assert(client:call("members", {}, { node = "n2" }))[1].role)
 
       c:signal(other, "sigstop") -- it leads, takes what is sent, and says nothing
-      local result, silent = client:propose("add", {}, { timeout = 15 })
+      local result, silent = client:command("add", {}, { timeout = 15 })
       c:signal(other, "sigcont")
       assert.are.equal(4, result, tostring(silent))
     end)
@@ -250,13 +250,13 @@ describe("a client of three nodes", function()
   it("returns unavailable in time when all are down, and resumes when they return", function()
     with_cluster(function(c, addresses)
       local client <close> = connect(addresses)
-      assert.are.equal(1, client:propose "add")
+      assert.are.equal(1, client:command "add")
       c:kill(table.unpack(c.names))
       for _, call in ipairs {
-        function(options) return client:propose("add", {}, options) end,
+        function(options) return client:command("add", {}, options) end,
         function(options)
           options.session = false
-          return client:propose("add", {}, options)
+          return client:command("add", {}, options)
         end,
         function(options) return client:query("get", {}, options) end,
         function(options) return client:members(options) end,
@@ -274,7 +274,7 @@ describe("a client of three nodes", function()
       local nobody, why = moonclave.connect { addresses = addresses, timeout = 2 }
       assert.are.same({ nil, "unavailable" }, { nobody, why.code })
       c:launch()
-      assert.are.equal(2, client:propose("add", {}, { timeout = 30 }))
+      assert.are.equal(2, client:command("add", {}, { timeout = 30 }))
       assert.are.equal(2, client:query "get")
     end)
   end)
@@ -316,7 +316,7 @@ local done = 0
 for i = 1, 100 do
   coroutine.wrap(function()
     local one = i % 10 == 0 and other or client
-    assert(one:propose("append", { key = "log", value = "." }))
+    assert(one:command("append", { key = "log", value = "." }))
     assert(#assert(one:query("get", { key = "log" })).value > 0)
     done = done + 1
   end)()

@@ -298,7 +298,7 @@ describe("an app's api.on_event", function()
         routes = { ["GET /heard"] = function() return 200, heard end },
         on_event = function(event)
           heard[#heard + 1] = { type = event.type, id = event.id, index = event.data.index }
-          if event.type == "snapshot_taken" then cluster.propose("put", { key = "x", value = 1 }) end
+          if event.type == "snapshot_taken" then cluster.command("put", { key = "x", value = 1 }) end
         end,
       }
     ]]
@@ -314,7 +314,7 @@ describe("an app's api.on_event", function()
         assert.equal(heard[i - 1].id + 1, heard[i].id)
       end
       assert.is_true(heard[#heard].index > 0)
-      assert.matches("ERROR app +api.on_event%(%) failed: api.lua:%d+: .*propose", c:log "n1")
+      assert.matches("ERROR app +api.on_event%(%) failed: api.lua:%d+: .*command", c:log "n1")
       assert.equal(200, c:http("n1", "POST", "/v1/command/put", '{"key":"s","value":2}').status)
     end
   )

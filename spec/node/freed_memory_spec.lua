@@ -45,13 +45,13 @@ describe("a node", function()
       local client <close> =
         assert(moonclave.connect { addresses = { c:address "n1" }, timeout = 60 })
       local function resident() return client:call "status".process.resident_bytes end
-      local function propose(...) assert.is_nil(select(2, client:propose(...))) end
+      local function command(...) assert.is_nil(select(2, client:command(...))) end
       local empty = resident()
 
-      propose("fill", { from = 1, to = 40000, size = 900 })
-      propose("fill", { from = 40001, to = 44000, size = 9000 })
+      command("fill", { from = 1, to = 40000, size = 900 })
+      command("fill", { from = 40001, to = 44000, size = 9000 })
       assert.is_true(resident() > empty + 64 * MIB)
-      propose("thin", { count = 44000, spared = 1000 })
+      command("thin", { count = 44000, spared = 1000 })
       assert.equal(4000, client:query("waste", { count = 4000, size = 9000 }))
       cluster.eventually(
         "the memory is returned",
@@ -62,7 +62,7 @@ describe("a node", function()
       )
 
       assert.equal(40, client:query("intact", { size = 900 }))
-      propose("fill", { from = 50001, to = 90000, size = 900 })
+      command("fill", { from = 50001, to = 90000, size = 900 })
       assert.equal(40040, client:query("intact", { size = 900 }))
     end
   )
@@ -81,7 +81,7 @@ describe("a node", function()
       assert(moonclave.connect { addresses = { c:address(c:leader()) }, timeout = 60 })
     local function resident() return client:call "status".process.resident_bytes end
     local empty = resident()
-    assert.is_nil(select(2, client:propose("ignore", { text = ("v"):rep(8 * MIB) })))
+    assert.is_nil(select(2, client:command("ignore", { text = ("v"):rep(8 * MIB) })))
     -- The four buffers take 32 MiB. The node keeps three others of 8 MiB for the next command.
     cluster.eventually(
       "the memory is returned",

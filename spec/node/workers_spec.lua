@@ -11,7 +11,7 @@ local uv = require "luv"
 -- POST /run runs its body as the handler. `gate` waits until the cluster's key "open" is set.
 local RUN = [[
 local function gate()
-  cluster.propose("add", { key = "waiting" })
+  cluster.command("add", { key = "waiting" })
   while cluster.query("get", { key = "open" }) == 0 do sleep(10) end
 end
 routes["POST /run"] = function(request)
@@ -186,7 +186,7 @@ describe("a worker", function()
           waiter = run(
             c,
             [[gate() local pair = require "pair"
-          return 200, cluster.propose("add", { key = "sum" .. pair.a + pair.b })]]
+          return 200, cluster.command("add", { key = "sum" .. pair.a + pair.b })]]
           )
         end,
         function()
@@ -218,7 +218,7 @@ describe("a worker", function()
           [[
       local function long(i) return ("k"):rep(i % 100 == 0 and 9000 or 1) end
       for i = 1, 1000 do
-        if i % 250 == 0 then assert(cluster.propose("add", { key = "n" }) == i // 250 and cluster.status().id) end
+        if i % 250 == 0 then assert(cluster.command("add", { key = "n" }) == i // 250 and cluster.status().id) end
         assert(cluster.query("get", { key = "n", padding = long(i) }) == i // 250)
       end
       return 200, 1000]]
@@ -396,7 +396,7 @@ describe("a worker", function()
           coroutine.resume(co, "not the reply")
         end)
       end)
-      return 200, { coroutine.yield(), cluster.propose("add", { key = "a" }), slept }]]
+      return 200, { coroutine.yield(), cluster.command("add", { key = "a" }), slept }]]
       ).body
     )
   end)
@@ -533,7 +533,7 @@ end)
 
 describe("a handler that has sent a command", function()
   local LATER =
-    'cluster.propose("add", { key = "bill" }) return cluster.relay("add", { key = "bill" })'
+    'cluster.command("add", { key = "bill" }) return cluster.relay("add", { key = "bill" })'
 
   -- Sends the handler's code, and resets the connection when its first command has been applied.
   local function abandon(c, code)

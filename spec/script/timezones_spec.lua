@@ -246,7 +246,7 @@ return { routes = { ["GET /"] = function() return 200, timezones.date("Asia/Toky
     tzdata.make(folder.path, "Z Asia/Tokyo 3:15 - TEST\n")
     local _ <close> = tzdata.use(folder.path)
     local c <close> = require "moonclave.sim".cluster { app = folder.path }
-    assert.equal("03:15 TEST", c:propose("show", { "Asia/Tokyo", "%R %Z", 0 }))
+    assert.equal("03:15 TEST", c:command("show", { "Asia/Tokyo", "%R %Z", 0 }))
     assert.equal("03:15 TEST", c:request { path = "/" }.body)
   end)
 end)

@@ -20,11 +20,11 @@ local cluster, http = require "moonclave.cluster", require "moonclave.http"
 local routes, events = {}, {}
 routes["POST /add/:by"] = function(r) return cluster.relay("add", { by = r.params.by }) end
 routes["POST /twice"] = function()
-  assert(cluster.propose("add", { by = 1 }))
+  assert(cluster.command("add", { by = 1 }))
   sleep(1000)
-  return 201, { total = assert(cluster.propose("add", { by = 10 })) }, { ["set-cookie"] = { "a=1; Path=/", "b=2" } }
+  return 201, { total = assert(cluster.command("add", { by = 10 })) }, { ["set-cookie"] = { "a=1; Path=/", "b=2" } }
 end
-routes["POST /session"] = function() return 200, assert(cluster.session()):propose("add", { by = 2 }) end
+routes["POST /session"] = function() return 200, assert(cluster.session()):command("add", { by = 2 }) end
 routes["PUT /echo/*rest"] = function(r)
   return 200, { rest = r.params.rest, query = r.query, body = r:json(), x = r.headers.x, address = r.address }
 end
@@ -58,7 +58,7 @@ return { tasks = {
   tick = function(task)
     while true do
       sleep(600 * 1000)
-      assert(task:propose("tick", cluster.status().id))
+      assert(task:command("tick", cluster.status().id))
     end
   end,
   bad = function() error "oops" end,
@@ -263,7 +263,7 @@ describe("api.lua in the test kit", function()
       end,
     }
     local c <close> = start(API, { model = model })
-    c:propose("add", { by = 5 })
+    c:command("add", { by = 5 })
     c:request { method = "POST", path = "/twice" }
     assert.equal(16, c:query "total")
     assert.linearizable(c:history())
@@ -337,7 +337,7 @@ describe("api.lua in the test kit", function()
     local api = [[local cluster = require "moonclave.cluster"
       return { routes = { ["POST /:verb"] = function(r) return cluster[r.params.verb]("reset", r:json()) end } }]]
     local c <close> = start(api, { nodes = 1 })
-    for _, path in ipairs { "/relay", "/propose", "/query" } do
+    for _, path in ipairs { "/relay", "/command", "/query" } do
       assert.equal("400 bad_request", rejection(c, { path = path, body = "{" }))
     end
   end)
@@ -432,7 +432,7 @@ describe("api.lua in the test kit", function()
       local stream = assert(c:request { path = path })
       assert.equal(total - 1, stream:next_event():json())
       assert.same({ nil, "timeout" }, { stream:next_event(0.1) })
-      c:propose("add", { by = 1 })
+      c:command("add", { by = 1 })
       assert.equal(total, stream:next_event():json())
     end
     local stream = assert(c:request { path = "/count" })
@@ -465,7 +465,7 @@ describe("api.lua in the test kit", function()
       "api.routes must be a table"
     )
     local without <close> = start("error 'not loaded'", { api = false })
-    assert.equal(1, without:propose("add", { by = 1 }))
+    assert.equal(1, without:command("add", { by = 1 }))
     assert.error_matches(
       function() without:request { path = "/" } end,
       "leave out `api = false`"

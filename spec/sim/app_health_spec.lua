@@ -43,15 +43,15 @@ describe("an app's own problems", function()
       3
     )
     assert.equal("stock.empty critical 1", codes(c))
-    c:propose("set", { open = 2 })
+    c:command("set", { open = 2 })
     c:settle()
     for _, node in ipairs { "n1", "n2", "n3" } do
       assert.equal("app.open warning 2, stock.empty critical 1", codes(c, node))
     end
     local open = c:health()[1]
     assert.same({ "app: close them (2)", "A-1" }, { open.text, open.detail })
-    c:propose("set", { open = 0 })
-    c:propose "stock.fill"
+    c:command("set", { open = 0 })
+    c:command "stock.fill"
     assert.same({}, c:health())
   end)
 
@@ -60,7 +60,7 @@ describe("an app's own problems", function()
       function fsm.health(state, ctx)
         if ctx.time - state.set_ms > 60000 then return { { code = "old", message = "" } } end
       end]]
-    c:propose "set"
+    c:command "set"
     local before = c:status "n1"
     c:run(59)
     assert.equal("", codes(c))
@@ -100,13 +100,13 @@ describe("an app's own problems", function()
           for i = 1, 60000 do state.large[i] = i end
         end
         function fsm.health(state, ctx) %s end]]):format(body))
-      if body == "return state" then c:propose "fill" end
+      if body == "return state" then c:command "fill" end
       local hash = c:status("n1").state_hash
       assert.equal("health_failed warning 1, other.seen warning 1", codes(c))
       assert.matches(reason, c:health()[1].detail)
       assert.equal(hash, c:status("n1").state_hash)
       -- This command needs more steps than a health function has.
-      assert.is_nil(select(2, c:propose "fill"))
+      assert.is_nil(select(2, c:command "fill"))
     end)
   end
 
@@ -130,21 +130,21 @@ describe("an app's own problems", function()
 
   it("include a periodic timer from its failure until it succeeds", function()
     local c <close> = start(TIMERS)
-    c:propose "every"
+    c:command "every"
     c:run(1700)
     assert.equal("timer_failed warning 1", codes(c))
     assert.matches("command tick has failed %d+ s ago: ", c:health()[1].text)
-    c:propose("set", { mended = true })
+    c:command("set", { mended = true })
     c:run(101)
     assert.equal("", codes(c))
   end)
 
   it("include a failed single timer for ten minutes, even if other timers succeed", function()
     local c <close> = start(TIMERS)
-    c:propose "once"
+    c:command "once"
     c:run(1)
-    c:propose("set", { mended = true })
-    c:propose "once"
+    c:command("set", { mended = true })
+    c:command "once"
     c:run(590)
     assert.matches("that timer does not run again", c:health()[1].text)
     c:run(20)

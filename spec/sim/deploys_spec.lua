@@ -216,7 +216,7 @@ describe("an app's next version #seeds", function()
   it("can be deployed by hand in a cluster of the test kit", function()
     local cluster <close> = sim.cluster { app = folder .. "/v1", nodes = 3, seed = 7 }
     for i = 1, 3 do
-      assert.are.equal(i, cluster:propose("add", { name = "a" }))
+      assert.are.equal(i, cluster:command("add", { name = "a" }))
     end
     local none, err = cluster:deploy { ["fsm.lua"] = second "error 'no luck'" }
     assert.is_nil(none)
@@ -235,7 +235,7 @@ describe("an app's next version #seeds", function()
     for i = 1, 3 do
       assert.are.same({ counts = { a = { n = 3 } }, total = 3 }, cluster:state("n" .. i))
     end
-    assert.are.equal(4, cluster:propose("add", { name = "a" }))
+    assert.are.equal(4, cluster:command("add", { name = "a" }))
     assert.error_matches(function() cluster:deploy(7) end, "deploy takes an app")
     assert.error_matches(
       function() cluster:deploy "/nowhere" end,

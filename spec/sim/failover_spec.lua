@@ -6,7 +6,7 @@ local function each_cluster(body)
   for seed = 1, 10 do
     local nodes = seed % 2 == 0 and 3 or 5
     local cluster <close> = sim.cluster { app = "examples/kv", nodes = nodes, seed = seed }
-    assert(cluster:propose("put", { key = "a", value = "1" }))
+    assert(cluster:command("put", { key = "a", value = "1" }))
     cluster:settle()
     local leader, followers = cluster:leader(), {}
     for i = 1, nodes do
@@ -47,7 +47,7 @@ describe("refused connections", function()
           cluster:refuse(leader, follower)
         end
         until_misled(cluster, followers[1], leader)
-        assert(cluster:propose("put", { key = "a", value = "2" }, { node = followers[1] }))
+        assert(cluster:command("put", { key = "a", value = "2" }, { node = followers[1] }))
         assert.is_nil((cluster:query("get", { key = "a" }, { node = leader, timeout = 4 })))
         cluster:heal()
         cluster:run(5)

@@ -22,15 +22,15 @@ describe("a cluster of the test kit", function()
     local cluster <close> = sim.cluster { app = "spec/support/inboxes", nodes = 3, seed = 7 }
     local ann, bob = { id = "ann", admin = true }, { id = "bob" }
     local follower = others(cluster, cluster:leader())[1]
-    assert.same(ann, cluster:propose("caller", {}, { user = ann, node = follower }))
-    assert.equal("nobody", cluster:propose "caller")
-    cluster:propose("say", { to = "bob", text = "hi" }, { user = ann })
+    assert.same(ann, cluster:command("caller", {}, { user = ann, node = follower }))
+    assert.equal("nobody", cluster:command "caller")
+    cluster:command("say", { to = "bob", text = "hi" }, { user = ann })
     assert.same({ "ann: hi" }, cluster:query("inbox", {}, { user = bob }))
     assert.same({ "ann: hi" }, cluster:live("inbox", {}, { user = bob })())
     assert.same({}, cluster:live("inbox", {}, { user = ann })())
     assert.same(ann, cluster:history()[1].user)
     assert.error_matches(
-      function() cluster:propose("caller", {}, { user = "ann" }) end,
+      function() cluster:command("caller", {}, { user = "ann" }) end,
       "a user is a table"
     )
   end)
@@ -38,20 +38,20 @@ describe("a cluster of the test kit", function()
   it("answers commands and queries as the real client does", function()
     local cluster <close> = kv()
     assert.is_truthy(cluster:leader())
-    local result, err = cluster:propose("put", { key = "a", value = "1" })
+    local result, err = cluster:command("put", { key = "a", value = "1" })
     assert.is_nil(err)
     assert.equal("number", type(result.revision))
     assert.equal("1", cluster:query("get", { key = "a" }).value)
     result, err = cluster:query("get", { key = "nothing" })
     assert.is_nil(result)
     assert.is_nil(err)
-    result, err = cluster:propose("delete", { key = "nothing" })
+    result, err = cluster:command("delete", { key = "nothing" })
     assert.is_nil(result)
     assert.same(
       { "not_found", "not_found: there is no such key", "ok" },
       { err.code, tostring(err), err.outcome }
     )
-    result, err = cluster:propose("putt", {})
+    result, err = cluster:command("putt", {})
     assert.is_nil(result)
     assert.equal("no_such_command", err.code)
     for i = 1, 3 do
@@ -63,10 +63,10 @@ describe("a cluster of the test kit", function()
   it("serves requests at any node, and a stale query from that node's own state", function()
     local cluster <close> = kv()
     local follower = others(cluster, cluster:leader())[1]
-    assert.is_truthy(cluster:propose("put", { key = "a", value = "1" }, { node = follower }))
+    assert.is_truthy(cluster:command("put", { key = "a", value = "1" }, { node = follower }))
     cluster:settle()
     cluster:isolate(follower)
-    assert.is_truthy(cluster:propose("put", { key = "a", value = "2" }))
+    assert.is_truthy(cluster:command("put", { key = "a", value = "2" }))
     assert.equal(
       "1",
       cluster:query("get", { key = "a" }, { node = follower, consistency = "stale" }).value
@@ -82,9 +82,9 @@ describe("a cluster of the test kit", function()
     function()
       local cluster <close> = kv()
       local old = cluster:leader()
-      cluster:propose("put", { key = "a", value = "1" })
+      cluster:command("put", { key = "a", value = "1" })
       cluster:isolate(old)
-      local lost = cluster:start_propose(
+      local lost = cluster:start_command(
         "put",
         { key = "a", value = "2" },
         { node = old, timeout = 2 }
@@ -93,7 +93,7 @@ describe("a cluster of the test kit", function()
       assert.is_true(lost.done)
       assert.not_equal("ok", lost.outcome)
       assert.not_equal(old, cluster:leader())
-      assert.is_truthy(cluster:propose("put", { key = "a", value = "3" }))
+      assert.is_truthy(cluster:command("put", { key = "a", value = "3" }))
       cluster:heal()
       cluster:settle()
       assert.equal("3", cluster:state(old).items.a.value)
@@ -109,28 +109,28 @@ describe("a cluster of the test kit", function()
     assert.is_false(cluster:up "n1")
     assert.is_nil(cluster:status "n1")
     assert.is_nil(cluster:state "n1")
-    local _, err = cluster:propose(
+    local _, err = cluster:command(
       "put",
       { key = "a", value = "1" },
       { node = "n3", timeout = 1 }
     )
     assert.is_truthy(err)
-    _, err = cluster:propose("put", { key = "a", value = "1" }, { node = "n1" })
+    _, err = cluster:command("put", { key = "a", value = "1" }, { node = "n1" })
     assert.same({ "unavailable", "failed" }, { err.code, err.outcome })
     cluster:restart "n1"
     cluster:settle()
-    assert.is_truthy(cluster:propose("put", { key = "b", value = "1" }))
+    assert.is_truthy(cluster:command("put", { key = "b", value = "1" }))
   end)
 
   it("keeps acknowledged commands when all nodes lose power", function()
     local cluster <close> = kv { disk = "model" }
     for i = 1, 20 do
-      cluster:propose("append", { key = "a", value = "x" .. i .. ";" })
+      cluster:command("append", { key = "a", value = "x" .. i .. ";" })
     end
     for i = 1, 3 do
       cluster:crash("n" .. i)
     end
-    local _, err = cluster:propose("put", { key = "a", value = "1" })
+    local _, err = cluster:command("put", { key = "a", value = "1" })
     assert.equal("no node is up", err.message)
     for i = 1, 3 do
       cluster:restart("n" .. i)
@@ -144,7 +144,7 @@ describe("a cluster of the test kit", function()
     for _, disk in ipairs { "model", "sqlite" } do
       local cluster <close> = kv { disk = disk }
       for i = 1, 10 do
-        cluster:propose("put", { key = "k" .. i, value = "v" .. i })
+        cluster:command("put", { key = "k" .. i, value = "v" .. i })
       end
       cluster:settle()
       local node = others(cluster, cluster:leader())[1]
@@ -155,7 +155,7 @@ describe("a cluster of the test kit", function()
       cluster:crash(node)
       local none, err = cluster:snapshot(node)
       assert.same({ nil, "unavailable", node .. " is down" }, { none, err.code, err.message })
-      assert(cluster:propose("put", { key = "k1", value = "later" }))
+      assert(cluster:command("put", { key = "k1", value = "later" }))
       cluster:restart(node)
       cluster:settle()
       assert.equal(taken.index, cluster:status(node).snapshot.index)
@@ -169,7 +169,7 @@ describe("a cluster of the test kit", function()
     local leader = cluster:leader()
     local rest = others(cluster, leader)
     cluster:partition({ leader, rest[1] }, { rest[2] })
-    assert.is_truthy(cluster:propose("put", { key = "a", value = "1" }))
+    assert.is_truthy(cluster:command("put", { key = "a", value = "1" }))
     cluster:run(3)
     assert.is_nil(cluster:state(rest[2]).items.a)
     cluster:heal()
@@ -191,11 +191,11 @@ describe("a cluster of the test kit", function()
     function()
       local cluster <close> = kv()
       local old = cluster:leader()
-      cluster:propose("put", { key = "a", value = "1" })
+      cluster:command("put", { key = "a", value = "1" })
       cluster:settle()
       cluster:disk_stall(old, 20)
       local began = cluster:now()
-      local op = cluster:start_propose(
+      local op = cluster:start_command(
         "put",
         { key = "a", value = "2" },
         { node = old, timeout = 60 }
@@ -207,7 +207,7 @@ describe("a cluster of the test kit", function()
       assert.is_true(cluster:now() - began <= 2 * 0.5 + 0.1, cluster:now() - began)
       for i = 1, 5 do
         assert.is_truthy(
-          cluster:propose(
+          cluster:command(
             "put",
             { key = "b", value = tostring(i) },
             { node = cluster:leader() }
@@ -230,20 +230,20 @@ describe("a cluster of the test kit", function()
     for _, what in ipairs { "disk_full", "disk_slow", "pause" } do
       local leader = cluster:leader()
       cluster[what](cluster, leader, 3)
-      cluster:start_propose("put", { key = "a", value = what }, { node = leader })
+      cluster:start_command("put", { key = "a", value = what }, { node = leader })
       cluster:run(20)
       cluster:settle()
-      assert.is_truthy(cluster:propose("put", { key = "b", value = what }))
+      assert.is_truthy(cluster:command("put", { key = "b", value = what }))
     end
     local leader = cluster:leader()
     cluster:disk_fail(leader)
-    cluster:start_propose("put", { key = "a", value = "x" }, { node = leader })
+    cluster:start_command("put", { key = "a", value = "x" }, { node = leader })
     cluster:run(20)
     cluster:settle()
     cluster:clock_jump("n1", 3600)
     cluster:loss(0.2)
     for i = 1, 10 do
-      cluster:propose("append", { key = "c", value = tostring(i) })
+      cluster:command("append", { key = "c", value = tostring(i) })
     end
     cluster:heal()
     cluster:settle()
@@ -269,7 +269,7 @@ describe("a cluster of the test kit", function()
       local node = "n" .. i % 5 + 1
       ops[i] = i % 3 == 0
           and cluster:start_query("get", { key = "a" }, { node = node, client = i })
-        or cluster:start_propose(
+        or cluster:start_command(
           "append",
           { key = "a", value = i .. ";" },
           { node = node, client = i }
@@ -298,7 +298,7 @@ describe("a cluster of the test kit", function()
     local function story(seed)
       local cluster <close> = kv { seed = seed }
       for i = 1, 5 do
-        cluster:propose("put", { key = "a", value = tostring(i) })
+        cluster:command("put", { key = "a", value = tostring(i) })
       end
       return cluster:now() .. cluster:leader()
     end
@@ -317,8 +317,8 @@ describe("a cluster of the test kit", function()
     local one, two = kv(), kv { seed = 8 }
     one:close()
     one:close()
-    assert.is_truthy(two:propose("put", { key = "a", value = "1" }))
-    assert.error_matches(function() one:propose("put", {}) end, "the cluster is closed")
+    assert.is_truthy(two:command("put", { key = "a", value = "1" }))
+    assert.error_matches(function() one:command("put", {}) end, "the cluster is closed")
     two:close()
     assert.is_true(sim.run({ seed = 1 }).ok)
   end)
@@ -336,7 +336,7 @@ describe("a cluster of the test kit", function()
       "did you mean consistency"
     )
     assert.error_matches(
-      function() one:propose("put", {}, { key = "a" }) end,
+      function() one:command("put", {}, { key = "a" }) end,
       "a command has no option key"
     )
     one:close()
@@ -361,7 +361,7 @@ describe("a cluster of the test kit", function()
     assert.error_matches(function() cluster:run "long" end, "virtual seconds")
     assert.error_matches(function() cluster:partition { "n1" } end, "takes groups")
     assert.error_matches(function() cluster:loss(3) end, "a share")
-    assert.error_matches(function() cluster:propose("put", { key = print }) end, "function")
+    assert.error_matches(function() cluster:command("put", { key = print }) end, "function")
     assert.error_matches(
       function() cluster:query("get", {}, { consistency = "strong" }) end,
       "strong"

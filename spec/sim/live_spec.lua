@@ -81,7 +81,7 @@ describe("a live query", function()
 
   local X = { how = "key", k = "x" }
   local function set(c, k, v)
-    assert.is_nil(select(2, c:propose("write", { { how = "set", k = k, v = v } })))
+    assert.is_nil(select(2, c:command("write", { { how = "set", k = k, v = v } })))
   end
   local function runs(c, node) return c:status(node).counters.live_runs end
   local function follower(c) return c:leader() == "n1" and "n2" or "n1" end
@@ -113,7 +113,7 @@ describe("a live query", function()
         followed[i] = { query = query, next = c:live("read", query, { timeout = 0.001 }) }
       end
       for step = 1, 50 do
-        c:propose("write", { change(), math.random(3) == 1 and change() or nil })
+        c:command("write", { change(), math.random(3) == 1 and change() or nil })
         for _, one in ipairs(followed) do
           local result, err = one.next()
           if result ~= nil then one.last = { result, err and err.code } end
@@ -136,7 +136,7 @@ describe("a live query", function()
     assert.same({ { 1, 1 }, { 2, 2 } }, (next()))
     local before = runs(c, "n1")
     for _, k in ipairs { "other", "a" } do
-      c:propose("write", { { how = "set", path = { "b", 2 }, k = k, v = 7 } })
+      c:command("write", { { how = "set", path = { "b", 2 }, k = k, v = 7 } })
       c:run(0.1)
     end
     assert.same({ { 1, 1 }, { 2, 7 } }, (next()))
@@ -165,7 +165,7 @@ describe("a live query", function()
       followed[k]()
       changes[#changes + 1] = { how = "set", path = { "a" }, k = k, v = k }
     end
-    c:propose("write", changes)
+    c:command("write", changes)
     for k = 4, 6 do
       assert.equal(k, (followed[k]()))
     end
@@ -181,7 +181,7 @@ describe("a live query", function()
     for i, how in ipairs { "whole", "copy" } do
       local next_result = c:live("read", { how = how, path = { "x" } })
       next_result()
-      c:propose("write", { { how = "set", path = { "x", 17000 }, k = 1, v = i } })
+      c:command("write", { { how = "set", path = { "x", 17000 }, k = 1, v = i } })
       assert.same({ i }, next_result()[17000])
     end
   end)
@@ -201,7 +201,7 @@ describe("a live query", function()
       assert.is_nil(next_result())
       assert.equal(1, runs(c, "n1"))
       for i, at in ipairs { 1, 17000 } do
-        c:propose("write", { { how = "set", path = { "x", at }, k = 1, v = 1 } })
+        c:command("write", { { how = "set", path = { "x", at }, k = 1, v = 1 } })
         assert.equal(i, next_result())
       end
     end
@@ -273,7 +273,7 @@ describe("a live query", function()
         local first = next_second()
         assert.is_true(first >= before + 9)
         assert.same({ first + 1, first + 2 }, { next_second(), next_second() })
-        c:propose(
+        c:command(
           "write",
           { { how = "set", k = "x", v = 1 }, { how = "expire", k = "x", n = 9, ms = 2000 } }
         )
@@ -290,9 +290,9 @@ describe("a live query", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }
     local next_time = c:live("read", { how = "expires", k = "a" })
     assert.equal(sim.null, next_time())
-    c:propose("write", { { how = "expire", k = "a", n = 9 } })
+    c:command("write", { { how = "expire", k = "a", n = 9 } })
     assert.is_number(next_time())
-    c:propose("write", { { how = "expire", k = "a", n = 1 } })
+    c:command("write", { { how = "expire", k = "a", n = 1 } })
     assert.equal(sim.null, next_time())
   end)
 

@@ -47,13 +47,13 @@ describe("ctx.downtime", function()
       it(("grows by the length of %s, with %d nodes"):format(outage[1], nodes), function()
         local c <close> = sim.cluster { app = ALARMS, nodes = nodes }
         c:run(30)
-        assert.equal(0, c:propose "downtime")
+        assert.equal(0, c:command "downtime")
         outage[2](c, nodes, 20)
         c:settle()
         local downtime = c:query "downtime"
         assert.is_true(downtime > 19000 and downtime < 25000, downtime)
         c:run(30)
-        assert.equal(downtime, c:propose "downtime")
+        assert.equal(downtime, c:command "downtime")
       end)
     end
   end
@@ -89,7 +89,7 @@ describe("ctx.downtime", function()
     local c <close> = sim.cluster { app = ALARMS }
     restart_all(c, 3, 5)
     c:settle()
-    local downtime, follower = c:propose "downtime", c:leader() == "n1" and "n2" or "n1"
+    local downtime, follower = c:command "downtime", c:leader() == "n1" and "n2" or "n1"
     c:settle()
     assert(c:snapshot(follower))
     c:crash(follower)
@@ -101,7 +101,7 @@ end)
 
 describe("a lock", function()
   local function acquire(c, owner, options)
-    return c:propose("locks.acquire", { name = "a", owner = owner, ttl_ms = TTL_MS }, options)
+    return c:command("locks.acquire", { name = "a", owner = owner, ttl_ms = TTL_MS }, options)
   end
 
   it("stays with a holder who renews whenever it can, through random outages #seeds", function()
@@ -179,11 +179,11 @@ end
 return fsm]]
     )
     local c <close> = sim.cluster { app = folder.path }
-    assert.same({}, { c:propose "crowd" })
+    assert.same({}, { c:command "crowd" })
     c:run(0.12)
     assert.same({}, { c:query("locks.holder", { name = "a" }) })
     assert.equal("ann", c:state(c:leader()).locks.leases.a.owner)
-    assert.equal("bob", c:propose("locks.acquire", { name = "a", owner = "bob" }).owner)
+    assert.equal("bob", c:command("locks.acquire", { name = "a", owner = "bob" }).owner)
   end)
 end)
 
@@ -191,11 +191,11 @@ describe("the lease of a job", function()
   for _, outage in ipairs(OUTAGES) do
     it(("is extended by the length of %s, and then expires"):format(outage[1]), function()
       local c <close> = sim.cluster { app = "examples/queue" }
-      local function take() return c:propose("queue.take", { lease_ms = 10000 }) end
-      c:propose("queue.push", { body = "a", retry_ms = 0 })
+      local function take() return c:command("queue.take", { lease_ms = 10000 }) end
+      c:command("queue.push", { body = "a", retry_ms = 0 })
       local job = take()
       c:run(2)
-      c:propose("queue.renew", { id = job.id, attempt = job.attempt })
+      c:command("queue.renew", { id = job.id, attempt = job.attempt })
       outage[2](c, 3, 60)
       c:settle()
       c:run(6)
@@ -212,10 +212,10 @@ describe("a session", function()
     assert.equal(200, c:request({ method = "POST", path = "/v1/sessions" }).status)
     restart_all(c, 1, 7200)
     c:settle()
-    c:propose "downtime"
+    c:command "downtime"
     local open = c:status("n1").sessions.open
     c:run(3601)
-    c:propose "downtime"
+    c:command "downtime"
     assert.same({ 1, 0 }, { open, c:status("n1").sessions.open })
   end)
 end)

@@ -26,7 +26,7 @@ describe("the program's simulator", function()
       local path = arg[0]:gsub("run.lua$", "one.lua")
       assert(io.open(path, "w")):write(version(1)["fsm.lua"]):close()
       local c <close> = sim.cluster { app = path, nodes = 3, seed = 7 }
-      c:propose("add", {})
+      c:command("add", {})
       local deployed = assert(c:deploy(version(10)))
       c:settle()
       local snapshot = assert(c:snapshot "n2")
@@ -34,7 +34,7 @@ describe("the program's simulator", function()
       local _, down = c:snapshot "n2"
       c:restart "n2"
       c:settle()
-      print(deployed.to, snapshot.index >= deployed.index, down.code, c:propose("add", {}))]]
+      print(deployed.to, snapshot.index >= deployed.index, down.code, c:command("add", {}))]]
     assert.matches("10\ttrue\tunavailable\t11", text, 1, true)
   end)
 

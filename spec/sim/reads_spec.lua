@@ -86,7 +86,7 @@ describe("a live query that reads rows", function()
     end
     for step = 1, 120 do
       local key = { owner = math.random(2) == 1 and "a" or "b", id = math.random(2, 9) }
-      c:propose(math.random(6) == 1 and "erase" or "add", key)
+      c:command(math.random(6) == 1 and "erase" or "add", key)
       if step == 70 then assert(c:deploy { ["fsm.lua"] = NEXT }) end
       if step % 40 == 0 then assert(c:snapshot "n1") end
       if step % 25 == 0 then

@@ -16,13 +16,13 @@ describe("an app that reads rows", function()
   it("runs in the test kit through snapshots and restarts", function()
     local c <close> = sim.cluster { app = APP, nodes = 1 }
     local key = { owner = "a", id = 5 }
-    c:propose("add", key)
+    c:command("add", key)
     c:snapshot "n1"
-    assert.equal(1, c:propose("add", key))
+    assert.equal(1, c:command("add", key))
     c:run(2)
     c:crash "n1"
     c:restart "n1"
-    assert.equal(2, c:propose("add", key))
+    assert.equal(2, c:command("add", key))
     assert.same(15, c:query("sum", key))
   end)
 end)

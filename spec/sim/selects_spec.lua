@@ -21,7 +21,7 @@ describe("a cluster of the test kit", function()
       local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 3, seed = 7 }
       local mine = cluster:live("mine", {}, { user = { id = "ann" } })
       assert.same({}, mine())
-      cluster:propose("note", { owner = "ann", n = 1, done = true })
+      cluster:command("note", { owner = "ann", n = 1, done = true })
       assert.same({ { n = 1 } }, mine())
       assert.same(
         { { n = 1, done = true } },
@@ -65,8 +65,8 @@ describe("a cluster of the test kit", function()
       local cluster <close> =
         sim.cluster { app = "spec/support/notes", nodes = 1, seed = 7, disk = "sqlite" }
       -- The writer rests after this row, so the next ones wait.
-      cluster:propose("emit", { count = 1, padding = 1 })
-      cluster:propose("emit", { count = 5, padding = 100000 })
+      cluster:command("emit", { count = 1, padding = 1 })
+      cluster:command("emit", { count = 5, padding = 100000 })
       cluster:disk_full("n1", 100)
       local _, err = cluster:query("events", {}, { consistency = "stale" })
       assert.equal("timeout", err.code)
@@ -76,7 +76,7 @@ describe("a cluster of the test kit", function()
 
   it("shows the rows of a timer to a live SELECT", function()
     local cluster <close> = sim.cluster { app = APP, nodes = 3, seed = 7 }
-    cluster:propose("add_later", { ms = 2000 })
+    cluster:command("add_later", { ms = 2000 })
     local rows = cluster:live "rows"
     assert.same({ { count = 0, last = 0 } }, rows())
     assert.same({ { count = 1, last = 1 } }, rows())

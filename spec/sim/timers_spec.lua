@@ -24,7 +24,7 @@ describe("a cluster with timers", function()
     it(
       "ends a lease of 2 s on every node, and it never returns, as seen by the query " .. query,
       function()
-        c:propose("lease", { ms = 2000, expires = query == "held" })
+        c:command("lease", { ms = 2000, expires = query == "held" })
         local began, leader = c:now(), c:leader()
         c:run(1.5)
         everywhere(true, query)
@@ -44,7 +44,7 @@ describe("a cluster with timers", function()
   it(
     "appends no entry while nothing is due, and one for all queries that read the time",
     function()
-      c:propose("set", { ms = 100000 })
+      c:command("set", { ms = 100000 })
       local last, asked = status().last_index, {}
       c:run(70)
       everywhere(false, "held")
@@ -66,8 +66,8 @@ describe("a cluster with timers", function()
   it(
     "runs the timers of 10 s without a leader before the first query, and says how late they are",
     function()
-      c:propose("set", { ms = 2000, count = 3 })
-      c:propose("lease", { ms = 2000, expires = true })
+      c:command("set", { ms = 2000, count = 3 })
+      c:command("lease", { ms = 2000, expires = true })
       for _, node in ipairs(NODES) do
         c:crash(node)
       end
@@ -84,7 +84,7 @@ describe("a cluster with timers", function()
   it(
     "runs timers that are due during a deploy in the new version, which must have their commands",
     function()
-      c:propose("set", { how = "every", ms = 1 })
+      c:command("set", { how = "every", ms = 1 })
       local _, err = c:deploy(next_version "fsm.commands.ring = nil")
       assert.matches("1 of the pending timers would fail", err.message)
       local deployed = assert(c:deploy(next_version [[
@@ -110,7 +110,7 @@ describe("a cluster with timers", function()
       .. "and serves clients meanwhile",
     function()
       local began = c:query "time"
-      c:propose "again"
+      c:command "again"
       c:run(1)
       c:settle()
       local rung = assert(c:query "state").rung
@@ -120,8 +120,8 @@ describe("a cluster with timers", function()
 
   -- Sets timers that are all due 10 ms before a lease ends, and waits until the first has run.
   local function begin_burst(count)
-    c:propose("lease", { ms = 1000, expires = true })
-    c:propose("set", { how = "at", ms = c:query("state").ends - 10, count = count })
+    c:command("lease", { ms = 1000, expires = true })
+    c:command("set", { how = "at", ms = c:query("state").ends - 10, count = count })
     repeat
       c:run(0.001)
     until c:state(c:leader()).rung > 0
@@ -137,9 +137,9 @@ describe("a cluster with timers", function()
   it(
     "runs the timers that are due before a command, while they are within their budget",
     function()
-      c:propose("set", { ms = 0, count = 400 })
+      c:command("set", { ms = 0, count = 400 })
       local first, second =
-        c:start_propose("set", { ms = 0, count = 50 }), c:start_propose "look"
+        c:start_command("set", { ms = 0, count = 50 }), c:start_command "look"
       assert.same({ nil, 450 }, { c:wait(first), c:wait(second).rung })
     end
   )
@@ -149,7 +149,7 @@ describe("a cluster with timers", function()
     function()
       begin_burst(20000)
       c:run(0.02)
-      local seen, read = c:propose "look", c:query "state"
+      local seen, read = c:command "look", c:query "state"
       assert.same({ false, {} }, { seen.held, read.leases })
       assert.is_true(seen.rung > 0 and read.rung < 20000, read.rung)
       assert.is_true(status().timers.late_ms >= 20)
@@ -159,14 +159,14 @@ describe("a cluster with timers", function()
   )
 
   it("does not run a slow periodic timer before each command", function()
-    c:propose("set", { how = "every", ms = 1, name = "work" })
+    c:command("set", { how = "every", ms = 1, name = "work" })
     c:run(0.01)
     local leader, asked = c:leader(), {}
     for _, node in ipairs(NODES) do
       if node ~= leader then c:pause(node, 0.3) end
     end
     for i = 1, 50 do -- Each of these entries has its own time, and they are committed together.
-      asked[i] = c:start_propose("look", nil, { node = leader, client = i })
+      asked[i] = c:start_command("look", nil, { node = leader, client = i })
       c:run(0.002)
     end
     assert.is_true(c:wait(asked[50]).rung - c:wait(asked[1]).rung <= 1)
@@ -174,8 +174,8 @@ describe("a cluster with timers", function()
 
   it("charges the same on every node for a timer that runs out of steps in a walk", function()
     local due = c:query "time" + 1000
-    c:propose("set", { how = "at", ms = due, name = "exhaust" })
-    c:propose("set", { how = "at", ms = due + 5000 })
+    c:command("set", { how = "at", ms = due, name = "exhaust" })
+    c:command("set", { how = "at", ms = due + 5000 })
     c:run(2)
     assert.equal(1, status().timers.failed)
     for _, node in ipairs(NODES) do
@@ -189,7 +189,7 @@ describe("a cluster with timers", function()
     local leader = c:leader()
     local follower = leader == "n1" and "n2" or "n1"
     for i = 1, 100 do -- The entry after the snapshot is most likely one of these commands.
-      c:start_propose("look", nil, { client = i })
+      c:start_command("look", nil, { client = i })
       c:run(0.0005)
       if i == 50 then assert(c:snapshot(follower)) end
     end
@@ -206,7 +206,7 @@ describe("a cluster with timers", function()
       local due, term = c:query "time" + 1000, status().term
       local victim = c:leader() == "n1" and "n2" or "n1"
       for _ = 1, 10 do
-        c:propose("set", { how = "at", ms = due, count = 10000 })
+        c:command("set", { how = "at", ms = due, count = 10000 })
       end
       assert.equal(100000, status().timers.pending)
       repeat

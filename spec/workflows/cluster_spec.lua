@@ -28,8 +28,8 @@ describe("api.actions", function()
       local kinds = {
         raises = function() error "oh" end,
         busy = function() return nil, { code = "busy", status = 503 } end,
-        host = function() return cluster.propose "missing" end,
-        rejects = function() return cluster.propose("note", { text = "a", reject = "no" }) end,
+        host = function() return cluster.command "missing" end,
+        rejects = function() return cluster.command("note", { text = "a", reject = "no" }) end,
         large = function() return ("x"):rep(300000) end,
         long = function(call) sleep(3000) return call.attempt end,
         slow = function() running = running + 1 sleep(1000) return running end,
@@ -38,7 +38,7 @@ describe("api.actions", function()
     )
     local cluster <close> = sim.cluster { app = folder.path }
     local function start(id, kind)
-      cluster:start_propose("flows.start", { id = id, name = "main", input = kind })
+      cluster:start_command("flows.start", { id = id, name = "main", input = kind })
     end
     local function get(id) return cluster:query("flows.get", { id = id }) end
     for _, kind in ipairs { "raises", "busy", "host", "rejects", "large", "long" } do
@@ -120,11 +120,11 @@ describe("examples/orders", function()
           return { json = { receipt = id }, seconds = 1 }
         end,
       }
-      cluster:propose("stock", { item = "tea", count = 100 })
+      cluster:command("stock", { item = "tea", count = 100 })
       for round = 1, 3 do
         for i = 1, 10 do
           assert(
-            cluster:propose("order", { id = round .. "-" .. i, item = "tea", cents = 100001 })
+            cluster:command("order", { id = round .. "-" .. i, item = "tea", cents = 100001 })
           )
         end
         cluster:run(0.5)
@@ -135,7 +135,7 @@ describe("examples/orders", function()
         cluster:settle()
       end
       for id in pairs(keys) do
-        assert(cluster:propose("flows.signal", { id = id, name = "approved" }))
+        assert(cluster:command("flows.signal", { id = id, name = "approved" }))
       end
       for workflow in cluster:live("flows.get", { id = "3-10" }, { timeout = 60 }) do
         if workflow.result then break end

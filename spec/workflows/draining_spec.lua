@@ -169,7 +169,7 @@ describe("attempts in the test kit", function()
     write("old", 5000, 60000)
     local c <close> = sim.cluster { app = folder.path }
     for _, action in ipairs { "short", "long" } do
-      c:propose("flows.start", { id = action, name = "main", input = action })
+      c:command("flows.start", { id = action, name = "main", input = action })
     end
     c:run(1)
     write("new", 0, 0)

@@ -9,13 +9,13 @@ end
 
 local function begin(c, name, ...)
   for _, id in ipairs { ... } do
-    assert(c:propose("flows.start", { id = id, name = name }))
+    assert(c:command("flows.start", { id = id, name = name }))
   end
 end
 
 local function take(c, action, limit)
   local work = { actions = { action }, take = limit, lease_ms = 1000000 }
-  return assert(c:propose("flows.work", work)).calls
+  return assert(c:command("flows.work", work)).calls
 end
 
 local CALLS = 'function flows.define.order(flow) return flow:call "charge" end'
@@ -40,7 +40,7 @@ describe("the health of workflows", function()
       function flows.define.order(flow) flow:undo "refund" error { code = "sold_out" } end]]
     begin(c, "order", "ann")
     assert.matches("^ann. ann: .*refund.*no account", select(2, problems.of(c)).detail)
-    assert(c:propose("flows.retry", { id = "ann", skip = true }))
+    assert(c:command("flows.retry", { id = "ann", skip = true }))
     assert.equal("", (problems.of(c)))
   end)
 
@@ -65,7 +65,7 @@ describe("the health of workflows", function()
     assert.matches("calls of the action charge keep failing", first.text)
     assert.not_matches("ann", first.text)
     assert.matches("^ann, bob. ann: .*card is declined", first.detail)
-    c:propose "mend"
+    c:command "mend"
     c:run(80)
     assert.equal("", (problems.of(c)))
   end)
@@ -84,7 +84,7 @@ describe("the health of workflows", function()
     all, first = problems.of(c)
     assert.matches("^flows.failing 1", all)
     assert.matches("time", first.detail)
-    assert(c:propose("flows.cancel", { id = "ann", force = true }))
+    assert(c:command("flows.cancel", { id = "ann", force = true }))
     c:run(10)
     assert.equal("", (problems.of(c)))
   end)
@@ -123,7 +123,7 @@ describe("the health of workflows", function()
         end
       end]]
     for from = 1, 2000, 250 do
-      assert.is_nil(select(2, c:propose("fill", from)))
+      assert.is_nil(select(2, c:command("fill", from)))
     end
     -- Each action gets calls that fail, calls that run for long, and calls that wait.
     local actions, answers = {}, {}
@@ -131,11 +131,11 @@ describe("the health of workflows", function()
       actions[i] = "action" .. i - 1
     end
     local work = { actions = actions, take = 1000, lease_ms = 1000000 }
-    for i, call in ipairs(c:propose("flows.work", work).calls) do
+    for i, call in ipairs(c:command("flows.work", work).calls) do
       answers[i] = { key = call.key, attempt = call.attempt }
       answers[i][i > 400 and "failure" or "renew"] = i <= 400 or ("y"):rep(500)
     end
-    assert(c:propose("flows.work", { answers = answers, take = 0 }))
+    assert(c:command("flows.work", { answers = answers, take = 0 }))
     -- Now no call is old, so the search for such calls goes on until its limit.
     assert.not_matches("health_failed", (problems.of(c)))
     c:run(70)

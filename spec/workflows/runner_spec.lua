@@ -41,7 +41,7 @@ local FOREVER_MS = 1e9
 local folder, cluster
 
 local function start(id, plan)
-  assert(cluster:propose("flows.start", { id = id, name = "main", input = plan }))
+  assert(cluster:command("flows.start", { id = id, name = "main", input = plan }))
 end
 
 local function get(id) return assert(cluster:query("flows.get", { id = id })) end
@@ -108,7 +108,7 @@ describe("a function of api.actions", function()
     start("a", { action = "single", ms = FOREVER_MS })
     start("b", { action = "single", ms = FOREVER_MS, patience_ms = 8000 })
     cluster:run(1)
-    assert(cluster:propose("flows.cancel", { id = "a", force = true }))
+    assert(cluster:command("flows.cancel", { id = "a", force = true }))
     cluster:run(11)
     assert.same({ "cancelled", 2 }, { get "a".status, get "b".result })
     assert.equal("<a 1 >a 1 <b 1 >b 1", attempts())
@@ -117,7 +117,7 @@ describe("a function of api.actions", function()
 
   it("runs although more attempts of another action hang than a worker may hold", function()
     for i = 1, 300 do
-      cluster:start_propose(
+      cluster:start_command(
         "flows.start",
         { id = "h" .. i, name = "main", input = { ms = 1e9 } }
       )
@@ -174,7 +174,7 @@ describe("a queue with the option `action`", function()
   it("runs its jobs, and keeps those that fail or are rejected as dead letters", function()
     local ids = {}
     for i, body in ipairs { 40000, "fails", "rejects" } do
-      ids[i] = assert(cluster:propose("jobs.push", { body = body }))
+      ids[i] = assert(cluster:command("jobs.push", { body = body }))
     end
     cluster:run(42)
     assert.same({ pushed = 3, ready = 0, dead = 2, done = 1 }, cluster:query("jobs.counts", {}))
@@ -186,7 +186,7 @@ describe("a queue with the option `action`", function()
   end)
 
   it("counts a dead letter as done if an earlier attempt then succeeds", function()
-    local id = cluster:propose("jobs.push", { body = "fails_again" })
+    local id = cluster:command("jobs.push", { body = "fails_again" })
     cluster:run(1)
     local old = cluster:leader()
     cluster:isolate(old)
@@ -199,16 +199,16 @@ describe("a queue with the option `action`", function()
   end)
 
   it("stops a job that is discarded", function()
-    local id = cluster:propose("jobs.push", { body = FOREVER_MS })
+    local id = cluster:command("jobs.push", { body = FOREVER_MS })
     cluster:run(1)
-    assert(cluster:propose("jobs.discard", { id = id }))
+    assert(cluster:command("jobs.discard", { id = id }))
     cluster:run(3)
     assert.equal(("<%d 1 >%d 1"):format(id, id), attempts())
     assert.same({}, cluster:state(cluster:leader()).jobs.calls)
   end)
 
   it("rejects a body that a worker could not receive", function()
-    local _, err = cluster:propose("jobs.push", { body = ("x"):rep(300000) })
+    local _, err = cluster:command("jobs.push", { body = ("x"):rep(300000) })
     assert.equal("too_large", err.code)
   end)
 end)
@@ -218,7 +218,7 @@ describe("a webhook", function()
     local c = sim.cluster { app = "examples/scheduler", http = http }
     for _, name in ipairs(names) do
       assert(
-        c:propose("scheduler.set", { name = name, cron = cron, url = "http://a/" .. name })
+        c:command("scheduler.set", { name = name, cron = cron, url = "http://a/" .. name })
       )
     end
     return c
@@ -245,7 +245,7 @@ describe("a webhook", function()
       c:run(1)
     until times[1]
     local changed = { name = "a", cron = "30 * * * * *", url = "http://a/a" }
-    assert.equal(times[1] + 30000, c:propose("scheduler.set", changed))
+    assert.equal(times[1] + 30000, c:command("scheduler.set", changed))
     c:run(40)
     assert.same({ times[1], times[1], times[1] + 30000 }, times)
   end)

@@ -147,12 +147,12 @@ describe("a workflow", function()
   end)
 
   it(
-    "does not keep its commands, or the command that woke it, from using math.random and fsm.call",
+    "does not keep its commands, or the command that woke it, from using math.random and fsm.command",
     function()
       local app = apps.new [[
-      function fsm.commands.roll() return fsm.call("note", { text = math.random(1, 1) }) end
+      function fsm.commands.roll() return fsm.command("note", { text = math.random(1, 1) }) end
       function flows.define.main(flow) flow:command "roll" flow:wait "go" end
-      function fsm.commands.begin() return flows.start { id = "w", name = "main" } and fsm.call "roll" end]]
+      function fsm.commands.begin() return flows.start { id = "w", name = "main" } and fsm.command "roll" end]]
       assert.same({ 2, "running" }, { app:must "begin", app:get "w".status })
     end
   )
@@ -634,8 +634,8 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
       "use flow:random",
     },
     {
-      "by fsm.call",
-      'fsm.call("note", {})',
+      "by fsm.command",
+      'fsm.command("note", {})',
       "the command `note` would run again in each replay",
       "fsm.lua:1",
     },

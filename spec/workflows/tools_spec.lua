@@ -124,7 +124,7 @@ describe("a node with suspended workflows", function()
     local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
     local redis <close> = assert(resp.connect(c.redis_port))
     for _, name in ipairs { "flows.wake", "quota.take" } do
-      assert.equal("forbidden", select(2, client:propose(name, { name = "a" })).code)
+      assert.equal("forbidden", select(2, client:command(name, { name = "a" })).code)
       has(redis:call(name, "name", "a").err, "internal")
       has(redis:call(name:upper(), "name", "a").err, "internal")
     end

@@ -67,7 +67,7 @@ describe("the text of a Lua error", function()
     )
     local c <close> = sim.cluster { app = folder.path, nodes = 1 }
     for _, name in ipairs { "bug", "once", "often" } do
-      assert(c:propose("flows.start", { id = name, name = name }))
+      assert(c:command("flows.start", { id = name, name = name }))
     end
     c:run(2)
     local function check(call, name, arguments)
@@ -79,9 +79,9 @@ describe("the text of a Lua error", function()
       local hidden = text { user = { id = "ann" } }
       assert.is_nil(hidden:find "private" or hidden:find "traceback", hidden)
     end
-    check(c.propose, "try", {})
-    check(c.propose, "flows.start", { id = "bug", name = "bug" })
-    check(c.propose, "flows.signal", { id = "bug", name = "go" })
+    check(c.command, "try", {})
+    check(c.command, "flows.start", { id = "bug", name = "bug" })
+    check(c.command, "flows.signal", { id = "bug", name = "go" })
     check(c.query, "flows.result", { id = "once" })
     check(c.query, "flows.list", {})
     for _, id in ipairs { "bug", "once", "often" } do
@@ -120,9 +120,9 @@ describe("a workflow's step", function()
       adminann = { user = { id = "ann" }, caller = { role = "admin" } },
     } do
       -- The outer command keeps its caller, even if the workflow fails.
-      assert.equal(who, c:propose("start", { id = who, name = "ask" }, options))
-      assert.equal(who, c:propose("start", { id = who .. 2, name = "spin" }, options))
-      assert(c:propose("flows.signal", { id = who, name = "go" }, options))
+      assert.equal(who, c:command("start", { id = who, name = "ask" }, options))
+      assert.equal(who, c:command("start", { id = who .. 2, name = "spin" }, options))
+      assert(c:command("flows.signal", { id = who, name = "go" }, options))
       c:run(1)
       assert.equal("internal internal", c:query("flows.get", { id = who }).result)
     end

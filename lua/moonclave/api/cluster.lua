@@ -16,7 +16,7 @@ local REJECTION = define("moonclave.rejection", { __tostring = error_text })
 define("result of cluster.relay", {})
 
 local cluster = {
-  propose = native.propose,
+  command = native.command,
   query = native.query,
   admin = native.admin,
   log = native.log,
@@ -42,7 +42,7 @@ end
 
 local library = native.library
 cluster.session = library "moonclave/api/session.lua"(
-  native.propose_in_session,
+  native.command_in_session,
   native.manage,
   native.means_retry,
   ERROR

@@ -10,7 +10,7 @@
 -- Errors that are not in AGAIN end the attempts. However, if an earlier attempt got no answer, a
 -- rejection is not the command's outcome, because that attempt may have been applied. The same
 -- holds for a rejection by the app that means "try again".
-local propose, manage, means_retry, ERROR = ...
+local command, manage, means_retry, ERROR = ...
 local AGAIN = { timeout = true, unavailable = true, not_leader = true }
 local OUTCOME =
   { timeout = true, command_failed = true, no_such_command = true, bad_request = true }
@@ -37,7 +37,7 @@ end
 local function again(self, name, arguments, options)
   local unknown = false
   for attempt = 1, self.attempts do
-    local result, err = propose(name, arguments, options)
+    local result, err = command(name, arguments, options)
     local code = err ~= nil and code_of(err)
     if code == "timeout" then unknown = true end
     if not AGAIN[code] or attempt == self.attempts then
@@ -62,7 +62,7 @@ local function check(options, known)
   end
 end
 
-function Session:propose(name, arguments, options)
+function Session:command(name, arguments, options)
   check(options, "timeout")
   if self.closed then return nil, failure("session_expired", "the session was closed") end
   local sequence = self.next

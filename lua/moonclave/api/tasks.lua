@@ -19,14 +19,14 @@ local function check(task, method)
 end
 
 -- The term is passed explicitly, because the task may have handed its object to a handler.
-function Task:propose(name, arguments, options)
-  check(self, "propose")
+function Task:command(name, arguments, options)
+  check(self, "command")
   local fenced = {}
   for option, value in pairs(options or {}) do
     fenced[option] = value
   end
   fenced.term = self.term
-  return cluster.propose(name, arguments, fenced)
+  return cluster.command(name, arguments, fenced)
 end
 
 for _, method in pairs { "query", "live" } do

@@ -59,14 +59,14 @@ M.CONNECT = {
   cluster = { is_cluster_id, "the id of a cluster, which has 16 hexadecimal digits" },
 }
 
----@class moonclave.client.propose_options
+---@class moonclave.client.command_options
 ---@field timeout? number seconds, for the whole call
 ---@field key? string idempotency key: commands with the same key are applied only once; the call
 ---  ends within 150 s
 ---@field session? boolean false: use no session, and retry the command only if it was certainly not
 ---  applied
 ---@field user? table call as this user of the app, such as { id = "ann" }; needs the role admin
-M.PROPOSE = { timeout = SECONDS, key = KEY, session = FLAG, user = USER }
+M.COMMAND = { timeout = SECONDS, key = KEY, session = FLAG, user = USER }
 
 ---@class moonclave.client.query_options
 ---@field timeout? number

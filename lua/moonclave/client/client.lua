@@ -201,14 +201,14 @@ end
 ---however often it is sent. Without either, it is retried only if it was certainly not applied.
 ---@param name string       a command of the app
 ---@param arguments? any    plain data; nil is an empty table
----@param options? moonclave.client.propose_options
+---@param options? moonclave.client.command_options
 ---@return any result
 ---@return moonclave.client.error? err  "timeout": the command may or may not have been applied
-function client:propose(name, arguments, options)
+function client:command(name, arguments, options)
   check.open(self)
-  check.name("propose", name)
-  options = check.options("propose", options, check.PROPOSE)
-  local packed = check.pack("propose", arguments)
+  check.name("command", name)
+  options = check.options("command", options, check.COMMAND)
+  local packed = check.pack("command", arguments)
   local deadline = deadline_of(self, options)
   if options.key then
     return send_command(

@@ -55,7 +55,7 @@ a node's own rocks.
 
 ---Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait
 ---while it computes or blocks. After api_stall_ms (5 s) without a wait, the worker is replaced, and
----all requests that it has begun fail. A handler waits in cluster.propose, cluster.query and sleep;
+---all requests that it has begun fail. A handler waits in cluster.command, cluster.query and sleep;
 ---or in coroutine.yield(), until a callback of luv resumes it.
 ---
 ---It returns the status, the body and headers. A table is sent as JSON. A string is sent as
@@ -66,7 +66,7 @@ a node's own rocks.
 ---the iterator of cluster.live, or a function that gets `send(data, { event = ..., id = ... })`.
 ---
 ---error{ code = "sold_out", status = 410, message = "none left" } is sent to the client; without a
----status, the status is that of cluster.http_status. So assert(cluster.propose(...)) passes errors
+---status, the status is that of cluster.http_status. So assert(cluster.command(...)) passes errors
 ---on. Any other error is 500, and is logged. Below the role operate, a client gets no text or
 ---traceback of a command_failed: they are logged, too.
 ---@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string,
@@ -78,14 +78,14 @@ a node's own rocks.
 ---after a pause, which doubles from 100 ms to 30 s. A task that returns runs again when the tasks
 ---next start. `moonclave status` and `health` show the tasks.
 ---
----Every command of a task is fenced, also one from cluster.propose or in a session: it is done
+---Every command of a task is fenced, also one from cluster.command or in a session: it is done
 ---before any command of a later leader, or never. HTTP requests are not fenced: send task.term, or
 ---an id of the job, for the server to check. A task has no role, so it cannot use cluster.admin.
 ---@class moonclave.task
 ---@field name string
 ---@field term integer  in which this node leads, as in ctx.term
----@field propose fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?
----  as cluster.propose
+---@field command fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?
+---  as cluster.command
 ---@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error? as
 ---  cluster.query
 ---@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live

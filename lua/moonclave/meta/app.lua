@@ -15,7 +15,7 @@ local fsm = {}
 ---@param name string  lower-case letters, digits and _
 ---@param module table|fun(name: string, options: table): table
 ---@param options? table  for the module
----@return table calls a function for each command and query, which works like fsm.call; and the
+---@return table calls a function for each command and query, which works like fsm.command; and the
 ---  module's exports
 function fsm.use(name, module, options) end
 
@@ -25,10 +25,10 @@ function fsm.use(name, module, options) end
 ---@param arguments? any  copied, and checked like those of a client
 ---@return any result
 ---@return table? err  the rejection, with its `code`; also bad_request and no_such_command
-function fsm.call(name, arguments) end
+function fsm.command(name, arguments) end
 
----Works like fsm.call, but a failure is returned too, as a command_failed. Its `traceback` has one
----"FILE:LINE" in each line. If the caller is a user or anonymous, the error has a fixed message
+---Works like fsm.command, but a failure is returned too, as a command_failed. Its `traceback` has
+---one "FILE:LINE" in each line. If the caller is a user or anonymous, the error has a fixed message
 ---and no traceback, and its text goes to the log.
 ---@param name string
 ---@param arguments? any
@@ -37,14 +37,14 @@ function fsm.call(name, arguments) end
 ---@return true? has_failed  the command has raised an error that is not a rejection
 function fsm.try(name, arguments) end
 
----Works like fsm.call, for a query that is not a SELECT.
+---Works like fsm.command, for a query that is not a SELECT.
 ---@param name string
 ---@param arguments? any
 ---@return any result
 ---@return table? err
 function fsm.query(name, arguments) end
 
----Says whether fsm.call or fsm.query knows a name.
+---Says whether fsm.command or fsm.query knows a name.
 ---@param name string
 ---@return "command"|"query"|nil
 function fsm.has(name) end

@@ -15,7 +15,7 @@ function that fails returns nil and an [error](http.md#errors).
 ---@field message string
 ---@field status? integer  the HTTP status, from 400 to 599, if the app's error has one
 
----@class moonclave.propose_options
+---@class moonclave.command_options
 ---@field timeout? number    seconds; default: the setting request_timeout_ms
 ---@field term? integer a fence: "not_leader" unless this node leads in that ctx.term. In a task:
 ---  task.term
@@ -39,18 +39,18 @@ local cluster = {}
 ---@async
 ---@param command string     a name in fsm.commands
 ---@param arguments? any     plain data; nil is an empty table
----@param options? moonclave.propose_options
+---@param options? moonclave.command_options
 ---@return any result        what the command returned
 ---@return moonclave.error? err
-function cluster.propose(command, arguments, options) end
+function cluster.command(command, arguments, options) end
 
----Like cluster.propose, for a handler that answers with the command's result:
+---Like cluster.command, for a handler that answers with the command's result:
 ---`return cluster.relay("put", item)`. The response is that of POST /v1/command/NAME. The result
----stays bytes on its way: use propose to look into it.
+---stays bytes on its way: use command to look into it.
 ---@async
 ---@param command string
 ---@param arguments? any
----@param options? moonclave.propose_options
+---@param options? moonclave.command_options
 ---@return integer status    200, or the status of the error
 ---@return userdata|{ error: moonclave.error } body
 function cluster.relay(command, arguments, options) end
@@ -69,14 +69,14 @@ function cluster.relay(command, arguments, options) end
 ---@field timeout number
 local session = {} -- luacheck: ignore 241
 
----Like cluster.propose, but in the session. "timeout" means that no attempt had an outcome.
+---Like cluster.command, but in the session. "timeout" means that no attempt had an outcome.
 ---@async
 ---@param command string
 ---@param arguments? any
 ---@param options? { timeout?: number }  seconds for each attempt
 ---@return any result
 ---@return moonclave.error? err
-function session:propose(command, arguments, options) end
+function session:command(command, arguments, options) end
 
 ---Keeps the session from expiring, and lets the cluster delete replies that have arrived.
 ---@async

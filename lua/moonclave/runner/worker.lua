@@ -180,7 +180,7 @@ function Worker:exchange()
     local command, ended = self:compose(limit, sent_ms)
     if not command.answers[1] and not (self.is_leading and self.has_news) then return end
     self.has_news, command.careful = false, careful
-    local reply, err = cluster.propose(self.name .. ".work", command)
+    local reply, err = cluster.command(self.name .. ".work", command)
     if reply then
       self:forget(ended)
       failures, careful, self.has_news = 0, nil, self.has_news or reply.more

@@ -2,7 +2,7 @@
 -- the spec asks for them. The simulator's invariants are checked continuously, and a violation
 -- makes the current call raise an error.
 --
--- Time passes only in calls that wait: propose, query, request, wait, run, settle. The same calls
+-- Time passes only in calls that wait: command, query, request, wait, run, settle. The same calls
 -- with the same seed give the same run. Each node runs api.lua, with its handlers and tasks
 -- (front.lua).
 local app_health = require "moonclave.monitor.app"
@@ -306,13 +306,14 @@ end
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
 ---@return moonclave.sim.operation
-function cluster:start_propose(name, arguments, options)
+function cluster:start_command(name, arguments, options)
   return start(self, "command", name, arguments, options)
 end
 
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table, consistency?: string }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
+---  consistency?: string }
 ---@return moonclave.sim.operation
 function cluster:start_query(name, arguments, options)
   return start(self, "query", name, arguments, options)
@@ -325,7 +326,7 @@ end
 ---@return moonclave.error? err
 function cluster:wait(op)
   if type(op) ~= "table" or op.done == nil then
-    error("wait takes what start_propose, start_query or start_request returned", 2)
+    error("wait takes what start_command, start_query or start_request returned", 2)
   end
   until_true(self, function() return op.done end, op.name .. " was not answered")
   if op.response then return op.response end
@@ -350,13 +351,14 @@ end
 ---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
 ---@return any result
 ---@return moonclave.error? err
-function cluster:propose(name, arguments, options)
+function cluster:command(name, arguments, options)
   return self:wait(start(self, "command", name, arguments, options))
 end
 
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table, consistency?: string }
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
+---  consistency?: string }
 ---@return any result
 ---@return moonclave.error? err
 function cluster:query(name, arguments, options)
@@ -426,11 +428,13 @@ end
 ---  waits for the next event of a stream, by default for 5 virtual seconds; if there is none,
 ---  returns nil and "timeout" or "ended"
 
----@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table): any }
+---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table):
+---  any }
 ---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
 
 ---The request that api.lua has passed to http.request. Header names are in lower case.
----@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json: fun(self: table): any }
+---@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json:
+---  fun(self: table): any }
 
 ---@class moonclave.sim.answer
 ---@field status? integer   default 200

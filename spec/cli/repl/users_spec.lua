@@ -34,10 +34,10 @@ describe("a call as a user", function()
       local client <close> =
         assert(moonclave.connect { addresses = { c:address "n1" }, token = token })
       local user = { id = "ann" }
-      assert.same({ "ann" }, { client:propose("act", {}, { user = user }) })
-      assert.same({ "ann" }, { client:propose("act", {}, { user = user, session = false }) })
-      assert.same({ "nobody" }, { client:propose "act" })
-      assert.equal("forbidden", select(2, client:propose("wipe", {}, { user = user })).code)
+      assert.same({ "ann" }, { client:command("act", {}, { user = user }) })
+      assert.same({ "ann" }, { client:command("act", {}, { user = user, session = false }) })
+      assert.same({ "nobody" }, { client:command "act" })
+      assert.equal("forbidden", select(2, client:command("wipe", {}, { user = user })).code)
       assert.error_matches(
         function() client:query("who", {}, { user = "ann" }) end,
         "string id"

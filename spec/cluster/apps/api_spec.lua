@@ -31,7 +31,7 @@ routes["GET /who"] = function(request) return 200, request.address end
 routes["GET /page"] = function() return 200, "<!doctype html><p>hello" end
 routes["GET /split"] = function() return 200, "", { ["x-a"] = "1\r\nx-b: 2" } end
 routes["GET /range"] = function(request) return 200, assert(cluster.query("range", request.query)) end
-routes["POST /buy"] = function() return 200, assert(cluster.propose("buy", { raise = true })) end
+routes["POST /buy"] = function() return 200, assert(cluster.command("buy", { raise = true })) end
 return { routes = routes }
 ]]
 
@@ -99,7 +99,7 @@ describe("an app's clients", function()
         http("POST", "/v1/command/fail").status,
       })
     end)
-    local _, err = client:propose("buy", { raise = true })
+    local _, err = client:command("buy", { raise = true })
     assert.same(
       { "sold_out", 410, true, "sold_out: none left" },
       { err.code, err.status, err.rejected, tostring(err) }
@@ -167,7 +167,7 @@ describe("an app's clients", function()
     end)
     local null = moonclave.null
     assert.same({ a = null, list = { 1, null, 3 } }, client:query "kept")
-    assert.is_nil(select(2, client:propose("keep", { value = { null, { null } } })))
+    assert.is_nil(select(2, client:command("keep", { value = { null, { null } } })))
     assert.same({ null, { null } }, client:query "kept")
     assert.is_nil(client:status().no_such_field)
   end)
@@ -182,7 +182,7 @@ describe("an app's clients", function()
       assert.equal(413, answer.status)
       assert.truthy(answer.body:find("http_body_bytes_max", 1, true), answer.body)
     end)
-    local result, err = client:propose(
+    local result, err = client:command(
       "keep",
       { value = ("x"):rep(17 << 20) },
       { timeout = 60 }

@@ -87,7 +87,7 @@ describe("an attempt", function()
       http = ("require 'moonclave.http'.request { url = 'http://127.0.0.1:%d' }"):format(
         silent:getsockname().port
       ),
-      cluster = "require 'moonclave.cluster'.propose 'put'",
+      cluster = "require 'moonclave.cluster'.command 'put'",
     }
     local CODE = "local _ <close> = closing(function() note 'closed KEY' end) "
       .. "note 'began KEY' while true do pcall(function() %s end) end"

@@ -20,7 +20,7 @@ return fsm
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /add/:key"] = function(request)
-  local result, err = cluster.propose("add", { key = request.params.key })
+  local result, err = cluster.command("add", { key = request.params.key })
   if err then return cluster.http_status(err), { error = err } end
   return 200, result
 end
@@ -350,7 +350,7 @@ local api = { routes = {} }
 api.routes["POST /many"] = function(request)
   local last
   for _ = 1, 400 do
-    local result, err = cluster.propose("bump", {})
+    local result, err = cluster.command("bump", {})
     if err then return cluster.http_status(err), { error = err } end
     last = result
   end

@@ -71,7 +71,7 @@ describe("a task", function()
           rounds = 0
           sleep(1)
         until rounds > 5
-        assert(task:propose("note", { text = "x" }))
+        assert(task:command("note", { text = "x" }))
         is_spinning = false
         print "<<answered>>"
       end
@@ -90,12 +90,12 @@ describe("a task", function()
         local _ <close> = closing(function() print "<<cancelled>>" end)
         repeat sleep(10) until take "chosen"
         first = task
-        assert(task:propose("note", { text = "early" }))
+        assert(task:command("note", { text = "early" }))
         print "<<blocks>>"
         block_until "go" -- so it does not hear that it is cancelled
-        cluster.propose("note", { text = "late" })
+        cluster.command("note", { text = "late" })
       end
-      api.routes["POST /late"] = function() return 200, { assert(first:propose("note", { text = "late" })) } end
+      api.routes["POST /late"] = function() return 200, { assert(first:command("note", { text = "late" })) } end
       api.routes["POST /own"] = function() return cluster.relay("note", { text = "handler" }) end
     ]]
     )
@@ -158,7 +158,7 @@ describe("a task", function()
         1,
         [[function api.tasks.bad() if not take "mended" then n = 1 end end
       function api.tasks.good(task)
-        local _ <close> = closing(function() task:propose "note" end)
+        local _ <close> = closing(function() task:command "note" end)
         print "<<once>>"
         sleep(1e9)
       end]]
@@ -185,7 +185,7 @@ describe("a task", function()
       assert.equal("once", logged(c, "n1"))
       c:stop "n1"
       assert.matches(
-        "__close of a cancelled handler or task failed: [^\n]*cluster.propose waits",
+        "__close of a cancelled handler or task failed: [^\n]*cluster.command waits",
         c:log "n1"
       )
     end
@@ -212,7 +212,7 @@ describe("a task", function()
       [[function api.tasks.work(task)
       for notes in task:live "notes" do
         if #notes == 5 then return print("<<" .. task:query "notes" .. ">>") end
-        assert(task:propose("note", { text = "x" }))
+        assert(task:command("note", { text = "x" }))
       end
     end]]
     )

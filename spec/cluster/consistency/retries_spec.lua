@@ -27,7 +27,7 @@ return fsm
 local API = [[
 local cluster = require "moonclave.cluster"
 local api = { routes = {}, tasks = {}, access = { ["POST /*"] = "public" } }
-local function add(name, options) return cluster.propose("add", { name = name }, options) end
+local function add(name, options) return cluster.command("add", { name = name }, options) end
 local function count(name) return assert(cluster.query("count", { name = name })) end
 local shared
 
@@ -39,7 +39,7 @@ api.routes["POST /both"] = function() return 200, { assert(add "first"), (assert
 api.routes["POST /either"] = function() return 200, { add "cheap" and "cheap" or assert(add "dear") and "dear" } end
 api.routes["POST /insist"] = function()
   local sum = add "handler"
-  if not sum then assert(not select(2, cluster.propose("reject", { name = "handler" }, { key = false }))) end
+  if not sum then assert(not select(2, cluster.command("reject", { name = "handler" }, { key = false }))) end
   return 200, sum or assert(add "handler")
 end
 api.routes["POST /next"] = function()
@@ -48,7 +48,7 @@ end
 api.routes["POST /daily"] = function() return 200, assert(add("daily", { key = "daily" })) end
 api.routes["POST /shared"] = function()
   shared = shared or assert(cluster.session())
-  return 200, { session = shared.id, sum = assert(shared:propose("add", { name = "shared" })) }
+  return 200, { session = shared.id, sum = assert(shared:command("add", { name = "shared" })) }
 end
 api.routes["POST /in/:session"] = function(request)
   return 200, assert(add("passed", { session = math.tointeger(tonumber(request.params.session)), sequence = 1 }))
@@ -168,10 +168,10 @@ describe("with tokens and three nodes", function()
       reject("rpc", LIMITED)
       assert.equal(
         "rate_limited",
-        select(2, client:propose("add", { name = "rpc" }, { key = "rpc" })).code
+        select(2, client:command("add", { name = "rpc" }, { key = "rpc" })).code
       )
       allow "rpc"
-      assert.equal(1, client:propose("add", { name = "rpc" }, { key = "rpc" }))
+      assert.equal(1, client:command("add", { name = "rpc" }, { key = "rpc" }))
     end)
   end)
 
@@ -269,7 +269,7 @@ describe("with tokens and three nodes", function()
         assert.equal("1", add("ann", "orders", renewed))
         for who, sum in pairs { ann = 1, bob = 2, dan = 3 } do
           local client <close> = connect(who, "n3")
-          assert.equal(sum, client:propose("add", { name = "orders" }, { key = "order-1" }))
+          assert.equal(sum, client:command("add", { name = "orders" }, { key = "order-1" }))
         end
         local anns = ask("ann", "POST /login", "gil", key "order-2")
         local bobs = ask("bob", "POST /login", "gil", key "order-2")
@@ -285,7 +285,7 @@ describe("with tokens and three nodes", function()
           addresses = { "127.0.0.1:" .. c.nodes.n1.port },
           secret_file = file,
         })
-        assert.equal(1, client:propose("add", { name = "operators" }, { key = "op" }))
+        assert.equal(1, client:command("add", { name = "operators" }, { key = "op" }))
         assert.equal("2", add("operator", "operators", key "op"))
       end
     )

@@ -209,10 +209,10 @@ describe("an Idempotency-Key", function()
       end
       return { routes = {
         ["POST /both"] = function()
-          local a, err = cluster.propose("add", { name = "a" })
+          local a, err = cluster.command("add", { name = "a" })
           if not a then return told(nil, err) end
           local b
-          b, err = cluster.propose("add", { name = "b" })
+          b, err = cluster.command("add", { name = "b" })
           if not b then return told(nil, err) end
           return 200, { a, b }
         end,
@@ -222,7 +222,7 @@ describe("an Idempotency-Key", function()
             session, err = cluster.session()
             if not session then return told(nil, err) end
           end
-          return told(session:propose("add", { name = "total" }))
+          return told(session:command("add", { name = "total" }))
         end,
       } }
     ]]

@@ -15,14 +15,14 @@ local cluster = require "moonclave.cluster"
 local api = { routes = {}, access = { add = "user", ["POST /*"] = "public" } }
 function api.authenticate(request) return request.headers.authorization and { id = "ann" } end
 api.routes["POST /relay"] = function(request) return cluster.relay("add", request:json()) end
-api.routes["POST /propose"] = function(request)
-  return 200, assert(cluster.propose("add", request:json()))
+api.routes["POST /command"] = function(request)
+  return 200, assert(cluster.command("add", request:json()))
 end
 api.routes["POST /both"] = function(request)
   if not request.headers["x-skip"] then
-    assert(select(2, cluster.propose("add", { name = 1 })).code == "bad_request")
+    assert(select(2, cluster.command("add", { name = 1 })).code == "bad_request")
   end
-  return 200, assert(cluster.propose("add", {}))
+  return 200, assert(cluster.command("add", {}))
 end
 return api]]
 
@@ -60,7 +60,7 @@ describe("a command with wrong arguments", function()
     assert.matches("not one of 10", applied)
     assert.equal(applied, post("ann", "/v1/command/add", "not logged"))
     assert.equal(applied, post("ann", "/relay", "not logged"))
-    assert.matches("not one of 10", post(TOKEN, "/propose", "not logged"))
+    assert.matches("not one of 10", post(TOKEN, "/command", "not logged"))
     assert.matches(
       "not one of 500000",
       post(TOKEN, "/v1/command/add", ("not logged"):rep(50000))

@@ -49,7 +49,7 @@ describe("a client whose cluster advertises the address of another cluster", fun
   cluster.it("writes only to its own cluster, with and without a session", function()
     local client <close> = assert(moonclave.connect { addresses = { b:address "n1" } })
     for key, session in pairs { plain = false, numbered = true } do
-      assert(client:propose("put", { key = key, value = "v" }, { session = session }))
+      assert(client:command("put", { key = key, value = "v" }, { session = session }))
       assert.same({ false, true }, { has(a, key), has(b, key) })
     end
     local _, err = client:status { node = "n1" }

@@ -32,8 +32,8 @@ return {
       return 200, assert(cluster.admin(request.params.action))
     end,
     ["POST /fail/relay"] = function() return cluster.relay "fail" end,
-    ["POST /fail/raise"] = function() return 200, assert(cluster.propose "fail") end,
-    ["POST /fail/return"] = function() return 502, select(2, cluster.propose "fail") end,
+    ["POST /fail/raise"] = function() return 200, assert(cluster.command "fail") end,
+    ["POST /fail/return"] = function() return 502, select(2, cluster.command "fail") end,
     ["GET /next"] = function()
       cluster.log("info", "a handler waits")
       for item in cluster:live "get" do
@@ -108,7 +108,7 @@ describe("an app", function()
           addresses = { "127.0.0.1:" .. c.nodes.n1.port },
           token = token "write",
         })
-        local _, err = client:propose("wipe", {})
+        local _, err = client:command("wipe", {})
         assert.equal("forbidden", err.code)
         _, err = client:call("wipe", nil, {})
         assert.equal("forbidden", err.code)
@@ -602,7 +602,7 @@ describe("a revoked token name", function()
         local address = "127.0.0.1:" .. c.nodes.n1.port
         local client <close> =
           assert(moonclave.connect { addresses = { address }, token = token "write" })
-        assert(client:propose("put", { value = 1 }))
+        assert(client:command("put", { value = 1 }))
         local code, text = cluster.execute(
           cluster.program,
           { "token", "--revoke=write", "--secret-file=" .. file, "--addr=" .. address }

@@ -656,7 +656,7 @@ describe("with the secret", function()
           secret_file = proof.secret_file,
           token = proof.token,
         })
-        local done, err = client:propose("put", { key = "b", value = loop or "alone" })
+        local done, err = client:command("put", { key = "b", value = loop or "alone" })
         assert.is_truthy(done, tostring(err))
         assert.is_truthy((client:query("get", { key = "b" })))
         local _, rejection = client:admin "deploy"
@@ -764,7 +764,7 @@ describe("unauthenticated clients", function()
     cluster.eventually("all have been heard", function() return count == 60 end)
     local client <close> =
       assert(moonclave.connect { addresses = { address "n2" }, secret_file = secrets })
-    assert.is_truthy((client:propose("put", { key = "c", value = "1" })))
+    assert.is_truthy((client:command("put", { key = "c", value = "1" })))
     assert.are.equal(200, c:http("n2", "PUT", "/kv/c", "2", bearer(token "write")).status)
     for _, socket in ipairs(sockets) do
       socket:close()
@@ -931,7 +931,7 @@ describe("changing the secret", function()
         })
         writer(
           "client of " .. name,
-          function(i) return client:propose("put", { key = name, value = tostring(i) }) end
+          function(i) return client:command("put", { key = name, value = tostring(i) }) end
         )
         writer("HTTP of " .. name, function(i)
           local answer, why =

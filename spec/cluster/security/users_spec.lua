@@ -184,7 +184,7 @@ describe("an app with users", function()
       closes_the_rest()
       local client <close> =
         assert(moonclave.connect { addresses = { c:address(leader) }, token = admin })
-      assert.equal("forbidden", select(2, client:propose("sweep", {})).code)
+      assert.equal("forbidden", select(2, client:command("sweep", {})).code)
       local listed = client:call "app".about.command
       assert.same({ true, false }, { listed.caller ~= nil, listed.sweep ~= nil })
       local redis <close> = assert(resp.connect(c.redis_port))

@@ -414,17 +414,17 @@ return fsm
           function() return client:query("get", "").ticks > before.ticks + 1 end
         )
         assert.near(0, client:query("get", "").late, DAY_MS / 100)
-        client:propose("keep", { key = "after", at = os.time() * 1000 + DAY_MS // 4 })
+        client:command("keep", { key = "after", at = os.time() * 1000 + DAY_MS // 4 })
         assert.near(DAY_MS / 4, client:query("get", "after").left, DAY_MS / 100)
-        client:propose("keep", { key = "brief", ms = 50 })
+        client:command("keep", { key = "brief", ms = 50 })
         cluster.eventually(
           "a key expires",
           function() return not client:query("get", "brief").left end
         )
       end
       local first = connect()
-      first:propose "start"
-      first:propose("keep", { key = "before", ms = DAY_MS // 2 })
+      first:command "start"
+      first:command("keep", { key = "before", ms = DAY_MS // 2 })
       first:close()
       shim.set(c, "n1", {})
       cluster.eventually(

@@ -23,7 +23,7 @@ return fsm
 
 local API = [[
 return { tasks = { work = function(task)
-  assert(task:propose("task", { term = task.term }))
+  assert(task:command("task", { term = task.term }))
 end } }
 ]]
 

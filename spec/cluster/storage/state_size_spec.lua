@@ -32,7 +32,7 @@ describe("a cluster whose state has reached its limit", function()
 
       local client <close> =
         assert(moonclave.connect { addresses = { "127.0.0.1:" .. c.nodes.n1.port } })
-      local result, err = client:propose("put", { key = "c", value = ("v"):rep(20000) })
+      local result, err = client:command("put", { key = "c", value = ("v"):rep(20000) })
       assert.same({ nil, "state_full" }, { result, err.code })
 
       local text = expect.exit(1, run(c, "health"))

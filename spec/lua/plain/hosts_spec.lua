@@ -157,8 +157,8 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
           say(result, err.code, err.status, err.by, err)
         end
         local function code(_, err) return err.code end
-        say(code(client:propose "no such/name?"), code(client:query "fail"),
-          code(client:propose("add", ("x"):rep(2200000))))
+        say(code(client:command "no such/name?"), code(client:query "fail"),
+          code(client:command("add", ("x"):rep(2200000))))
         for result, err in client:live("reject", { code = "held" }, { timeout = 0.01 }) do
           say(result == moonclave.null, err.code)
         end
@@ -166,9 +166,9 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         say(fine, err.code)
         for _, misuse in ipairs {
           -- Each of these has its own line.
-          function() client:propose("add", "a", { timout = 1 }) end,
+          function() client:command("add", "a", { timout = 1 }) end,
           function() client:query("get", { f = print }) end,
-          function() client:propose("add", "a", { key = "a\r\nb: c" }) end,
+          function() client:command("add", "a", { key = "a\r\nb: c" }) end,
           function() moonclave.new { addresses = { "127.0.0.1:9091" } } end,
         } do say((select(2, pcall(misuse)))) end
       ]])
@@ -201,7 +201,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         local all =
           { url(cluster.free_port(c.claims)), cut.url, late.url, proxy.url, addresses[2] }
         for count = 1, 2 do
-          local script = ('say(client:propose("add", "lost %s"))'):format(host)
+          local script = ('say(client:command("add", "lost %s"))'):format(host)
           assert.equal(count .. "\n", hosts.run(host, connected(all) .. script))
         end
       end)
@@ -239,15 +239,15 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         -- On a busy machine, a short time may end while the client connects, or before a prompt
         -- answer arrives.
         local function failure(name, seconds, code)
-          local _, err = client:propose(name, nil, { timeout = seconds, key = "k1" })
+          local _, err = client:command(name, nil, { timeout = seconds, key = "k1" })
           local was_cut_short = err.code ~= code and err.message:lower():find ": timeout"
           return was_cut_short and seconds < 4 and failure(name, seconds * 2, code) or err
         end
         local err = failure("slow", 0.3, "timeout")
         say(err.code, err.key)
-        say(client:propose "fast")
-        for _ = 1, 8 do assert(client:propose "fast") end
-        say(select(2, client:propose "doubt").code, select(2, client:propose "doubt").code)
+        say(client:command "fast")
+        for _ = 1, 8 do assert(client:command "fast") end
+        say(select(2, client:command "doubt").code, select(2, client:command "doubt").code)
         say(failure("busy", 1, "unavailable").code)
       ]])
         )
@@ -273,7 +273,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         spawn(function()
           client:query("get", name)
           say "waiting"
-          client:propose("add", name)
+          client:command("add", name)
         end)
         say((results()))
         assert(not (rawget(_G, "vim") and vim.in_fast_event()))
@@ -359,7 +359,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
             "own",
             allowed,
             [[
-        assert(client:propose("put", { key = "a", value = ("x"):rep(500000) }))
+        assert(client:command("put", { key = "a", value = ("x"):rep(500000) }))
         say(#client:query("get", { key = "a" }).value)]]
           )
         )
@@ -441,11 +441,11 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
           assert(results() == moonclave.null)
           repeat
             count = count + 1
-            assert(assert(client:propose("add", name)) == count)
+            assert(assert(client:command("add", name)) == count)
             assert(results() == count)
             if count == 3 then say "busy" end
           until client:query("get", "killed")
-          say(client:propose("add", name) == count + 1, results() == count + 1)
+          say(client:command("add", name) == count + 1, results() == count + 1)
         ]], {
                 meanwhile = function(said)
                   cluster.eventually(host .. " is busy", function() return said() ~= "" end)

@@ -167,12 +167,12 @@ describe("a handler", function()
   end)
 end)
 
-describe("cluster.propose and cluster.query", function()
+describe("cluster.command and cluster.query", function()
   it("suspend the handler until the reply, while other handlers run", function()
     local node = serving [[
       routes["POST /add/:name"] = function(r)
-        local one = cluster.propose("add", { name = r.params.name, by = 1 })
-        local two = cluster.propose("add", { name = r.params.name, by = one })
+        local one = cluster.command("add", { name = r.params.name, by = 1 })
+        local two = cluster.command("add", { name = r.params.name, by = one })
         local three = cluster.query("get", { name = r.params.name })
         return 200, { one, two, three }
       end]]
@@ -196,8 +196,8 @@ describe("cluster.propose and cluster.query", function()
   it("pass the name, the arguments and the options to the cluster", function()
     local node = serving [[
       routes["POST /p"] = function()
-        cluster.propose("put", { 1, "\xff", { x = 1.5 } }, { timeout = 1.25, session = 7, sequence = 8 })
-        cluster.propose("touch")
+        cluster.command("put", { 1, "\xff", { x = 1.5 } }, { timeout = 1.25, session = 7, sequence = 8 })
+        cluster.command("touch")
         cluster.query("get", "key", { consistency = "stale", timeout = 1 })
         cluster.query("get", false, { consistency = "lease" })
         cluster.query("get", 1, {})
@@ -232,7 +232,7 @@ describe("cluster.propose and cluster.query", function()
         local t = {}
         for name in r.query.order:gmatch "%w+" do t[name] = #name end
         t[3], t[-1] = "three", "minus"
-        return 200, cluster.propose("put", t)
+        return 200, cluster.command("put", t)
       end]]
     node:request("POST /p?order=a+bb+c+dd")
     node:request("POST /p?order=dd+c+bb+a")
@@ -254,7 +254,7 @@ describe("cluster.propose and cluster.query", function()
 
   it("return nil and an error value if the request fails", function()
     local node = handling [[
-      local result, err = cluster.propose("put")
+      local result, err = cluster.command("put")
       return cluster.http_status(err), { none = result == nil, err = err, text = tostring(err) }]]
     local function failed(code, body)
       local exchange = node:request("POST /x")
@@ -299,21 +299,21 @@ describe("cluster.propose and cluster.query", function()
     local answer = node:answer("POST /x?consistency=wild")
     assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })
     for _, call in ipairs {
-      'cluster.propose("x", nil, { consistency = "stale" })',
+      'cluster.command("x", nil, { consistency = "stale" })',
       'cluster.query("x", nil, { key = "a" })',
       'cluster.query("x", nil, { time = 1 })',
       'cluster.admin("x", nil, { 1 })',
       "cluster.session { attempt = 1 }",
-      "cluster.propose()",
-      "cluster.propose({})",
-      'cluster.propose("x", nil, 1)',
-      'cluster.propose("x", print)',
-      'cluster.propose("x", { a = { b = function() end } })',
-      'cluster.propose("x", nil, { timeout = -1 })',
-      'cluster.propose("x", nil, { timeout = "soon" })',
-      'cluster.propose("x", nil, { session = 1.5 })',
-      'cluster.propose("x", { [1.5] = 1 })',
-      'local t = {} t.t = t cluster.propose("x", t)',
+      "cluster.command()",
+      "cluster.command({})",
+      'cluster.command("x", nil, 1)',
+      'cluster.command("x", print)',
+      'cluster.command("x", { a = { b = function() end } })',
+      'cluster.command("x", nil, { timeout = -1 })',
+      'cluster.command("x", nil, { timeout = "soon" })',
+      'cluster.command("x", nil, { session = 1.5 })',
+      'cluster.command("x", { [1.5] = 1 })',
+      'local t = {} t.t = t cluster.command("x", t)',
     } do
       local misuse = handling(call .. " return 200")
       assert.equal(500, misuse:answer("POST /x").status, call)
@@ -361,7 +361,7 @@ describe("cluster.propose and cluster.query", function()
     local node =
       handling 'table.sort({ 1, 2, 3 }, function() return cluster.query("x") end) return 200'
     assert.equal(500, node:answer("POST /x").status)
-    local ok, _, text = node_of.new():load 'require "moonclave.cluster".propose("x")'
+    local ok, _, text = node_of.new():load 'require "moonclave.cluster".command("x")'
     assert.is_nil(ok)
     assert.truthy(text:find("while a request is handled", 1, true), text)
     ok, _, text = node_of
@@ -453,11 +453,11 @@ describe("a handler", function()
 
   it("that raises any other value after a wait also responds with 500", function()
     for body, logged in pairs {
-      ['cluster.propose("x") error { code = 7, message = "thing" }'] = "7: thing",
-      ['cluster.propose("x") error { code = "odd", print }'] = "failed: odd | stack",
-      ['cluster.propose("x") error()'] = "nil",
-      ['cluster.propose("x") error(setmetatable({}, { __tostring = function() error "again" end }))'] = "an error whose __tostring raises an error",
-      [ [[cluster.propose("x")
+      ['cluster.command("x") error { code = 7, message = "thing" }'] = "7: thing",
+      ['cluster.command("x") error { code = "odd", print }'] = "failed: odd | stack",
+      ['cluster.command("x") error()'] = "nil",
+      ['cluster.command("x") error(setmetatable({}, { __tostring = function() error "again" end }))'] = "an error whose __tostring raises an error",
+      [ [[cluster.command("x")
           local x <close> = setmetatable({}, { __close = function() error "closing" end })
           error "first"]] ] = "first",
     } do
@@ -492,8 +492,8 @@ describe("a handler", function()
       assert.same({}, node.lines)
     end
     for _, body in ipairs {
-      'return 200, assert(cluster.propose "buy")',
-      'return 200, cluster.propose "buy"',
+      'return 200, assert(cluster.command "buy")',
+      'return 200, cluster.command "buy"',
     } do
       local node = handling(body)
       local exchange = node:request "POST /x"
@@ -615,8 +615,8 @@ describe("a pending request", function()
     local node = serving [[
       routes["POST /x"] = function()
         local guard <close> = setmetatable({}, { __close = function() cluster.log("info", "closed") end })
-        cluster.propose("one")
-        cluster.propose("two")
+        cluster.command("one")
+        cluster.command("two")
         return 200
       end]]
     local gone, stays = node:request("POST /x"), node:request("POST /x")
@@ -634,7 +634,7 @@ describe("a pending request", function()
 
   it("is not affected by the cancellation of others, among 10,000 requests", function()
     local node = serving(
-      'routes["POST /x/:n"] = function(r) return 200, (cluster.propose("p", '
+      'routes["POST /x/:n"] = function(r) return 200, (cluster.command("p", '
         .. "r.params.n)) end"
     )
     local begun = {}
@@ -660,7 +660,7 @@ describe("a pending request", function()
   end)
 
   it("gets no response if the VM is closed", function()
-    local node = handling 'cluster.propose("x") return 200'
+    local node = handling 'cluster.command("x") return 200'
     node:request("POST /x")
     node:request("POST /x")
     node:close()

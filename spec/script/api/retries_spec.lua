@@ -36,20 +36,20 @@ local function key(text, nth) return { "keyed", sessions.key(text, nth) } end
 describe("a request with an Idempotency-Key", function()
   local api = [[
     ["POST /two"] = function()
-      local a = cluster.propose("a", {})
+      local a = cluster.command("a", {})
       local q = cluster.query("q")
-      local b = cluster.propose("b", {}, { timeout = 2 })
+      local b = cluster.command("b", {}, { timeout = 2 })
       return 200, { a, b }
     end,
     ["POST /own"] = function(request)
-      cluster.propose("a", {}, { key = "mine" })
-      cluster.propose("b", {}, { key = false })
-      cluster.propose("c", {}, { session = 7, sequence = 8 })
-      return 200, { (cluster.propose("d", {})) }
+      cluster.command("a", {}, { key = "mine" })
+      cluster.command("b", {}, { key = false })
+      cluster.command("c", {}, { session = 7, sequence = 8 })
+      return 200, { (cluster.command("d", {})) }
     end,
-    ["POST /bad"] = function(request) return told(cluster.propose("a", {}, { key = request.body })) end,
-    ["POST /both"] = function() cluster.propose("a", {}, { key = "k", session = 1, sequence = 1 }) end,
-    ["POST /type"] = function() cluster.propose("a", {}, { key = 7 }) end,
+    ["POST /bad"] = function(request) return told(cluster.command("a", {}, { key = request.body })) end,
+    ["POST /both"] = function() cluster.command("a", {}, { key = "k", session = 1, sequence = 1 }) end,
+    ["POST /type"] = function() cluster.command("a", {}, { key = 7 }) end,
   ]]
 
   it("sends its first command under the key, and numbers the later commands", function()
@@ -92,7 +92,7 @@ describe("a request with an Idempotency-Key", function()
   it("sends hashes of the request and of the inputs with each command", function()
     local node = node_with(api .. [[
       ["POST /each"] = function()
-        for item = 1, 2 do cluster.propose("a", { item = item }) end
+        for item = 1, 2 do cluster.command("a", { item = item }) end
         return 204
       end,
     ]])
@@ -178,16 +178,16 @@ describe("cluster.session", function()
     ["POST /one"] = function(request)
       local session, err = cluster.session { attempts = tonumber(request.query.attempts) }
       if not session then return told(nil, err) end
-      return told(session:propose("add", { by = 1 }, { timeout = 1.5 }))
+      return told(session:command("add", { by = 1 }, { timeout = 1.5 }))
     end,
     ["POST /shared"] = function()
       if not shared then shared = assert(cluster.session()) end
-      return told(shared:propose("add", {}))
+      return told(shared:command("add", {}))
     end,
     ["POST /renew"] = function() return told(shared:renew()) end,
     ["POST /close"] = function()
       local closed, err = shared:close()
-      local _, after = shared:propose("add", {})
+      local _, after = shared:command("add", {})
       return 200, { closed = closed, code = after.code }
     end,
     ["POST /bad"] = function() cluster.session { attempts = 0 } end,

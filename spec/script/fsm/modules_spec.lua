@@ -90,7 +90,7 @@ describe("a module", function()
   it("can be called within a command, and a rejection rolls back only that call", function()
     local machine = new(A)
     local function run(code) return reply(machine, "run", code) end
-    assert.same({ 1, 3, 3 }, run "return { a.add(), fsm.call('a.add', { n = 2 }), a.sum() }")
+    assert.same({ 1, 3, 3 }, run "return { a.add(), fsm.command('a.add', { n = 2 }), a.sum() }")
     assert.same(
       { { code = "nothing", message = "nothing" }, 3 },
       run "return { select(2, a.add { n = 0 }), a.sum() }"
@@ -103,7 +103,7 @@ describe("a module", function()
       "a.add: the argument 'n' must be an integer",
       run "return a.add { n = 'x' }".message
     )
-    assert.equal("no_such_command", run "return fsm.call 'a.sum'".code)
+    assert.equal("no_such_command", run "return fsm.command 'a.sum'".code)
     assert.matches("a query cannot change the state", run "a.writes()".message)
     assert.matches("^tally.lua:11: attempt to index", run "a.add(); a.add { n = 13 }".message)
     local failed = run "return { select(2, fsm.try('a.add', { n = 13 })) }"

@@ -62,11 +62,11 @@ api.routes["GET /who"] = function(request)
       request.user or "nobody",
       request.caller.role,
       assert(cluster.query "me"),
-      (assert(cluster.propose "caller")),
+      (assert(cluster.command "caller")),
     }
 end
 api.routes["POST /say"] = function(request) return cluster.relay("say", request:json()) end
-api.routes["POST /visit"] = function() return 200, (assert(cluster.propose "visit")) end
+api.routes["POST /visit"] = function() return 200, (assert(cluster.command "visit")) end
 api.routes["POST /sweep"] = function() return cluster.relay "sweep" end
 api.routes["POST /snapshot"] = function() return 200, assert(cluster.admin "snapshot") end
 api.routes["GET /live/:name"] = function(request)

@@ -239,7 +239,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
         if (yielded) {
             lua_pop(L, results);
             lua_pushliteral(
-                L, "a handler waits in cluster.propose and cluster.query, not by yielding");
+                L, "a handler waits in cluster.command and cluster.query, not by yielding");
         }
         if (status != LUA_OK || vm->exhausted)
             fail(api, exchange);

@@ -1,6 +1,6 @@
 /*
  * The API VM: ordinary Lua with coroutines, for api.lua. Each HTTP request that matches a route
- * runs as a coroutine. cluster.propose and cluster.query submit a request through the ports and
+ * runs as a coroutine. cluster.command and cluster.query submit a request through the ports and
  * yield; the reply resumes the coroutine.
  *
  * A node runs it in a worker process (worker/main.c). If a handler raises an error, the client gets

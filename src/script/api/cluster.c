@@ -1,5 +1,5 @@
 /*
- * moonclave.cluster: the cluster for api.lua. propose and query pass a request to the host and
+ * moonclave.cluster: the cluster for api.lua. command and query pass a request to the host and
  * yield; the reply resumes them (cluster_push_reply). Misuse raises an error. Failures at run time
  * return nil and an error value: a table with code and message. lua/moonclave/meta/cluster.lua
  * documents every function for scripts.
@@ -26,12 +26,12 @@ static const struct verb {
      * client. */
     bool app_session;
 } verbs[] = {
-    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
+    {"command", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
     {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true, false},
     {"query", REQUEST_QUERY, "consistency, timeout", false, false},
     {"sql", REQUEST_QUERY, "consistency, timeout", false, false},
     {"admin", REQUEST_ADMIN, "timeout", false, false},
-    {"propose", REQUEST_COMMAND, "timeout, session, sequence", false, true},
+    {"command", REQUEST_COMMAND, "timeout, session, sequence", false, true},
 };
 
 static void check_waiting(lua_State *L, const char *name)
@@ -202,9 +202,9 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     return body;
 }
 
-/* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [,
+/* command(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [,
  * {consistency=, timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err.
- * relay, like propose -> status, body. The upvalue is the verb. */
+ * relay, like command -> status, body. The upvalue is the verb. */
 static int call_cluster(lua_State *L)
 {
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
@@ -399,6 +399,6 @@ void cluster_add_functions(lua_State *L)
     for (const struct verb *verb = verbs; verb < verbs + sizeof verbs / sizeof *verbs; verb++) {
         lua_pushlightuserdata(L, (void *)(uintptr_t)verb);
         lua_pushcclosure(L, call_cluster, 1);
-        lua_setfield(L, -2, verb->app_session ? "propose_in_session" : verb->name);
+        lua_setfield(L, -2, verb->app_session ? "command_in_session" : verb->name);
     }
 }

@@ -250,7 +250,7 @@ void response_read(lua_State *L, const struct buffer *body,
 /* ---- cluster.c ---- */
 /* Adds the functions that api/cluster.lua needs to the table on top. */
 void cluster_add_functions(lua_State *L);
-/* Pushes the results of propose or query for this reply, or those of relay if `relays` is true.
+/* Pushes the results of command or query for this reply, or those of relay if `relays` is true.
  * Returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
 /* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's

@@ -1,5 +1,5 @@
 -- @NAME@: the HTTP routes, and a task.
--- A handler is a coroutine: propose and query look like ordinary calls, and wait for the cluster.
+-- A handler is a coroutine: command and query look like ordinary calls, and wait for the cluster.
 -- Without this file every command and query is still served: POST /v1/command/add, GET
 -- /v1/query/get.
 local cluster = require "moonclave.cluster"
@@ -17,14 +17,14 @@ api.access = {
   summary = "internal", -- only for the task below: the webhook's URL may contain a secret
 }
 
--- The HTTP response for what propose and query return. A raised error is sent with its status (503:
+-- The HTTP response for what command and query return. A raised error is sent with its status (503:
 -- certainly not done; 504: may or may not be done), but only operators see the text of a Lua error.
 local function answer(result, err)
   if err then error(err) end
   return 200, result
 end
 
--- The body is {"count": 3}; the path names the item. relay is propose, with the command's result as
+-- The body is {"count": 3}; the path names the item. relay is command, with the command's result as
 -- the response.
 local function change(command)
   return function(request)

@@ -8,26 +8,26 @@ describe("@NAME@", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 3, seed = 1 }
     assert.same(
       { name = "apple", count = 3 },
-      cluster:propose("add", { name = "apple", count = 3 })
+      cluster:command("add", { name = "apple", count = 3 })
     )
     assert.same(
       { name = "apple", count = 1 },
-      cluster:propose("take", { name = "apple", count = 2 })
+      cluster:command("take", { name = "apple", count = 2 })
     )
-    local taken, err = cluster:propose("take", { name = "apple", count = 2 })
+    local taken, err = cluster:command("take", { name = "apple", count = 2 })
     assert.is_nil(taken)
     assert.equal("not_enough", err and err.code)
     assert.same({ name = "apple", count = 1 }, cluster:query("get", { name = "apple" }))
     assert.equal(
       "bad_request",
-      select(2, cluster:propose("add", { name = "apple", count = "many" })).code
+      select(2, cluster:command("add", { name = "apple", count = "many" })).code
     )
   end)
 
   it("lists items in the order of their names, page by page", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 1, seed = 2 }
     for _, name in ipairs { "pear", "apple", "fig" } do
-      cluster:propose("add", { name = name, count = 1 })
+      cluster:command("add", { name = name, count = 1 })
     end
     local first, second = { name = "apple", count = 1 }, { name = "fig", count = 1 }
     assert.same({ first, second }, cluster:query("list", { limit = 2 }))
@@ -60,7 +60,7 @@ describe("@NAME@", function()
     end
     local cluster <close> =
       sim.cluster { app = ".", config = { webhook = "https://example.com" }, http = webhook }
-    cluster:propose("add", { name = "apple", count = 3 })
+    cluster:command("add", { name = "apple", count = 3 })
     cluster:run(5)
     status = 204
     cluster:run(30)
@@ -69,7 +69,7 @@ describe("@NAME@", function()
 
   it("keeps what it has acknowledged when its leader is lost", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 3, seed = 3 }
-    cluster:propose("add", { name = "apple", count = 3 })
+    cluster:command("add", { name = "apple", count = 3 })
     cluster:crash((assert(cluster:leader())))
     assert.same({ name = "apple", count = 3 }, cluster:query("get", { name = "apple" }))
     assert.linearizable(cluster:history())

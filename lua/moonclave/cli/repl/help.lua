@@ -298,7 +298,7 @@ M.functions = {
     "help",
     'help "transfer"',
     "explain a function, a command of the app, or a \\command",
-    "Also explains what a script may call, such as expire or cluster.propose, "
+    "Also explains what a script may call, such as expire or cluster.command, "
       .. "the commands of the shell and the "
       .. "topics of the guide. Other words are searched for.",
     { "help()", 'help "transfer"', 'help "ctx.after"', 'help "\\\\watch"' },

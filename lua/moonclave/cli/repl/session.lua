@@ -212,7 +212,7 @@ function session:command(name, arguments, options)
       { node = self.target, again = true, timeout = given.timeout }
     )
   else
-    result, err = self.client:propose(name, arguments, given)
+    result, err = self.client:command(name, arguments, given)
   end
   if err then raise(err) end
   return result

@@ -34,7 +34,7 @@ local function ask(runner, queue, arguments)
   return request
 end
 
-local function propose(runner, arguments)
+local function command(runner, arguments)
   local given = copy_of(arguments)
   given.lease_ms = runner.lease_ms
   local request = ask(runner, runner.queues.work, given)
@@ -106,7 +106,7 @@ function M.start(shared, now_ms)
     runner.cut_off_ms = runner.ends_ms
   end
   local cluster = {
-    propose = function(_, arguments) return propose(runner, arguments) end,
+    command = function(_, arguments) return command(runner, arguments) end,
     log = function() end,
   }
   local process = processes.new(now_ms, shared.files, { ["moonclave.cluster"] = cluster })
