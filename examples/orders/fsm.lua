@@ -13,9 +13,9 @@ function fsm.init() return { left = {}, held = {}, stocked = 0, sold = 0, cents 
 
 function flows.define.checkout(flow, order)
   flow:command("hold", order)
-  flow:undo("release", order)
+  flow:add_compensation("release", order)
   local payment = flow:call("charge", order)
-  flow:undo("refund", payment)
+  flow:add_compensation("refund", payment)
   if order.cents > 100000 and not flow:wait("approved", 3 * 86400000) then
     error { code = "not_approved" }
   end

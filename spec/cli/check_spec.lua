@@ -73,7 +73,7 @@ describe("moonclave check", function()
   it("notes a compensation whose name resembles that of an unused command", function()
     local function lines_for(name)
       local source =
-        'function flows.define.a(f) f:undo "%s" end function fsm.commands.release() end'
+        'function flows.define.a(f) f:add_compensation "%s" end function fsm.commands.release() end'
       return select(
         2,
         check { ["fsm.lua"] = require "workflows.support".source(source:format(name)) }

@@ -217,8 +217,8 @@ end
 function shop:is_quiet()
   self:check_workers()
   local counts = self:ask("query/flows.counts", {})
-  expect("parked workflows", counts.parked, 0)
-  return counts.running + counts.undoing == 0, json.encode(counts)
+  expect("suspended workflows", counts.suspended, 0)
+  return counts.running + counts.compensating == 0, json.encode(counts)
 end
 
 ---Raises unless the orders from 1 to `count` have their expected fates, each with one idempotency

@@ -72,7 +72,7 @@ describe("a workflow's call", function()
       local app = apps.new(([[
         function flows.define.part(flow) flow:call "x" end
         function flows.define.main(flow, is_second_round)
-          local function pay() %s; flow:call "x"; flow:undo "x"; flow:call "x" end
+          local function pay() %s; flow:call "x"; flow:add_compensation "x"; flow:call "x" end
           pay()
           if is_second_round then error { code = "declined" } end
           flow:all { pay, pay }
@@ -266,7 +266,7 @@ describe("a workflow's call", function()
     assert.equal("command_failed", app:rejection("flows.work", { answers = answers }))
     app:must("flows.work", { answers = answers, careful = true })
     app:pass(0, true)
-    assert.same({ "parked", "done" }, { app:get "bad".status, app:get "good".status })
+    assert.same({ "suspended", "done" }, { app:get "bad".status, app:get "good".status })
   end)
 end)
 
@@ -304,7 +304,7 @@ describe("an attempt", function()
     function()
       local app = apps.new [[
       function flows.define.main(flow)
-        flow:undo("note", { text = "undone" })
+        flow:add_compensation("note", { text = "undone" })
         flow:first { function() flow:call "x" end, function() flow:sleep(5000) end }
         flow:command("note", { text = "continued" })
       end]]
@@ -389,13 +389,13 @@ describe("an attempt", function()
   it("of a compensation is not taken for a new attempt after flows.retry", function()
     local app = apps.new [[
       function flows.define.main(flow)
-        flow:undo("x", 1, { attempts = 1, lease_ms = 1000 })
+        flow:add_compensation("x", 1, { attempts = 1, lease_ms = 1000 })
         error { code = "no" }
       end]]
     app:start "w"
     local stale = app:take "x"[1]
     app:pass(1000)
-    assert.equal("parked", app:get "w".status)
+    assert.equal("suspended", app:get "w".status)
     app:must("flows.retry", { id = "w" })
     local current = app:take "x"[1]
     assert.equal("lease_ended", app:answer(stale, { failure = "timeout" }))

@@ -1,11 +1,11 @@
 -- Child workflows: flow:child and flow:map.
 local apps = require "workflows.support"
 
--- The child `item` has the action `work` process its input, and registers an undo.
+-- The child `item` has the action `work` process its input, and registers a compensation.
 local ITEM = [[
   function flows.define.item(flow, input)
     local result = flow:call("work", input)
-    flow:undo("note", { text = "undo-" .. input })
+    flow:add_compensation("note", { text = "compensation-" .. input })
     return result
   end]]
 
@@ -58,8 +58,8 @@ end
 local function total(app)
   local counts = app:query "flows.counts"
   return counts.running
-    + counts.undoing
-    + counts.parked
+    + counts.compensating
+    + counts.suspended
     + counts.done
     + counts.failed
     + counts.cancelled
@@ -105,7 +105,7 @@ describe("flow:child", function()
       function flows.define.count(flow, n) if n < 3 then flow:restart(n + 1) end return %s end]]
     local app = started(apps.new(SOURCE:format "n.x"))
     local child = app:get(app:get "w".waits[1].children[1])
-    assert.same({ "running", "parked" }, { app:get "w".status, child.status })
+    assert.same({ "running", "suspended" }, { app:get "w".status, child.status })
     assert.equal("conflict", app:rejection("flows.delete", { id = child.id }))
     assert(app:deploy(SOURCE:format "n"))
     assert.equal(3, settle(app):get "w".result)
@@ -151,10 +151,10 @@ describe("flow:child", function()
 
   it("is cancelled with its parent, which compensates after the child has", function()
     local app = started(apps.new(ITEM .. [[
-      function flows.define.main(flow) flow:undo("note", { text = "parent" }) flow:child("mid") end
+      function flows.define.main(flow) flow:add_compensation("note", { text = "parent" }) flow:child("mid") end
       function flows.define.mid(flow)
         flow:child("item", "a")
-        flow:undo("note", { text = "mid" })
+        flow:add_compensation("note", { text = "mid" })
         flow:wait "never"
       end]]))
     local call = settle(app):take "work"[1]
@@ -162,7 +162,10 @@ describe("flow:child", function()
     assert.same({ true, "" }, { app:get(call.id).cancelling, app:notes() })
     answer(app, call, {})
     assert.equal("cancelled", run_until_ended(app, 10).status)
-    assert.same({ "mid undo-a parent", 3 }, { app:notes(), app:query "flows.counts".cancelled })
+    assert.same(
+      { "mid compensation-a parent", 3 },
+      { app:notes(), app:query "flows.counts".cancelled }
+    )
   end)
 
   it("does not wait for its calls if the parent's cancel is forced", function()
@@ -186,7 +189,7 @@ describe("flow:child", function()
 
   it("is reached by a forced cancel although its ancestors have begun to compensate", function()
     local app = started(main [[
-        flow:undo("note", { text = input and "undo-middle" or "undo-top" })
+        flow:add_compensation("note", { text = input and "compensation-middle" or "compensation-top" })
         if not input then return flow:child("main", true) end
         flow:first { function() flow:child("item", "a") end, function() flow:sleep(100) end }
         error { code = "too_slow" }]])
@@ -194,10 +197,13 @@ describe("flow:child", function()
     answer(app, call, { failure = "down" })
     app:pass(100)
     local middle = settle(app):get(call.id).parent
-    assert.equal("undoing", app:get(middle).status)
+    assert.equal("compensating", app:get(middle).status)
     cancel(app, "w", true)
     assert.equal("cancelled", run_until_ended(app, 20).status)
-    assert.same({ "failed", "undo-middle undo-top" }, { app:get(middle).status, app:notes() })
+    assert.same(
+      { "failed", "compensation-middle compensation-top" },
+      { app:get(middle).status, app:notes() }
+    )
     app:assert_no_calls()
   end)
 
@@ -207,13 +213,13 @@ describe("flow:child", function()
       error { code = "too_slow" }]])
     answer(app, app:take "work"[1], { failure = "down" })
     app:pass(100)
-    assert.equal("undoing", settle(app):get "w".status)
+    assert.equal("compensating", settle(app):get "w".status)
     cancel(app, "w", true)
     assert.equal("failed", run_until_ended(app, 20).status)
     app:assert_no_calls()
   end)
 
-  it("keeps its undos beyond keep_ms, until its parent has ended", function()
+  it("keeps its compensations beyond keep_ms, until its parent has ended", function()
     for _, is_approved in ipairs { false, true } do
       local app = started(
         main(
@@ -227,7 +233,7 @@ describe("flow:child", function()
       assert.equal("conflict", app:rejection("flows.delete", { id = call.id }))
       app:signal("w", "approved", is_approved)
       assert.same(
-        is_approved and { "done", "" } or { "cancelled", "undo-a" },
+        is_approved and { "done", "" } or { "cancelled", "compensation-a" },
         { settle(app):get(call.id).status, app:notes() }
       )
       app:pass(1000)
@@ -236,17 +242,17 @@ describe("flow:child", function()
   end)
 
   it(
-    "whose undo a deploy has removed suspends its open ancestor until the undo is back",
+    "whose compensation a deploy has removed suspends its open ancestor until the compensation is back",
     function()
       local SOURCE = [[
       function flows.define.main(flow) flow:child "mid" flow:wait "go" end
       function flows.define.mid(flow) flow:child "leaf" end
-      function flows.define.leaf(flow) flow:undo "tidy" end]]
+      function flows.define.leaf(flow) flow:add_compensation "tidy" end]]
       local TIDY = " function fsm.commands.tidy() end"
       local app = started(apps.new(SOURCE .. TIDY))
       assert(app:deploy(SOURCE))
       assert.matches(
-        '^its child w/.*/.*: step 1, undo "tidy", would fail',
+        '^its child w/.*/.*: step 1, compensation "tidy", would fail',
         app:get "w".problem or ""
       )
       assert(app:deploy(SOURCE .. TIDY))
@@ -254,22 +260,25 @@ describe("flow:child", function()
     end
   )
 
-  it("whose undo fails is suspended, and its parent shows that it waits for it", function()
-    local app = started(
-      apps.new [[
+  it(
+    "whose compensation fails is suspended, and its parent shows that it waits for it",
+    function()
+      local app = started(
+        apps.new [[
       function flows.define.main(flow)
-        flow:undo("note", { text = "parent" })
+        flow:add_compensation("note", { text = "parent" })
         flow:child "bad"
         error { code = "no" }
       end
-      function flows.define.bad(flow) flow:undo("note", { text = "", reject = "stuck" }) end]]
-    )
-    local id = app:get "w".waits[1].children[1]
-    assert.same({ "undoing", "parked" }, { app:get "w".status, app:get(id).status })
-    assert.equal("conflict", app:rejection("flows.retry", { id = "w", skip = true }))
-    app:must("flows.retry", { id = id, skip = true })
-    assert.same({ "failed", "parent" }, { settle(app):get "w".status, app:notes() })
-  end)
+      function flows.define.bad(flow) flow:add_compensation("note", { text = "", reject = "stuck" }) end]]
+      )
+      local id = app:get "w".waits[1].children[1]
+      assert.same({ "compensating", "suspended" }, { app:get "w".status, app:get(id).status })
+      assert.equal("conflict", app:rejection("flows.retry", { id = "w", skip = true }))
+      app:must("flows.retry", { id = id, skip = true })
+      assert.same({ "failed", "parent" }, { settle(app):get "w".status, app:notes() })
+    end
+  )
 
   it(
     "can be nested 1,000 deep, and a deeper recursion is suspended and can be cancelled",
@@ -279,9 +288,9 @@ describe("flow:child", function()
       for _ = 1, 510 do
         app:pass(1)
       end
-      local parked = app:query("flows.list", { status = "parked" }).workflows[1]
-      has(parked.problem, "nested more than 1000 deep")
-      assert.same({ 1001, true }, { total(app), #parked.id <= 255 })
+      local suspended = app:query("flows.list", { status = "suspended" }).workflows[1]
+      has(suspended.problem, "nested more than 1000 deep")
+      assert.same({ 1001, true }, { total(app), #suspended.id <= 255 })
       app:must("flows.cancel", { id = "w" })
       assert.equal("cancelled", run_until_ended(app, 2000).status)
     end
@@ -349,7 +358,7 @@ describe("flow:map", function()
       answer(app, calls[1], {})
       local run = app:get "w"
       assert.same(
-        { "failed", "no", calls[3].id, 4, "undo-a undo-b" },
+        { "failed", "no", calls[3].id, 4, "compensation-a compensation-b" },
         { run.status, run.error.code, run.error.child, run.children, app:notes() }
       )
       app:assert_no_calls()
@@ -386,7 +395,7 @@ describe("flow:map", function()
       local app = apps.new(
         [[
       function flows.define.item(flow, n)
-        flow:undo("note", { text = "" })
+        flow:add_compensation("note", { text = "" })
         if n % 2 == 0 then flow:wait "never" end
       end
       function flows.define.main(flow)
@@ -409,10 +418,10 @@ describe("flow:map", function()
     end
   )
 
-  it("compensates children with large undos within the budget of a command", function()
+  it("compensates children with large compensations within the budget of a command", function()
     local app = apps.new(
       [[
-      function flows.define.item(flow) flow:undo("note", { text = "", pad = ("x"):rep(100000) }) end
+      function flows.define.item(flow) flow:add_compensation("note", { text = "", pad = ("x"):rep(100000) }) end
       function flows.define.main(flow, input)
         flow:map("item", input, { concurrency = 100 })
         error { code = "no" }

@@ -157,9 +157,9 @@ describe("examples/orders", function()
       for _, name in ipairs {
         "flows.wake",
         "flows.guard",
-        "flows.unpark",
-        "flows.park_unfit",
-        "flows.park_unserved",
+        "flows.resume",
+        "flows.suspend_unfit",
+        "flows.suspend_unserved",
         "flows.end_wait",
         "flows.end_lease",
         "flows.end_pause",
@@ -201,7 +201,7 @@ describe("examples/orders", function()
     {
       "a missing compensation",
       "fsm.lua",
-      'flow:undo("refund", payment)',
+      'flow:add_compensation("refund", payment)',
       "",
       "it was paid 1 times",
     },

@@ -4,7 +4,7 @@ local apps = require "workflows.support"
 local function source(body) return "function flows.define.main(flow, order) " .. body .. " end" end
 
 local CHARGE = 'local payment = flow:call("charge", order) '
-local REFUND = ' flow:undo("note", { text = payment.id })'
+local REFUND = ' flow:add_compensation("note", { text = payment.id })'
 
 -- Starts a workflow, and completes its first call, "charge".
 local function charged(body)
@@ -23,25 +23,25 @@ end
 describe("a cancel runs a compensation that stands behind", function()
   for what, body in pairs {
     ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end '
-      .. 'flow:undo("note", { text = "p1" })',
+      .. 'flow:add_compensation("note", { text = "p1" })',
     ["a sleep and a query"] = "flow:sleep(1000) "
-      .. 'flow:undo("note", { text = "p" .. #flow:query "notes" + 1 })',
+      .. 'flow:add_compensation("note", { text = "p" .. #flow:query "notes" + 1 })',
     ["a race of waits"] = 'flow:first { function() flow:wait "a" end, '
       .. "function() flow:sleep(50) end } "
-      .. 'flow:undo("note", { text = "p1" })',
+      .. 'flow:add_compensation("note", { text = "p1" })',
     ["another call"] = 'flow:call("ship", order)' .. REFUND,
     ["calls in branches"] = 'flow:all { function() flow:call "a" end, '
       .. 'function() flow:call "b" end }'
       .. REFUND,
     ["another call and its compensation"] = 'local parcel = flow:call "ship" '
-      .. 'flow:undo("note", { text = parcel.id })'
+      .. 'flow:add_compensation("note", { text = parcel.id })'
       .. REFUND,
     ["code that computes with the result of a skipped step"] = 'local parcel = flow:call "ship" '
       .. 'parcel.label = parcel.city:upper() .. " " .. parcel.grams // 1000 + 1 '
       .. 'if parcel.grams > 500 then flow:call "insure" end'
       .. REFUND,
     ["a call that it does not name"] = 'flow:call("mail", payment) '
-      .. 'flow:undo("note", { text = "p1" }, { compensates = "charge" })',
+      .. 'flow:add_compensation("note", { text = "p1" }, { compensates = "charge" })',
   } do
     it(what, function()
       local app = charged(body)
@@ -51,7 +51,8 @@ describe("a cancel runs a compensation that stands behind", function()
   end
 
   it("another call, also if the first call was still running", function()
-    local app = apps.new(source(CHARGE .. 'flow:call "ship" flow:undo("refund", payment)'))
+    local app =
+      apps.new(source(CHARGE .. 'flow:call "ship" flow:add_compensation("refund", payment)'))
     app:start "w"
     local call = app:take "charge"[1]
     cancel(app)
@@ -73,18 +74,18 @@ end)
 describe("a cancel does not run the compensation", function()
   for what, body in pairs {
     ["of a step that has not happened"] = 'flow:call("ship", order) '
-      .. 'flow:undo("note", { text = order.item })',
-    ["that precedes a later step"] = 'flow:undo("note", {}) '
+      .. 'flow:add_compensation("note", { text = order.item })',
+    ["that precedes a later step"] = 'flow:add_compensation("note", {}) '
       .. 'flow:wait "ok" '
-      .. 'flow:undo("note", { text = "x" }) flow:call "ship"',
+      .. 'flow:add_compensation("note", { text = "x" }) flow:call "ship"',
     ["that names a step that has not happened"] = 'flow:call("ship", payment) '
-      .. 'flow:undo("note", { text = payment.id }, { compensates = "ship" })',
+      .. 'flow:add_compensation("note", { text = payment.id }, { compensates = "ship" })',
     ["of a later round of an endless loop"] = 'while true do flow:call "charge" '
-      .. 'flow:undo("note", { text = "x" }, { compensates = "charge" }) end',
-    ["of another branch"] = 'flow:undo("note", {}) '
+      .. 'flow:add_compensation("note", { text = "x" }, { compensates = "charge" }) end',
+    ["of another branch"] = 'flow:add_compensation("note", {}) '
       .. 'flow:all { function() flow:command("note", {}) end, function() '
       .. 'flow:wait "ok" '
-      .. 'flow:undo("note", { text = "x" }) end }',
+      .. 'flow:add_compensation("note", { text = "x" }) end }',
     ["behind a loop that never ends for a placeholder"] = 'local node = flow:wait "list" '
       .. "while node do node = node.next end"
       .. REFUND,
@@ -93,28 +94,28 @@ describe("a cancel does not run the compensation", function()
   end
 
   it("without a warning if an earlier call has no compensation", function()
-    local app = charged 'flow:call("ship", order) flow:undo("note", order)'
+    local app = charged 'flow:call("ship", order) flow:add_compensation("note", order)'
     cancel(app)
     assert.matches(
-      'warning: .* call "charge" .* undo "note" may reverse it',
+      'warning: .* call "charge" .* compensation "note" may reverse it',
       app.machine:logged()
     )
   end)
 end)
 
 describe("flows.get has a warning", function()
-  local UNCLEAR = 'flow:call("ship", order) flow:undo("note", order)'
+  local UNCLEAR = 'flow:call("ship", order) flow:add_compensation("note", order)'
 
   it("if a cancel leaves out a compensation that may reverse an earlier call", function()
     local app = charged(UNCLEAR)
     cancel(app)
-    assert.matches('call "charge" .* undo "note" may reverse it', app:get "w".warning)
+    assert.matches('call "charge" .* compensation "note" may reverse it', app:get "w".warning)
   end)
 
   it("if a failure leaves out such a compensation", function()
     local app = charged(UNCLEAR)
     app:answer(app:take "ship"[1], { error = { code = "no" } })
-    assert.matches('call "charge" .* undo "note" may reverse it', app:get "w".warning)
+    assert.matches('call "charge" .* compensation "note" may reverse it', app:get "w".warning)
   end)
 
   it("if the search for compensations reaches its limit of steps", function()
@@ -141,20 +142,20 @@ describe("flows.get has a warning", function()
       "raised an error",
     },
     ["cannot compute the input of a compensation"] = {
-      'flow:undo("note", { text = payment.id, why = flow:wait "why" })',
-      'undo "note" needs the result of a step that has not happened',
+      'flow:add_compensation("note", { text = payment.id, why = flow:wait "why" })',
+      'compensation "note" needs the result of a step that has not happened',
     },
     ["does not find the step that a compensation names"] = {
-      'flow:wait "ok" flow:undo("note", {}, { compensates = "chrage" })',
-      'undo "note" may reverse',
+      'flow:wait "ok" flow:add_compensation("note", {}, { compensates = "chrage" })',
+      'compensation "note" may reverse',
     },
     ["finds no step for a compensation"] = {
-      'flow:command("note", {}) flow:undo("note", {}) flow:wait "ok" flow:undo("refund", order)',
-      'undo "refund" may reverse',
+      'flow:command("note", {}) flow:add_compensation("note", {}) flow:wait "ok" flow:add_compensation("refund", order)',
+      'compensation "refund" may reverse',
     },
     ["finds one compensation, and is unsure of the next"] = {
-      'flow:command("note", {}) flow:wait "ok" flow:undo("note", {}) ' .. UNCLEAR,
-      'undo "note" may reverse',
+      'flow:command("note", {}) flow:wait "ok" flow:add_compensation("note", {}) ' .. UNCLEAR,
+      'compensation "note" may reverse',
     },
   } do
     it("if the search " .. what, function()
@@ -168,7 +169,7 @@ describe("flows.get has a warning", function()
   it("if a deploy has changed the steps before the search", function()
     for _, changed in ipairs { "", source('local payment = flow:call("charge", 1)' .. REFUND) } do
       local app = charged('flow:call("receipt", payment)' .. REFUND)
-      assert.equal("parked", cancel(app)[1])
+      assert.equal("suspended", cancel(app)[1])
       assert(app:deploy(changed))
       assert.matches('call "charge".* does not fit', app:get "w".warning or "none")
     end
@@ -191,7 +192,7 @@ describe("flows.get has a warning", function()
     for _, body in ipairs {
       "for _ = 1, 100 do flow:sleep(1000) end" .. REFUND,
       REFUND .. " while true do flow:sleep(1000) end",
-      'flow:call("ship", order) flow:undo("unship", order)' .. REFUND,
+      'flow:call("ship", order) flow:add_compensation("unship", order)' .. REFUND,
     } do
       local app = charged(body)
       assert.same({ "cancelled", "p1" }, cancel(app))
@@ -202,14 +203,14 @@ end)
 
 describe("a rejected call causes no warning", function()
   for what, body in pairs {
-    ["if its compensation takes its result"] = 'flow:undo("unship", flow:call "ship".id)',
+    ["if its compensation takes its result"] = 'flow:add_compensation("unship", flow:call "ship".id)',
     ["if its compensation names it"] = 'flow:call "ship" '
-      .. 'flow:undo("unship", order, { compensates = "ship" })',
+      .. 'flow:add_compensation("unship", order, { compensates = "ship" })',
     ["if the workflow computes with its result"] = 'return "parcel " .. flow:call "ship".id',
     ["if the workflow checks its result"] = 'if flow:call "ship" ~= "ok" then '
       .. 'error { code = "lost" } end',
     ["if an earlier command has no compensation"] = REFUND
-      .. ' flow:command("note", {}) flow:call "ship" flow:undo("unship", order)',
+      .. ' flow:command("note", {}) flow:call "ship" flow:add_compensation("unship", order)',
     ["if the workflow handles the error and raises it again"] = REFUND
       .. ' local ok, err = pcall(flow.call, flow, "ship") '
       .. 'if not ok then flow:command("note", {}) error(err) end flow:sleep(1)',
@@ -235,14 +236,14 @@ describe("a compensation that may belong to either of two calls", function()
             source(
               CHARGE
                 .. 'flow:call("receipt", payment) '
-                .. 'flow:undo("note", { text = "named" }, { compensates = "charge" })'
+                .. 'flow:add_compensation("note", { text = "named" }, { compensates = "charge" })'
             )
           )
         )
       end,
     } do
       local app = charged(BODY)
-      assert.same({ "parked", "" }, cancel(app))
+      assert.same({ "suspended", "" }, cancel(app))
       assert.matches(
         'may reverse call "charge", which has happened',
         app:must("flows.retry", { id = "w", accept = { "other" } }).problem
@@ -278,14 +279,14 @@ describe("flow:restart with compensations", function()
   local function rounds(options)
     return source(([[
       if order == 3 then flow:wait "go" end
-      flow:undo("refund", order)
+      flow:add_compensation("refund", order)
       flow:restart(order + 1, %s)]]):format(options))
   end
 
   it("suspends the workflow until the code says whether to keep them", function()
     for choice, expected in pairs { keep = { 2, 1 }, drop = {} } do
       local app, refunds, keys = apps.new(rounds "nil"), {}, {}
-      assert.matches('would forget undo "refund"', app:start("w", 1).problem)
+      assert.matches('would forget compensation "refund"', app:start("w", 1).problem)
       assert(app:deploy(rounds(("{ compensations = %q }"):format(choice))))
       app:pass()
       cancel(app)
@@ -302,7 +303,7 @@ describe("flow:restart with compensations", function()
     local function parent(options)
       return source(
         'if order then return end flow:child "item" flow:restart(1, ' .. options .. ")"
-      ) .. ' function flows.define.item(flow) flow:undo("note", { text = "x" }) end'
+      ) .. ' function flows.define.item(flow) flow:add_compensation("note", { text = "x" }) end'
     end
     local app = apps.new(parent '{ compensations = "keep" }')
     app:start "w"
@@ -317,16 +318,16 @@ end)
 
 describe("a mistyped name", function()
   local function saga(name)
-    return source(('flow:undo(%q, { text = "x" }) flow:wait "go"'):format(name))
+    return source(('flow:add_compensation(%q, { text = "x" }) flow:wait "go"'):format(name))
   end
 
   local function stuck()
     local app = apps.new(saga "ntoe")
     app:start "w"
-    assert.same({ "undoing", "" }, cancel(app))
+    assert.same({ "compensating", "" }, cancel(app))
     app:pass(60000)
     assert.matches(
-      'undo "ntoe" is not a command of the app, and no worker',
+      'compensation "ntoe" is not a command of the app, and no worker',
       app:get "w".problem or "none"
     )
     return app
@@ -336,10 +337,10 @@ describe("a mistyped name", function()
     local app = stuck()
     app:must("flows.retry", { id = "w" })
     app:pass(60000)
-    assert.equal("parked", app:get "w".status)
+    assert.equal("suspended", app:get "w".status)
     app:start "running"
-    app:start "undoing"
-    app:must("flows.cancel", { id = "undoing" })
+    app:start "compensating"
+    app:must("flows.cancel", { id = "compensating" })
     assert(app:deploy(saga "note"))
     app:must("flows.cancel", { id = "running" })
     assert.same({ 3, "x x x" }, { app:query "flows.counts".cancelled, app:notes() })
@@ -360,7 +361,7 @@ describe("a mistyped name", function()
     app:start "later"
     app:must("flows.cancel", { id = "later" })
     app:pass(60000)
-    assert.equal("undoing", app:get "later".status)
+    assert.equal("compensating", app:get "later".status)
   end)
 
   it("of a call can be corrected by a deploy, but only until a worker has served it", function()
@@ -376,7 +377,8 @@ end)
 
 describe("the stored arguments of a compensation", function()
   it("can be replaced after a deploy, while the workflow runs its compensations", function()
-    local body = 'flow:undo("note", { text = "old" }) flow:undo("refund") flow:wait "go"'
+    local body =
+      'flow:add_compensation("note", { text = "old" }) flow:add_compensation("refund") flow:wait "go"'
     local app = apps.new(source(body))
     app:start "w"
     cancel(app)
@@ -387,7 +389,7 @@ describe("the stored arguments of a compensation", function()
           .. ' fsm.arguments.note = { text = "string", n = { type = "integer", required = true } }'
       )
     )
-    assert.matches('undo "note", would fail', app:get "w".problem)
+    assert.matches('compensation "note", would fail', app:get "w".problem)
     app:answer(refund, {})
     app:must("flows.retry", { id = "w", accept = { "note" } })
     assert.same({ "cancelled", "new" }, { app:get "w".status, app:notes() })

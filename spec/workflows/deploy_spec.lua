@@ -4,7 +4,7 @@ local apps = require "workflows.support"
 local function main(body) return "function flows.define.main(flow, input) " .. body .. " end" end
 
 local OLD = main(
-  'flow:undo("other") flow:all { function() flow:now() end } flow:wait "go" return "old"'
+  'flow:add_compensation("other") flow:all { function() flow:now() end } flow:wait "go" return "old"'
 ) .. " function fsm.commands.other() end"
 
 describe("a deploy with open workflows", function()
@@ -59,13 +59,13 @@ return fsm]]
       "new arguments of a compensation's command",
       "function fsm.commands.other",
       "fsm.arguments.other = { n = { type = 'integer', required = true } } %0",
-      'step 1, undo "other", would fail: ',
+      'step 1, compensation "other", would fail: ',
     },
     {
       "a missing compensation command",
       "commands.other",
       "commands.second",
-      'step 1, undo "other", would fail: the app has no command',
+      'step 1, compensation "other", would fail: the app has no command',
     },
   } do
     it(
@@ -75,8 +75,8 @@ return fsm]]
         app:start "w"
         assert(app:deploy(changed(row[2], row[3]), "{ instructions_max = 100000 }"))
         assert.matches(row[4], app:get "w".problem, 1, true)
-        assert.equal("parked", app:must("flows.retry", { id = "w" }).status)
-        assert.equal("parked", app:signal("w", "go").status)
+        assert.equal("suspended", app:must("flows.retry", { id = "w" }).status)
+        assert.equal("suspended", app:signal("w", "go").status)
         assert(app:deploy(OLD))
         assert.equal("old", app:get "w".result)
       end
@@ -99,7 +99,7 @@ return fsm]]
       .. 'now has {"text":"abe"}',
     ['flow:query("notes", who)'] = 'query "notes", had the input "ann", and now has "abe"',
     ['flow:call("pay", who:rep(20))'] = 'call "pay", has another input now',
-    ['flow:undo("refund", who)'] = 'undo "refund", had the input "ann", and now has "abe"',
+    ['flow:add_compensation("refund", who)'] = 'compensation "refund", had the input "ann", and now has "abe"',
     ["flow:random(who:byte(2))"] = "random, had the input [110], and now has [98]",
   } do
     it("notices that the input of " .. step .. " has changed", function()
@@ -109,7 +109,7 @@ return fsm]]
       app:start "w"
       assert(app:deploy((source:gsub('"ann"', '"abe", %0'))))
       assert.equal("fsm.lua:1: step 1, " .. problem, app:get "w".problem)
-      assert.equal("parked", app:must("flows.retry", { id = "w" }).status)
+      assert.equal("suspended", app:must("flows.retry", { id = "w" }).status)
     end)
   end
 
@@ -118,7 +118,7 @@ return fsm]]
     function()
       local source = main [[
       flow:command("note", { text = "paid" })
-      flow:undo("note", { text = "refunded" })
+      flow:add_compensation("note", { text = "refunded" })
       flow:wait "go"]]
       local app = apps.new(source)
       for i = 1, 150 do
@@ -128,7 +128,7 @@ return fsm]]
       assert.equal("conflict", app:rejection("flows.retry", { id = "w1", accept = { "note" } }))
       assert(app:deploy((source:gsub('ed"', 'ed!"'):gsub("paid", "PAID"))))
       assert.equal(
-        "parked",
+        "suspended",
         app:must("flows.retry", { id = "w1", accept = { "other" } }).status
       )
       assert.equal(
@@ -141,7 +141,7 @@ return fsm]]
       app:must("flows.cancel", { id = "w1" })
       assert.equal(notes .. " refunded!", app:notes())
       assert(app:deploy(source))
-      assert.equal(149, app:query "flows.counts".parked)
+      assert.equal(149, app:query "flows.counts".suspended)
     end
   )
 
@@ -151,14 +151,14 @@ return fsm]]
       .. " flows.versions.main = 2"
     local app = apps.new(new)
     local function waits(id)
-      return app:get(id).problem and "parked" or app:get(id).waits[1].name
+      return app:get(id).problem and "suspended" or app:get(id).waits[1].name
     end
     app:start "ahead"
     app:start "behind"
     app:signal("ahead", "a")
     assert(app:deploy(old))
     app:signal("behind", "a")
-    assert.same({ "parked", "b" }, { waits "ahead", waits "behind" })
+    assert.same({ "suspended", "b" }, { waits "ahead", waits "behind" })
     assert(app:deploy(new))
     assert.same({ "new", "b" }, { waits "ahead", waits "behind" })
   end)
@@ -191,7 +191,7 @@ return fsm]]
         app:signal("w" .. i, name)
       end
     end
-    assert.equal(150, app:query "flows.counts".parked)
+    assert.equal(150, app:query "flows.counts".suspended)
     assert(app:deploy((source:gsub("BUG", ""))))
     assert.same({ 150, 3 }, { app:query "flows.counts".done, app:get "w99".result })
   end)
@@ -217,12 +217,12 @@ return fsm]]
         app:start("w" .. i, i == 9 and "odd")
       end
       assert(app:deploy(source:gsub('"b"', '"c"'), "{ check_max = 2 }"))
-      assert.equal(2, app:query "flows.counts".parked)
+      assert.equal(2, app:query "flows.counts".suspended)
       assert(app:deploy(source))
       app.machine:logged()
       assert(app:deploy(source:gsub('"a"', '"c"'), "{ check_max = 2 }"))
       assert.matches("7 open workflows were not replayed", app.machine:logged())
-      assert.equal("parked", app:signal("w9", "a").status)
+      assert.equal("suspended", app:signal("w9", "a").status)
       assert(app:deploy(source))
       assert.equal("done", app:get "w9".status)
     end

@@ -37,7 +37,7 @@ describe("the health of workflows", function()
   it("names a workflow whose compensation fails, until it is skipped", function()
     local c <close> = start [[
       function fsm.commands.refund() error "no account" end
-      function flows.define.order(flow) flow:undo "refund" error { code = "sold_out" } end]]
+      function flows.define.order(flow) flow:add_compensation "refund" error { code = "sold_out" } end]]
     begin(c, "order", "ann")
     assert.matches("^ann. ann: .*refund.*no account", select(2, problems.of(c)).detail)
     assert(c:command("flows.retry", { id = "ann", skip = true }))

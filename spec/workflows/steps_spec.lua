@@ -252,7 +252,7 @@ describe("a workflow", function()
   end)
 
   it(
-    "is parked with the advice to restart when its history takes too long to replay",
+    "is suspended with the advice to restart when its history takes too long to replay",
     function()
       local app = main [[while true do flow:wait "go" end]]
       app:start "w"
@@ -367,7 +367,7 @@ describe("a workflow's signals", function()
       flow:all(branches)]]
     app:start "w"
     app:pass(10)
-    assert.equal("parked", app:signal("w", "early").status)
+    assert.equal("suspended", app:signal("w", "early").status)
   end)
 
   it("are limited in number, except for the one that is awaited", function()
@@ -387,7 +387,7 @@ describe("branches", function()
     for i = 1, 3 do
       branches[i] = function()
         local result = flow:call("step" .. i)
-        flow:undo("note", { text = "undo" .. i })
+        flow:add_compensation("note", { text = "compensation" .. i })
         return result + flow:call("more")
       end
     end
@@ -507,10 +507,10 @@ end)
 
 describe("compensations", function()
   local SAGA = [[
-    flow:undo("note", { text = "first" })
+    flow:add_compensation("note", { text = "first" })
     local payment = flow:call "charge"
-    flow:undo("refund", payment)
-    flow:undo("note", { text = "last" })
+    flow:add_compensation("refund", payment)
+    flow:add_compensation("note", { text = "last" })
     if not flow:wait "approved" then return nil, "declined" end
     flow:command("note", { text = "sold" })]]
 
@@ -524,7 +524,7 @@ describe("compensations", function()
   it("run newest first when the workflow fails, and flows.retry restarts it", function()
     local app = charged()
     assert.same(
-      { "undoing", "last" },
+      { "compensating", "last" },
       { app:signal("w", "approved", false).status, app:notes() }
     )
     assert.equal("ended", app:rejection("flows.signal", { id = "w", name = "approved" }))
@@ -567,7 +567,7 @@ describe("compensations", function()
   end)
 
   it(
-    "include that of a call in progress, even if commands come before its flow:undo",
+    "include that of a call in progress, even if commands come before its flow:add_compensation",
     function()
       for _, charge in ipairs {
         'flow:call "charge"',
@@ -575,7 +575,7 @@ describe("compensations", function()
       } do
         local app = main(charge .. [[
         flow:command("note", { text = "paid" })
-        flow:undo("note", { text = "refunded" })
+        flow:add_compensation("note", { text = "refunded" })
         flow:command("note", { text = "sold" })]])
         app:start "w"
         local call = app:take "charge"[1]
@@ -595,7 +595,7 @@ describe("compensations", function()
         { error = { code = "closed", message = "the account is closed" } }
       )
       assert.same(
-        { 'undo "refund" failed: the account is closed', "last" },
+        { 'compensation "refund" failed: the account is closed', "last" },
         { app:get "w".problem, app:notes() }
       )
       app:must("flows.retry", { id = "w", skip = skip })
@@ -658,7 +658,7 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
     },
     {
       "by a history that is too large",
-      "for _ = 1, 30 do flow:undo('x', ('x'):rep(200000)) end flow:wait 'x'",
+      "for _ = 1, 30 do flow:add_compensation('x', ('x'):rep(200000)) end flow:wait 'x'",
       "the history has more than",
       options = "{ instructions_max = 50000000 }",
       settings = { command_steps_max = 100000000 },
@@ -691,8 +691,8 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
     },
     {
       "by a compensation whose arguments its command would reject",
-      'flow:undo("flows.cancel", {})',
-      'step 3, undo "flows.cancel", would fail: ',
+      'flow:add_compensation("flows.cancel", {})',
+      'step 3, compensation "flows.cancel", would fail: ',
     },
     { "by a wrong time", 'flow:sleep "1s"', "flow:sleep takes a number of milliseconds" },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
@@ -704,7 +704,7 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
         row.settings
       )
       app:start("w", {})
-      assert.same({ "parked", "" }, { app:signal("w", "go").status, app:notes() })
+      assert.same({ "suspended", "" }, { app:signal("w", "go").status, app:notes() })
       has(app:get "w".problem, row[3])
       if row[4] then assert.equal(row[4], app:get "w".traceback:match "^%S+") end
       assert.equal("cancelled", app:must("flows.cancel", { id = "w" }).status)
@@ -756,7 +756,7 @@ end)
 
 describe("flows.result", function()
   it("is nil until the workflow has ended", function()
-    local app = main 'flow:undo("refund") return flow:call "charge"'
+    local app = main 'flow:add_compensation("refund") return flow:call "charge"'
     for id, answer in pairs { done = { result = 7 }, failed = { error = { code = "no" } } } do
       app:start(id)
       assert.same({}, { app:query("flows.result", { id = id }) })

@@ -79,7 +79,7 @@ describe("a node with suspended workflows", function()
   cluster.it("logs a warning", function()
     cluster.eventually(
       "it is logged",
-      function() return c:log "n1":find "WARN +fsm +the workflow a .main. is park" end
+      function() return c:log "n1":find "WARN +fsm +the workflow a .main. is suspend" end
     )
   end)
 
@@ -172,13 +172,13 @@ describe("moonclave deploy", function()
         "nothing was sent: 1 open workflow would be suspended"
       )
       expect.exit(0, deploy "--force")
-      reaches "parked"
+      reaches "suspended"
       write(2, "ann")
       expect.exit(0, deploy())
       reaches "running"
       write(1, "abe")
       has(expect.exit(0, deploy()), "suspends  1 open workflow")
-      reaches "parked"
+      reaches "suspended"
     end
   )
 end)

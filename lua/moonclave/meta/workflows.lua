@@ -15,9 +15,9 @@ through a step are JSON of at most 256 KiB.
 ---  a day
 ---@field ended? string a command of the app. It gets each workflow that ends, in the same
 ---  transaction
----@field steps_max? integer  a workflow with more steps is parked; default 1,000
----@field instructions_max? integer a wake-up that takes more, with its commands, parks it; default
----  8,000,000
+---@field steps_max? integer  a workflow with more steps is suspended; default 1,000
+---@field instructions_max? integer a wake-up that takes more, with its commands, suspends it;
+---  default 8,000,000
 ---@field check_max? integer a deploy replays so many steps, and then only samples; default
 ---  100,000
 
@@ -45,7 +45,7 @@ through a step are JSON of at most 256 KiB.
 ---@field retry_ms? integer
 
 ---The options of a compensation. For an action, they include the options of its call.
----@class moonclave.workflows.undo_options: moonclave.workflows.call_options
+---@class moonclave.workflows.compensation_options: moonclave.workflows.call_options
 ---@field compensates? string the name of the command, call or child that it reverses, if other such
 ---  steps stand in between
 
@@ -88,8 +88,8 @@ function flow:call(action, input, options) end
 ---name, or else an action.
 ---@param name string
 ---@param input? any
----@param options? moonclave.workflows.undo_options
-function flow:undo(name, input, options) end
+---@param options? moonclave.workflows.compensation_options
+function flow:add_compensation(name, input, options) end
 
 ---Waits for so many milliseconds.
 ---@param ms number
@@ -116,8 +116,8 @@ function flow:all(branches) end
 function flow:first(branches) end
 
 ---Runs the workflow `name` as a child, and returns its result. Raises its error, with the child's
----id in `child`. The child is cancelled with this workflow, and its undos run if this workflow
----fails.
+---id in `child`. The child is cancelled with this workflow, and its compensations run if this
+---workflow fails.
 ---@param name string
 ---@param input? any
 ---@param options? { id: string? }  by default, the id is derived from that of this workflow
@@ -134,9 +134,9 @@ function flow:child(name, input, options) end
 function flow:map(name, items, options) end
 
 ---Begins the workflow again under the same id, in its newest version, without its steps. Unread
----signals stay. It does not return. If undos are registered, the option `compensations` is
+---signals stay. It does not return. If compensations are registered, the option `compensations` is
 ---required: "keep" runs them if a later round fails or is cancelled, and "drop" makes this round
----final. Kept undos count towards `steps_max`. Those of children can only be dropped.
+---final. Kept compensations count towards `steps_max`. Those of children can only be dropped.
 ---@param input? any
 ---@param options? { compensations: "keep"|"drop" }
 function flow:restart(input, options) end

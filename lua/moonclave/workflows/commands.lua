@@ -12,7 +12,7 @@ local values = require "moonclave.runner.values"
 local clients, timers = {}, {}
 
 local SIGNALS_MAX, SIGNALS_FROM_WORKFLOWS_MAX = 100, 10000 -- unread signals for one workflow
-local PARK_BATCH = 100 -- how many workflows one timer parks or wakes
+local SUSPEND_BATCH = 100 -- how many workflows one timer suspends or wakes
 
 local function reject(code, format, ...) error { code = code, message = format:format(...) } end
 
@@ -30,10 +30,10 @@ end
 
 local reply = runs.show_outcome
 
--- Tells a workflow that it has new events. A parked workflow keeps them for later.
+-- Tells a workflow that it has new events. A suspended workflow keeps them for later.
 local function notify(world, id, wake)
   local run = runs.find(world.state, id)
-  return run.status == "parked" and not run.awaits_worker and run or wake(world, run)
+  return run.status == "suspended" and not run.awaits_worker and run or wake(world, run)
 end
 
 -- ---- for clients ----
@@ -83,7 +83,7 @@ end
 
 -- Rejects a signal if the workflow has too many unread ones, unless it would read this one at once.
 -- A step of a workflow, or the command `ended`, cannot send its signal again later. It therefore
--- has a higher limit, beyond which it fails: the sender is parked, and the signal is not lost.
+-- has a higher limit, beyond which it fails: the sender is suspended, and the signal is not lost.
 local function check_capacity(world, run, name)
   local is_from_workflow = world.state.busy
   local limit = is_from_workflow and SIGNALS_FROM_WORKFLOWS_MAX or SIGNALS_MAX
@@ -102,7 +102,7 @@ end
 function clients.signal(world, command)
   local run = find_open(world, command.id)
   if run.error then
-    reject("ended", "the workflow %s is undoing its steps, and takes no signals", run.id)
+    reject("ended", "the workflow %s is compensating its steps, and takes no signals", run.id)
   end
   check_capacity(world, run, command.name)
   local value = command.value == nil and "true" or encode(command.value, "the value")
@@ -116,9 +116,13 @@ function clients.cancel(world, command)
   return reply(must_wake and runs.wake(world, run) or run)
 end
 
-local function skip_undo(world, run)
+local function skip_compensation(world, run)
   if not run.error or run.ended or world.state.busy then
-    reject("conflict", "the workflow %s is not waiting for an undo: leave out skip", run.id)
+    reject(
+      "conflict",
+      "the workflow %s is not waiting for a compensation: leave out skip",
+      run.id
+    )
   end
   if run.looks_ahead then -- leave out the compensations in doubt that are not accepted
     run.looks_ahead = "skip"
@@ -130,7 +134,7 @@ local function skip_undo(world, run)
     if children.is_step(step) and children.progress(world.state, run, step) then
       reject(
         "conflict",
-        "the workflow %s waits for its children: skip the child's undo",
+        "the workflow %s waits for its children: skip the child's compensation",
         run.id
       )
     end
@@ -144,10 +148,10 @@ end
 
 -- Lets the steps with these names have another input in the workflow's next wake-up.
 local function accept_inputs(run, names)
-  if run.status ~= "parked" then
+  if run.status ~= "suspended" then
     reject(
       "conflict",
-      "the workflow %s is not parked (%s): leave out accept",
+      "the workflow %s is not suspended (%s): leave out accept",
       run.id,
       run.status
     )
@@ -166,7 +170,7 @@ local function retry_all(world, command)
   if not world.define[command.name] then
     reject("bad_request", "the app defines no workflow %s", command.name)
   end
-  world.ctx.after(0, "unpark", { name = command.name, accept = command.accept })
+  world.ctx.after(0, "resume", { name = command.name, accept = command.accept })
   return true
 end
 
@@ -186,7 +190,7 @@ function clients.retry(world, command)
   end
   children.resume(world, run)
   if command.accept then accept_inputs(run, command.accept) end
-  if command.skip then skip_undo(world, run) end
+  if command.skip then skip_compensation(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
   for _, step in ipairs(history.decode(run.steps)) do
     if step.kind == "call" or step.calling then calls.end_pause(world, calls.key(run, step)) end
@@ -197,7 +201,7 @@ end
 -- The reply has nothing of the workflow, because it may be stored for retries.
 function clients.delete(world, command)
   local run = runs.get(world.state, command.id)
-  if not run.ended and run.cancel and run.status ~= "parked" then
+  if not run.ended and run.cancel and run.status ~= "suspended" then
     reject(
       "conflict",
       "the workflow %s is being cancelled: try again when it has ended",
@@ -213,7 +217,7 @@ function clients.delete(world, command)
   elseif run.held then
     reject(
       "conflict",
-      "the workflow %s keeps its undos for its parent: delete it when %s has ended",
+      "the workflow %s keeps its compensations for its parent: delete it when %s has ended",
       run.id,
       run.parent
     )
@@ -226,12 +230,12 @@ end
 
 -- Tells workflows that their calls have ended. If a wake-up exhausts the budget of the command, all
 -- answers in the command are lost. Workflows whose calls are on a later attempt are therefore woken
--- in separate transactions, so that the faulty workflow is parked and the others continue.
+-- in separate transactions, so that the faulty workflow is suspended and the others continue.
 local function on_calls_ended(world, endings, careful)
   local ids, wakes = {}, {}
   for _, ending in ipairs(endings) do
     local id = ending.call.id
-    local compensating = world.state.runs.undoing[id] or world.state.runs.parked[id]
+    local compensating = world.state.runs.compensating[id] or world.state.runs.suspended[id]
     if compensating and compensating.error then calls.note_ending(compensating, ending) end
     runs.post(world.state, id, calls.event_of(ending))
     if not wakes[id] then
@@ -256,51 +260,51 @@ function timers.guard(world, id)
   if not run or run.guard ~= world.ctx.timer then return end
   run.guard = nil
   if run.ended then return end
-  runs.park(
+  runs.suspend(
     world,
     run,
     { message = "its wake-up exceeded a limit of commands: see timer_failed in the node's log" }
   )
 end
 
--- Wakes the parked workflows. `page` may have the `name` and `accept` of flows.retry.
-function timers.unpark(world, page)
+-- Wakes the suspended workflows. `page` may have the `name` and `accept` of flows.retry.
+function timers.resume(world, page)
   local woken = 0
-  for id in listing.ids(world, { "parked" }, page) do
-    local run = world.state.runs.parked[id]
+  for id in listing.ids(world, { "suspended" }, page) do
+    local run = world.state.runs.suspended[id]
     if page.accept then accept_inputs(run, page.accept) end
     runs.wake_later(world, run)
     woken = woken + 1
-    if woken == PARK_BATCH then
+    if woken == SUSPEND_BATCH then
       local rest = { name = page.name, accept = page.accept, after = listing.after(page, run) }
-      world.ctx.after(0, "unpark", rest)
+      world.ctx.after(0, "resume", rest)
       return
     end
   end
 end
 
--- Parks the workflows that do not fit the last deploy (deploy.lua). Since then, a workflow may have
--- been parked by a wake-up, or cancelled with force.
-function timers.park_unfit(world)
+-- Suspends the workflows that do not fit the last deploy (deploy.lua). Since then, a workflow may
+-- have been suspended by a wake-up, or cancelled with force.
+function timers.suspend_unfit(world)
   local state = world.state
-  for id, problem in range(state.unfit, { limit = PARK_BATCH }) do
-    local run = state.runs.running[id] or state.runs.undoing[id]
-    if run and run.cancel ~= "force" then runs.park(world, run, { message = problem }) end
+  for id, problem in range(state.unfit, { limit = SUSPEND_BATCH }) do
+    local run = state.runs.running[id] or state.runs.compensating[id]
+    if run and run.cancel ~= "force" then runs.suspend(world, run, { message = problem }) end
     state.unfit[id] = nil
   end
-  if next(state.unfit) then world.ctx.after(0, "park_unfit") end
+  if next(state.unfit) then world.ctx.after(0, "suspend_unfit") end
 end
 
--- Parks a workflow if its compensation still waits for an action that no worker has ever served.
-function timers.park_unserved(world, waiting)
-  local run = world.state.runs.undoing[waiting[1]]
+-- Suspends a workflow if its compensation still waits for an action that no worker has ever served.
+function timers.suspend_unserved(world, waiting)
+  local run = world.state.runs.compensating[waiting[1]]
   for _, step in ipairs(history.decode(run and run.steps)) do
     if
       step.place == waiting[2]
       and step.calling
       and compensations.is_unserved(world.state, step)
     then
-      runs.park(world, run, {
+      runs.suspend(world, run, {
         awaits_worker = true,
         message = (
           "%s is not a command of the app, and no worker has taken it as an action within %d s: "

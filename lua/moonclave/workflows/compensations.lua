@@ -1,17 +1,20 @@
--- The compensations in a history, which flow:undo registers and runs.lua executes. A compensation
--- is a step of the kind "undo". It runs an action if it has `options`, and otherwise a command.
+-- The compensations in a history, which flow:add_compensation registers and runs.lua executes. A
+-- compensation is a step of the kind "compensation". It runs an action if it has `options`, and
+-- otherwise a command.
 local history = require "moonclave.workflows.history"
 local values = require "moonclave.runner.values"
 
 local M = {}
 
 ---Returns true if the step is a compensation that has neither finished nor been skipped.
-function M.is_open(step) return step.kind == "undo" and not step.done and not step.dropped end
+function M.is_open(step)
+  return step.kind == "compensation" and not step.done and not step.dropped
+end
 
 ---Returns true for an open compensation or call whose action no worker has ever served. Its name
 ---may be mistyped, and since it has had no effect, a new version of the app may correct the name.
 function M.is_unserved(state, step)
-  local is_action = step.kind == "call" or step.kind == "undo" and step.options ~= nil
+  local is_action = step.kind == "call" or step.kind == "compensation" and step.options ~= nil
   return is_action and not step.done and not step.dropped and not state.served[step.name]
 end
 

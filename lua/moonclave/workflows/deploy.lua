@@ -1,10 +1,10 @@
 -- Checks a deploy against the open workflows, by replaying them through the new code without side
--- effects. A workflow that does not fit is parked until a version that it fits is deployed. It does
--- not reject the deploy, because then a faulty version could not be rolled back once a single
+-- effects. A workflow that does not fit is suspended until a version that it fits is deployed. It
+-- does not reject the deploy, because then a faulty version could not be rolled back once a single
 -- workflow had taken one of its new steps.
 --
 --   state.unfit[id]  why a workflow does not fit the last deploy. `moonclave deploy` reads this in
---                    its dry run. After the deploy, the timer `park_unfit` empties the table.
+--                    its dry run. After the deploy, the timer `suspend_unfit` empties the table.
 local calls = require "moonclave.workflows.calls"
 local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
@@ -22,7 +22,7 @@ local function objection(world, run)
   local steps = history.decode(run.steps)
   local why = compensations.objection(world, steps)
   if why then return why end
-  if run.status == "undoing" and compensations.has_unserved(world.state, steps) then
+  if run.status == "compensating" and compensations.has_unserved(world.state, steps) then
     runs.wake_later(world, run)
   end
   -- There is nothing to replay if the workflow is running its compensations, or has not begun.
@@ -69,14 +69,14 @@ local function check_held(world)
   end
 end
 
--- Fills state.unfit. Returns the number of parked workflows that do not fit either, and the number
--- of workflows that were not replayed. After check_max steps, a workflow is replayed only if it is
--- the first with its name, version and number of steps.
+-- Fills state.unfit. Returns the number of suspended workflows that do not fit either, and the
+-- number of workflows that were not replayed. After check_max steps, a workflow is replayed only if
+-- it is the first with its name, version and number of steps.
 local function check(world)
-  local state, still_parked, skipped, seen, left =
+  local state, still_suspended, skipped, seen, left =
     world.state, 0, 0, {}, world.options.check_max
   state.unfit = {}
-  for _, status in ipairs { "undoing", "running", "parked" } do
+  for _, status in ipairs { "compensating", "running", "suspended" } do
     for id, run in pairs(state.runs[status]) do
       local length = run.length or 0
       local kind = key(run.name, run.version, length)
@@ -84,8 +84,8 @@ local function check(world)
         seen[kind] = true
         left = left - math.max(1, length) - runs.size(run) // BYTES_PER_STEP
         local wrong = objection(world, run)
-        if wrong and status == "parked" then
-          still_parked = still_parked + 1
+        if wrong and status == "suspended" then
+          still_suspended = still_suspended + 1
         elseif wrong then
           state.unfit[id] = values.cut(failures.message(wrong))
         end
@@ -95,7 +95,7 @@ local function check(world)
     end
   end
   check_held(world)
-  return still_parked, skipped
+  return still_suspended, skipped
 end
 
 local function check_definitions(world)
@@ -126,22 +126,22 @@ local function check_definitions(world)
 end
 
 -- Raises an error if the definitions are invalid. Otherwise applies the new limits, retries the
--- parked workflows, and parks those that do not fit.
+-- suspended workflows, and suspends those that do not fit.
 return function(world)
   check_definitions(world)
-  local still_parked, skipped = check(world)
-  if still_parked > 0 then
-    log(("%d of the parked workflows do not fit this version"):format(still_parked))
+  local still_suspended, skipped = check(world)
+  if still_suspended > 0 then
+    log(("%d of the suspended workflows do not fit this version"):format(still_suspended))
   end
   if skipped > 0 then
     log(
       (
-        "%d open workflows were not replayed (check_max): each is parked when it wakes, "
+        "%d open workflows were not replayed (check_max): each is suspended when it wakes, "
         .. "if its steps differ"
       ):format(skipped)
     )
   end
   calls.apply_limits(world)
-  if next(world.state.runs.parked) then world.ctx.after(0, "unpark", {}) end
-  if next(world.state.unfit) then world.ctx.after(0, "park_unfit") end
+  if next(world.state.runs.suspended) then world.ctx.after(0, "resume", {}) end
+  if next(world.state.unfit) then world.ctx.after(0, "suspend_unfit") end
 end

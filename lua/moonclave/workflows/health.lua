@@ -8,14 +8,18 @@ local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `sk
   .. "compensation that cannot succeed) or %s.cancel"
 
 local function add_suspended(problems, state, ctx)
-  local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.parked)
-  for i, group in ipairs(listing.by_name(state, "parked", NAMES_MAX, health.IDS_SHOWN)) do
+  local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.suspended)
+  for i, group in ipairs(listing.by_name(state, "suspended", NAMES_MAX, health.IDS_SHOWN)) do
     left = left - group.count
     problems[i] = {
       code = "suspended",
       count = group.count,
       message = ("workflows named %s are suspended: %s"):format(group.name, remedy),
-      detail = health.detail(group.ids, group.count, state.runs.parked[group.ids[1]].problem),
+      detail = health.detail(
+        group.ids,
+        group.count,
+        state.runs.suspended[group.ids[1]].problem
+      ),
     }
   end
   problems[#problems + 1] = {

@@ -15,7 +15,7 @@
 --   dropped         the step will never complete
 --   due, timer      for a sleep, or a wait with a timeout
 --   decided         the branch that has ended a `first`, or has failed in an `all`
---   input, options  for a compensation (flow:undo); only an action has options
+--   input, options  for a compensation (flow:add_compensation); only an action has options
 --   calling         the call of a compensation has been queued
 --
 -- `result`, `error`, `input` and `options` are JSON text.

@@ -46,7 +46,7 @@ local function init()
   local state = calls.init {
     runs = {},
     by_age = {},
-    failing = { running = {}, undoing = {} },
+    failing = { running = {}, compensating = {} },
     rounds = {},
     origins = {},
     events = {},
@@ -117,15 +117,15 @@ return function(name, given)
     return runs.for_caller(ctx, commands.clients.signal(world(state, ctx), command))
   end
 
-  -- Stops a workflow, and runs its undos. With `force`, it does not wait for calls that workers
-  -- have begun.
+  -- Stops a workflow, and runs its compensations. With `force`, it does not wait for calls that
+  -- workers have begun.
   function module.commands.cancel(state, command, ctx)
     return runs.for_caller(ctx, commands.clients.cancel(world(state, ctx), command))
   end
 
-  -- Wakes a parked workflow, ends the pauses of its calls, or begins a failed or cancelled one
-  -- again. `skip` leaves out an undo that fails. `accept` names the steps whose input may have
-  -- changed. With a `name` in place of the `id`, wakes all parked workflows of that name.
+  -- Wakes a suspended workflow, ends the pauses of its calls, or begins a failed or cancelled one
+  -- again. `skip` leaves out a compensation that fails. `accept` names the steps whose input may
+  -- have changed. With a `name` in place of the `id`, wakes all suspended workflows of that name.
   function module.commands.retry(state, command, ctx)
     return runs.for_caller(ctx, commands.clients.retry(world(state, ctx), command))
   end

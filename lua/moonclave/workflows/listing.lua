@@ -1,7 +1,8 @@
 -- Finds workflows for flows.list: in the order of their ids, or by name, age and failure.
 --
 --   state.by_age[status][key(name, started, id)]   true for each workflow; expires with its record
---   state.failing[status][key(name, started, id)]  the same for running and undoing workflows with
+--   state.failing[status][key(name, started, id)]  the same for running and compensating workflows
+--   with
 --                                                  `failing_calls`
 --
 -- A page merges one ordered range for each status, or for each status and name. Its cost therefore
@@ -30,17 +31,17 @@ function M.count_failing(state, run, change)
   M.add(state, run)
 end
 
--- Returns the index of the failing workflows of a status, or nil. A parked workflow always counts
--- as failing.
+-- Returns the index of the failing workflows of a status, or nil. A suspended workflow always
+-- counts as failing.
 local function failing_index(state, status)
-  return status == "parked" and state.by_age.parked or state.failing[status]
+  return status == "suspended" and state.by_age.suspended or state.failing[status]
 end
 
 ---Returns the number of failing workflows.
 function M.failing(state)
-  return count(state.by_age.parked)
+  return count(state.by_age.suspended)
     + count(state.failing.running)
-    + count(state.failing.undoing)
+    + count(state.failing.compensating)
 end
 
 ---Makes a workflow's entry expire at `time`, in milliseconds since 1970.

@@ -3,11 +3,11 @@
 --
 --   local payment = flow:call("charge", order)
 --   flow:wait "packed"            -- the workflow is cancelled here
---   flow:undo("refund", payment)
+--   flow:add_compensation("refund", payment)
 --
 -- The workflow's function runs once more without any effect. Completed steps return their outcomes.
 -- Other steps are *skipped*: they return a placeholder, as if they had succeeded. For each new
--- flow:undo, the first rule that applies says which step it compensates:
+-- flow:add_compensation, the first rule that applies says which step it compensates:
 --
 --   1. the nearest step that its option `compensates` names
 --   2. a completed step without a compensation, whose result is part of its input
@@ -151,7 +151,7 @@ local function consider(search, step, input, given)
   local text, wrong = values.encode(input)
   local is_unknown = not step.name or intersect(inputs, { [PLACEHOLDER] = true })
   if owner and owner.done then
-    if is_unknown or wrong or options.undo_objection(given or {}) then
+    if is_unknown or wrong or options.compensation_objection(given or {}) then
       local why = is_unknown and " needs the result of a step that has not happened"
         or " has an invalid input or option"
       owner.gap, owner.is_named = history.title(step) .. why, owner.is_named or named
@@ -242,8 +242,10 @@ local function take_step(search, kind, ...)
   local step = recorded or { kind = kind, name = name, place = place }
   if step.kind ~= kind or step.name ~= name then give_up(search, MISFIT) end
   if kind == "all" or kind == "first" then return run_branches(search, step, first) end
-  if kind == "undo" and not recorded then return consider(search, step, input, given) end
-  if kind == "undo" then
+  if kind == "compensation" and not recorded then
+    return consider(search, step, input, given)
+  end
+  if kind == "compensation" then
     local owner = owner_of(search, place, parts_of(input), given and given.compensates)
     if owner then owner.is_compensated = true end
     return

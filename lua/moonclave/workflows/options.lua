@@ -44,8 +44,8 @@ M.call_objection = runner.call_objection
 ---Returns the reason why the options of flow:restart are invalid, or nil.
 function M.restart_objection(given) return runner.objection(given, RESTART) end
 
----Returns the reason why the options of flow:undo are invalid, or nil.
-function M.undo_objection(given)
+---Returns the reason why the options of flow:add_compensation are invalid, or nil.
+function M.compensation_objection(given)
   if type(given) ~= "table" or given.compensates == nil then return M.call_objection(given) end
   if type(given.compensates) ~= "string" then
     return "the option compensates must be the name of a step"

@@ -13,12 +13,12 @@ local queries = {}
 local PAGE_BYTES = 2 << 20 -- a page ends after replays of this size
 
 -- Returns the steps for which a workflow waits, and its unread signals. A step whose event has
--- arrived is marked as done in `steps`, even if the workflow is parked. The source lines come from
--- a dry pass, so they are still correct after a deploy.
+-- arrived is marked as done in `steps`, even if the workflow is suspended. The source lines come
+-- from a dry pass, so they are still correct after a deploy.
 local function waits_of(world, run, steps)
   local waits, signals = {}, {}
   if run.ended then return waits, signals end
-  -- The function of a parked workflow may never return.
+  -- The function of a suspended workflow may never return.
   local lines = steps[1]
       and run.status == "running"
       and replay.run(world, run, steps, "lines").lines

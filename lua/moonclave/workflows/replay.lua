@@ -7,8 +7,8 @@
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been cancelled: it continues only to register the compensations for steps that have
--- already happened. It runs commands only while `seeks_undo` is set, which is from the result of a
--- call until the next flow:undo.
+-- already happened. It runs commands only while `seeks_compensation` is set, which is from the
+-- result of a call until the next flow:add_compensation.
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
@@ -19,9 +19,9 @@ local values = require "moonclave.runner.values"
 local M = {}
 local Flow = {}
 
-local WHILE_DRAINING = { undo = true, now = true, random = true, query = true }
+local WHILE_DRAINING = { compensation = true, now = true, random = true, query = true }
 local LABELLED =
-  { call = true, undo = true, child = true, map = true, all = true, first = true }
+  { call = true, compensation = true, child = true, map = true, all = true, first = true }
 local NO_OPTIONS = {}
 local SHARED_VARIABLE = ". Branches must not share a variable, such as a counter: to work through "
   .. "a list with limited concurrency, use flow:map"
@@ -147,7 +147,7 @@ local function next_step(flow, kind, name, input)
   if step then
     pass.recorded[place], pass.trail[pass.position] = false, step
     if step.name ~= name and correct_name(pass, step, kind, name, input) then
-      return pass, step, kind == "undo" or not pass.dry
+      return pass, step, kind == "compensation" or not pass.dry
     end
     if step.kind ~= kind or step.name ~= name then
       local now = history.title { kind = kind, name = name }
@@ -164,7 +164,8 @@ local function next_step(flow, kind, name, input)
   end
   if
     pass.dry
-    or pass.draining and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_undo)
+    or pass.draining
+      and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_compensation)
   then
     stop(pass)
   end
@@ -298,16 +299,16 @@ local function check_options(pass, step, given, objection)
   return given or NO_OPTIONS
 end
 
-function Flow:undo(name, input, given)
-  local pass, step, is_new = named_step(self, "undo", name, input)
-  pass.seeks_undo = false
+function Flow:add_compensation(name, input, given)
+  local pass, step, is_new = named_step(self, "compensation", name, input)
+  pass.seeks_compensation = false
   -- A compensation whose call has not been queued takes the input that the operator has accepted.
   if pass.run.accepted and not step.done and not step.calling then
     step.input = encode(pass, step, "input", input)
   end
   if not is_new then return end
   step.input = encode(pass, step, "input", input)
-  given = check_options(pass, step, given, options.undo_objection)
+  given = check_options(pass, step, given, options.compensation_objection)
   step.options = pass.world.ctx.has(name) ~= "command" and values.encode(given) or nil
   local why = compensations.objection_to(pass.world, step)
   if why then bug(pass, "%s", why) end
@@ -326,7 +327,7 @@ function Flow:call(name, input, given)
       check_options(pass, step, given, options.call_objection)
     )
   end
-  pass.seeks_undo = not step.error
+  pass.seeks_compensation = not step.error
   return outcome(pass, step)
 end
 
@@ -427,7 +428,7 @@ local function children_step(flow, kind, name, input, given)
       or { encode(pass, step, "input", input) or "null" }
     children.add(pass.world, pass.run, step, inputs, given or NO_OPTIONS)
   end
-  pass.seeks_undo = not step.error
+  pass.seeks_compensation = not step.error
   return outcome(pass, step)
 end
 
@@ -458,17 +459,18 @@ local function run_branches(pass, step, branches, decides, force)
       step.kind
     )
   end
-  local branch, position, draining, seeks_undo =
+  local branch, position, draining, seeks_compensation =
     pass.branch, pass.position, pass.draining, false
   local results, returned, decision = {}, 0, nil
   local trail = pass.trail
   for i = 1, #branches do
     pass.trail = { prefix = step.label .. "." .. i .. "." }
-    pass.branch, pass.position, pass.seeks_undo = ("%s.%d."):format(step.place, i), 0, false
+    pass.branch, pass.position, pass.seeks_compensation =
+      ("%s.%d."):format(step.place, i), 0, false
     pass.draining = draining or (step.decided or i) ~= i
     local ended, result = attempt(pass, branches[i])
     if pass.bug then stop(pass) end
-    seeks_undo = seeks_undo or ended and pass.seeks_undo
+    seeks_compensation = seeks_compensation or ended and pass.seeks_compensation
     results[i], returned = result, returned + (ended and 1 or 0)
     if not step.decided and decides(ended) and not pass.dry then
       step.decided = i
@@ -476,8 +478,8 @@ local function run_branches(pass, step, branches, decides, force)
     end
     if step.decided == i then decision = ended end
   end
-  pass.branch, pass.position, pass.draining, pass.seeks_undo =
-    branch, position, draining, seeks_undo
+  pass.branch, pass.position, pass.draining, pass.seeks_compensation =
+    branch, position, draining, seeks_compensation
   pass.trail = trail
   if step.decided and not decides(decision) then
     bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
@@ -539,7 +541,7 @@ function M.version(world, run) return math.min(run.version, world.versions[run.n
 ---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
----  bug      as for runs.park
+---  bug      as for runs.suspend
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).

@@ -1,4 +1,4 @@
--- The life cycle of a workflow: starting, waking on events, compensating, parking, and ending.
+-- The life cycle of a workflow: starting, waking on events, compensating, suspending, and ending.
 --
 --   state.runs[status][id]         a workflow: one flat record, with its history in `steps`
 --   state.busy                     set during a wake-up, whose steps may call the module's commands
@@ -21,9 +21,9 @@ local values = require "moonclave.runner.values"
 
 local M = {}
 
-M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
+M.STATUSES = { "running", "compensating", "suspended", "done", "failed", "cancelled" }
 
--- A compensation whose action no worker has ever served parks its workflow after this time.
+-- A compensation whose action no worker has ever served suspends its workflow after this time.
 M.UNSERVED_MS = 60000
 
 local HISTORY_BYTES_MAX = 4 << 20
@@ -90,16 +90,16 @@ local function move(state, run, status)
   return moved
 end
 
----Parks a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has failed,
----and a `detail` for the log, which may differ between nodes. With `awaits_worker`, the answer of
----a call wakes the workflow. Returns the new record.
-function M.park(world, run, bug)
-  run = move(world.state, run, "parked")
+---Suspends a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has
+---failed, and a `detail` for the log, which may differ between nodes. With `awaits_worker`, the
+---answer of a call wakes the workflow. Returns the new record.
+function M.suspend(world, run, bug)
+  run = move(world.state, run, "suspended")
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.accepted, run.awaits_worker = nil, bug.awaits_worker
   run.traceback = failures.positions(bug.traceback, true)
   log(
-    ("warning: the workflow %s (%s) is parked: %s"):format(
+    ("warning: the workflow %s (%s) is suspended: %s"):format(
       run.id,
       run.name,
       bug.detail or run.problem
@@ -174,7 +174,7 @@ end
 ---Makes a child that is done run its compensations, as if it had been cancelled. Returns the new
 ---record.
 function M.reopen(world, run)
-  run = move(world.state, run, "undoing")
+  run = move(world.state, run, "compensating")
   run.held, run.ended, run.result, run.error, run.cancel = nil, nil, nil, CANCELLED, "wait"
   return M.wake_later(world, run)
 end
@@ -185,7 +185,7 @@ end
 function M.note_cancel(run, how)
   if run.error and how ~= "force" then return false end
   run.cancel = run.cancel == "force" and "force" or how
-  return not run.error or run.status == "undoing"
+  return not run.error or run.status == "compensating"
 end
 
 ---Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted.
@@ -404,14 +404,14 @@ end
 
 -- Runs the compensations, newest first, until one has to wait for a worker or for children. If a
 -- compensation fails, those that ran before it remain completed.
-local function undo(world, run, steps)
-  run = move(world.state, run, "undoing")
+local function compensation(world, run, steps)
+  run = move(world.state, run, "compensating")
   if run.looks_ahead then
     M.save(run, steps)
     if is_search_deferred(world, run) then return M.wake_later(world, run) end
     world.replayed = world.replayed + M.size(run)
     local doubt = look_ahead(world, run, steps)
-    if doubt then return M.park(world, run, doubt) end
+    if doubt then return M.suspend(world, run, doubt) end
   end
   apply_event(world, run.id, steps)
   for i = #steps, 1, -1 do
@@ -420,7 +420,7 @@ local function undo(world, run, steps)
       M.save(run, steps)
       return run
     end
-    if step.kind == "undo" and not step.dropped then
+    if step.kind == "compensation" and not step.dropped then
       local err = values.decode(step.error)
       -- A deploy may have added the command that was missing when the step was registered.
       if
@@ -442,10 +442,10 @@ local function undo(world, run, steps)
       if not step.done then
         M.save(run, steps)
         if compensations.is_unserved(world.state, step) then
-          world.ctx.after(M.UNSERVED_MS, "park_unserved", { run.id, step.place })
+          world.ctx.after(M.UNSERVED_MS, "suspend_unserved", { run.id, step.place })
         end
         if not err then return run end
-        return M.park(world, run, {
+        return M.suspend(world, run, {
           traceback = err.traceback,
           message = ("%s failed: %s"):format(history.title(step), err.message or err.code),
         })
@@ -490,9 +490,9 @@ local function advance(world, run)
     if may_change and not run.looks_ahead then
       steps = correct_compensations(world, run, steps)
     end
-    return undo(world, run, steps)
+    return compensation(world, run, steps)
   end
-  local was_parked = run.status == "parked"
+  local was_suspended = run.status == "suspended"
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
@@ -508,9 +508,9 @@ local function advance(world, run)
   end
   if pass.ended or pass.restart or cancel and not replay.drop(world, run, steps, "") then
     run.error, run.looks_ahead = pass.error or CANCELLED, cancel ~= "force" or nil
-    return undo(world, run, steps)
+    return compensation(world, run, steps)
   end
-  local unfit = was_parked and not cancel and compensations.objection(world, steps)
+  local unfit = was_suspended and not cancel and compensations.objection(world, steps)
   if unfit then error { message = unfit } end
   M.save(run, steps)
   return next_event(world.state, run.id, history.index(steps)) and M.wake_later(world, run)
@@ -519,7 +519,7 @@ end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
----Runs a workflow until it waits again, or parks it after a bug. Returns its new record.
+---Runs a workflow until it waits again, or suspends it after a bug. Returns its new record.
 function M.wake_now(world, run)
   local state, id = world.state, run.id
   if run.guard then
@@ -535,11 +535,11 @@ function M.wake_now(world, run)
     return outcome
   end
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
-  return M.park(world, M.find(state, id), outcome)
+  return M.suspend(world, M.find(state, id), outcome)
 end
 
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
----cannot be caught, such as block_bytes_max, the second timer parks the workflow. Otherwise the
+---cannot be caught, such as block_bytes_max, the second timer suspends the workflow. Otherwise the
 ---first timer cancels the second.
 function M.wake_later(world, run)
   if run.guard then return run end

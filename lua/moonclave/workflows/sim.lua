@@ -115,9 +115,10 @@ end
 
 -- ---- invariants ----
 
-local function none_parked(state)
-  local id, run = next(state.runs.parked)
-  return not id, id and ("the workflow %s (%s) is parked: %s"):format(id, run.name, run.problem)
+local function none_suspended(state)
+  local id, run = next(state.runs.suspended)
+  return not id,
+    id and ("the workflow %s (%s) is suspended: %s"):format(id, run.name, run.problem)
 end
 
 -- Each open workflow waits for something that can happen.
@@ -133,7 +134,7 @@ local function none_forgotten(state)
       has_children[group.parent] = true
     end
   end
-  for _, status in ipairs { "running", "undoing" } do
+  for _, status in ipairs { "running", "compensating" } do
     for id, run in pairs(state.runs[status]) do
       local waits = run.guard or has_call[id] or has_children[id]
       for _, step in ipairs(not waits and history.decode(run.steps) or {}) do
@@ -157,7 +158,7 @@ local function all_listed(state)
     if #names.of(runs) ~= #names.of(state.by_age[status]) then
       return false, ("the index of the %s workflows differs from them"):format(status)
     end
-    if status ~= "parked" and failing ~= #names.of(state.failing[status] or {}) then
+    if status ~= "suspended" and failing ~= #names.of(state.failing[status] or {}) then
       return false, ("the index of the failing %s workflows differs from them"):format(status)
     end
   end
@@ -166,7 +167,9 @@ end
 
 -- Returns the reason why a group of children (children.lua) does not fit the workflows, or nil.
 local function group_objection(runs, group)
-  local function find_open(id) return runs.running[id] or runs.undoing[id] or runs.parked[id] end
+  local function find_open(id)
+    return runs.running[id] or runs.compensating[id] or runs.suspended[id]
+  end
   local parent, open = find_open(group.parent), 0
   for _, id in pairs(group.open) do
     local child = find_open(id)
@@ -178,7 +181,7 @@ local function group_objection(runs, group)
     end
   end
   for _, id in pairs(group.held) do
-    if not (runs.done[id] or {}).held then return "a child that has lost its undos" end
+    if not (runs.done[id] or {}).held then return "a child that has lost its compensations" end
   end
   if not (parent or (runs.done[group.parent] or {}).held or group.fate == "release") then
     return "children that it has neither compensated nor released"
@@ -247,7 +250,7 @@ return function(name, _, settings, files)
       end
     end,
     invariants = {
-      none_parked = none_parked,
+      none_suspended = none_suspended,
       none_forgotten = none_forgotten,
       all_listed = all_listed,
       children_supervised = children_supervised,

@@ -116,7 +116,7 @@ end
 
 local function notify_parent(world, group)
   local parent = runs.find(world.state, group.parent)
-  if parent.status ~= "parked" then runs.wake_later(world, parent) end
+  if parent.status ~= "suspended" then runs.wake_later(world, parent) end
 end
 
 function timers.supervise(world, group_key)

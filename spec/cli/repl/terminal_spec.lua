@@ -436,7 +436,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
         screen:keys "Tab"
         return screen:text():find 'id = "a60"$' ~= nil, screen:text()
       end)
-      shows("}", 'status = "parked"')
+      shows("}", 'status = "suspended"')
       shows(
         'flows.get{ id = "a60" }',
         "\nproblem +fsm.lua:10: attempt to index[^\n]*\n +fsm.lua:10\n.*"
@@ -452,7 +452,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       shows("flows.cancel", "force = boolean, id = string.*\nStops a workflow")
       shows('help "flows"', 'flows.retry{ id = "w1" }')
       screen:type "live flows.counts{}\n"
-      screen:expect "parked = 1"
+      screen:expect "suspended = 1"
     end)
   end)
 

@@ -280,7 +280,7 @@ describe("the dashboard #extra", function()
   end)
 
   cluster.it(
-    "lists workflows with the line at which each waits, and explains a `parked` one",
+    "lists workflows with the line at which each waits, and explains a `suspended` one",
     function()
       with_cluster(1, function(c, token)
         local page <close> = browser.open(
@@ -311,7 +311,7 @@ describe("the dashboard #extra", function()
 
         send("flows.start", ('{"id":"%s","name":"ask"}'):format(EVIL))
         send("flows.signal", ('{"id":"%s","name":"answer","value":{}}'):format(EVIL))
-        page:sees("#statuses", "^all 61 running 60 undoing 0 parked 1 ")
+        page:sees("#statuses", "^all 61 running 60 compensating 0 suspended 1 ")
         page:reach "Name of the workflow"
         page:type "ask"
         page:choose "Load"
@@ -319,7 +319,7 @@ describe("the dashboard #extra", function()
         page:choose "failing"
         page:sees(
           "#runs",
-          ("^%s parked fsm.lua:10: attempt to index a nil value %%(field 'text'%%)$"):format(
+          ("^%s suspended fsm.lua:10: attempt to index a nil value %%(field 'text'%%)$"):format(
             EVIL
           )
         )

@@ -22,18 +22,18 @@ local function follow(flow, plan)
   if kind == "take" then
     local root = flow.id:match "^[^/]+"
     flow:command("add", { id = root, by = 1 })
-    flow:undo("add", { id = root, by = -1 })
+    flow:add_compensation("add", { id = root, by = -1 })
   elseif kind == "take_slowly" then
     flow:command("add", { id = flow.id, by = 1 })
     flow:sleep(plan.number)
-    flow:undo("add", { id = flow.id, by = -1 })
+    flow:add_compensation("add", { id = flow.id, by = -1 })
   elseif kind == "call" then
     flow:call(
       "work",
       plan.number,
       { group = "g" .. plan.number % 3, attempts = plan.number % 4 + 1 }
     )
-    flow:undo("tidy", flow:random(9))
+    flow:add_compensation("tidy", flow:random(9))
   elseif kind == "sleep" then
     flow:sleep(plan.number)
   elseif kind == "wait" then

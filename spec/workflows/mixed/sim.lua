@@ -34,7 +34,7 @@ return {
     calls_counted = function(state)
       local flows, queued, leased = state.flows, 0, 0
       for call_key, call in pairs(flows.calls) do
-        local is_open = flows.runs.running[call.id] or flows.runs.undoing[call.id]
+        local is_open = flows.runs.running[call.id] or flows.runs.compensating[call.id]
         if not is_open and not call.dropped then
           return false, call_key .. " belongs to no open workflow"
         end

@@ -90,7 +90,7 @@ local MODULES = {
   { { "lanes", "dead" }, "calls", "job", "will be given to workers, even if done since" },
   { { "lanes" }, "schedules", "schedule", "will go on, and each that is overdue runs at once" },
 }
-local OPEN_WORKFLOWS = { "running", "undoing" }
+local OPEN_WORKFLOWS = { "running", "compensating" }
 
 -- Returns a list of { module, kind, count } for the open work in the tables of modules.
 local function find_open_work(machine, state)

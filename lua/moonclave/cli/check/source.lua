@@ -119,8 +119,8 @@ local function check_actions(files, of_fsm, of_api, findings)
   for _, path in ipairs(names.of(of_fsm)) do
     local text = files[path]
     local is_checked = not text:find "check: ignore file"
-    for at, method, name in text:gmatch "():(%l+)[%s(]*[\"']([%w_]+)[\"']" do
-      if method == "call" or method == "undo" then
+    for at, method, name in text:gmatch "():([%l_]+)[%s(]*[\"']([%w_]+)[\"']" do
+      if method == "call" or method == "add_compensation" then
         unused[name] = nil
         if is_checked and not actions[name] and not text:find("^[^\n]*check: ignore", at) then
           lacking[#lacking + 1] = { path = path, at = at, name = name }
@@ -149,7 +149,7 @@ end
 -- A compensation whose name is not a command counts as an action. It is reported if api.lua has no
 -- such action either, and the state machine has a similarly named command that no step uses.
 local function check_compensations(files, of_fsm, of_api, findings)
-  local known, unused, undos = actions_of(files, of_api), {}, {}
+  local known, unused, compensations = actions_of(files, of_api), {}, {}
   for path in pairs(of_fsm) do
     for name in files[path]:gmatch "%f[%w_]commands%.([%w_]+)" do
       known[name], unused[name] = true, true
@@ -157,27 +157,27 @@ local function check_compensations(files, of_fsm, of_api, findings)
   end
   for _, path in ipairs(names.of(of_fsm)) do
     local text = files[path]
-    for at, method, name in text:gmatch "():(%l+)[%s(]*[\"']([%w_]+)[\"']" do
-      if method == "command" or method == "undo" then unused[name] = nil end
+    for at, method, name in text:gmatch "():([%l_]+)[%s(]*[\"']([%w_]+)[\"']" do
+      if method == "command" or method == "add_compensation" then unused[name] = nil end
       local is_ignored = text:find "check: ignore file" or text:find("^[^\n]*check: ignore", at)
-      if method == "undo" and not known[name] and not is_ignored then
-        undos[#undos + 1] = { path = path, at = at, name = name }
+      if method == "add_compensation" and not known[name] and not is_ignored then
+        compensations[#compensations + 1] = { path = path, at = at, name = name }
       end
     end
   end
-  for _, undo in ipairs(undos) do
-    local similar = require "moonclave.program".nearest(undo.name, names.of(unused))
+  for _, compensation in ipairs(compensations) do
+    local similar = require "moonclave.program".nearest(compensation.name, names.of(unused))
     if similar then
-      local _, breaks = files[undo.path]:sub(1, undo.at):gsub("\n", "")
+      local _, breaks = files[compensation.path]:sub(1, compensation.at):gsub("\n", "")
       findings[#findings + 1] = {
-        file = undo.path,
+        file = compensation.path,
         line = breaks + 1,
         rule = "action",
         note = true,
         text = (
           "the app has no command or action `%s`, and no step uses its command "
           .. "`%s`: correct the name"
-        ):format(undo.name, similar),
+        ):format(compensation.name, similar),
       }
     end
   end

@@ -545,12 +545,12 @@ local WORKFLOWS = {
   { 'signal{ id = "w1", name = "paid" }', "end a flow:wait of that name; takes value" },
   {
     'cancel{ id = "w1" }',
-    "stop a workflow and run its undos; force = true does not wait for its calls",
+    "stop a workflow and run its compensations; force = true does not wait for its calls",
   },
   {
     'retry{ id = "w1" }',
-    "wake a parked workflow, or begin a failed or cancelled one again; skip = true "
-      .. "leaves out an undo that fails",
+    "wake a suspended workflow, or begin a failed or cancelled one again; skip = true "
+      .. "leaves out a compensation that fails",
   },
 }
 

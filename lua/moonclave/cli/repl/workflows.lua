@@ -92,7 +92,7 @@ local function outcome(step, waits)
   if step.error then return "rejected" end
   if step.dropped then return "dropped" end
   return step.done and "done"
-    or (waits[step.place] or step.kind ~= "undo") and "waits"
+    or (waits[step.place] or step.kind ~= "compensation") and "waits"
     or "registered"
 end
 

@@ -7,7 +7,7 @@ import { ask, sleep } from "./http.js";
 
 const SHOWN = 20000, FOLDED = 160; // characters of a value
 const CHILDREN_SHOWN = 20;
-const TONES = { running: "accent", undoing: "warn", parked: "bad", done: "good", failed: "bad", cancelled: "soft" };
+const TONES = { running: "accent", compensating: "warn", suspended: "bad", done: "good", failed: "bad", cancelled: "soft" };
 let lines, module, status; // `lines` has the source text by "FILE:LINE"
 let listed, filters = {}, trail, latest; // `trail` has the `after` of each page up to the shown one
 let refresh; // asks once, and returns whether to ask again
@@ -65,7 +65,7 @@ function showList([counts, page], modules) {
 function stepRow(step, wait) {
   const [tone, state] = step.failed ? ["bad", "failed"] : step.error ? ["bad", "rejected"]
     : step.dropped ? ["soft", "dropped"]
-    : step.done ? ["good", "done"] : wait || step.kind !== "undo" ? ["accent", "waits"] : ["soft", "registered"];
+    : step.done ? ["good", "done"] : wait || step.kind !== "compensation" ? ["accent", "waits"] : ["soft", "registered"];
   const value = step.error ?? step.result ?? step.input, text = JSON.stringify(value);
   return h("tr", {}, h("td.soft", {}, step.place), h("td", {}, title(step)), h("td", {}, badge(tone, state)),
     h("td.wide", {}, text && (text.length <= FOLDED ? h("code", {}, json(value))
@@ -81,7 +81,7 @@ function childrenCard(run, children) {
 // Returns a workflow and some of its children. Those that need attention must not get lost among thousands of others.
 async function askRun(id) {
   const run = await query("get", { id }), children = new Map();
-  for (const status of ["parked", "failed", "undoing", "running", "cancelled", "done"]) {
+  for (const status of ["suspended", "failed", "compensating", "running", "cancelled", "done"]) {
     const limit = Math.min(run.children ?? 0, CHILDREN_SHOWN) - children.size;
     if (limit <= 0) break;
     for (const child of (await query("list", { parent: id, status, limit })).workflows) children.set(child.id, child);
