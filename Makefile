@@ -282,7 +282,7 @@ soak: all
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
 reference:
-	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
+	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference/lua-api.md
 	lua5.4 scripts/list-metrics.lua
 
 C_FILES = $(shell find src spec scripts -name '*.[ch]')

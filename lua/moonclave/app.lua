@@ -1,7 +1,7 @@
--- An app with modules: `local fsm = require "moonclave.app" { version = 1 }`. guide/modules.md
--- describes them. This file runs in the state machine, and is deployed with the app. When fsm.lua
--- has returned, the host calls __assemble (src/script/fsm/modules.c), which adds the modules'
--- commands, queries and tables to those of the app.
+-- An app with modules: `local fsm = require "moonclave.app" { version = 1 }`.
+-- guide/reference/modules.md describes them. This file runs in the state machine, and is deployed
+-- with the app. When fsm.lua has returned, the host calls __assemble (src/script/fsm/modules.c),
+-- which adds the modules' commands, queries and tables to those of the app.
 local failures = require "moonclave.failures"
 
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept

@@ -370,7 +370,7 @@ cluster.it("the steps of the debugging guide find a slow command and a wrong one
   cluster.in_folder(function(folder)
     shell.must("mkdir %s/examples && cp -r examples/bank %s/examples", folder, folder)
     local someone <close> = debugging_reader(folder)
-    assert.is_true(someone:follow "lua/moonclave/guide/debugging.md" >= 10)
+    assert.is_true(someone:follow "lua/moonclave/guide/howto/debugging.md" >= 10)
     has(cluster.read_file(folder .. "/lcov.info"), "SF:bank/fsm.lua\n", "FNDA:0,paid_today:")
   end)
 end)

@@ -24,21 +24,19 @@ local function sorted(text, pattern)
   return list
 end
 
-local TOPICS = sorted(shell.must("ls %s", GUIDE), "(%l+)%.md")
+local TOPICS = sorted(shell.must("ls %s*/", GUIDE), "([%l-]+)%.md")
 
 describe("moonclave help", function()
   it("lists and completes every topic, and shows it within the terminal's width", function()
     local names, list, completion =
       help "--topics", help "guide", help "--completion bash":match "'help 1'[^\n]*"
-    local overview = help ""
-    assert.same(TOPICS, sorted(names, "(%l+)\n"))
+    assert.same(TOPICS, sorted(names, "([%l-]+)\n"))
     for name in names:gmatch "%S+" do
       has(list, "\n  " .. name .. "  ")
       has(completion, " " .. name)
-      assert.matches("%s" .. name .. "%s", overview)
       local text = help(name, 72)
       assert.equal(
-        shell.read(GUIDE .. name:match "%l+$" .. ".md"):match "[^\n]*",
+        shell.read(reader.path(name:match "[%l-]+$")):match "[^\n]*",
         text:match "[^\n]*"
       )
       for line in text:gmatch "[^\n]+" do
@@ -60,8 +58,7 @@ describe("moonclave help", function()
     assert.matches("^## Errors\n.*\n503 +`unavailable` +no +There is no leader", text)
     assert.is_nil(text:find "too_large")
     assert.matches("^## Errors\n.*too_large", help(text:match " help (%S+)\n"))
-    assert.matches("^## Making a backup\n", help "how do I back up")
-    has(help "guide", "add a server?")
+    assert.matches("^# Back up a cluster\n", help "how do I back up")
     has(help "expire", "expire(table, key, time)")
     has(
       expect.exit(2, shell.run("'%s' help tutorail", shell.program)),
@@ -91,7 +88,7 @@ describe("moonclave help", function()
   end)
 
   it("makes a manual page of each topic", function()
-    has(help "--man reference", ".SS\nexpire\n.RS\n.EX\nexpire(table, key, time)\n.EE")
+    has(help "--man lua-api", ".SS\nexpire\n.RS\n.EX\nexpire(table, key, time)\n.EE")
     for _, name in ipairs(shell.has "mandoc" and TOPICS or {}) do
       assert.equal(
         "",
@@ -132,7 +129,7 @@ describe("a node", function()
     for _, name in ipairs(TOPICS) do
       local ours = skeleton(pages[name]:match "<main.->(.*)</main>")
       local theirs =
-        skeleton(shell.must("cmark-gfm -e table -e strikethrough %s%s.md", GUIDE, name))
+        skeleton(shell.must("cmark-gfm -e table -e strikethrough %s", reader.path(name)))
       for at = 1, #theirs + 1, 200 do
         assert.equal(theirs:sub(at, at + 199), ours:sub(at, at + 199), name)
       end
@@ -203,7 +200,7 @@ describe("a node", function()
 end)
 
 describe("the guide's page about HTTP", function()
-  local page = shell.read(GUIDE .. "http.md")
+  local page = shell.read(reader.path "http")
 
   -- Asserts that a section has one match of `pattern` for each row of a table in C. `row` formats
   -- the expected text of a row.
@@ -262,6 +259,6 @@ describe("the guide's page about HTTP", function()
 
   cluster.it("shows the real output of its commands", function()
     local someone <close> = reader.new(uv.cwd())
-    assert.is_true(someone:follow(GUIDE .. "http.md") >= 10)
+    assert.is_true(someone:follow(reader.path "http") >= 10)
   end)
 end)

@@ -1,5 +1,6 @@
 -- A bug in an app deletes data through an expiry, a timer and keep_ms, and the operator gets it
--- back (guide/backup.md). The tests of each group share one real node, and depend on their order.
+-- back (guide/reference/backup.md). The tests of each group share one real node, and depend on
+-- their order.
 local backups = require "moonclave.cli.backups"
 local cluster = require "support.cluster"
 local expect = require "support.expect"

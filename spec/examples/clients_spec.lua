@@ -61,7 +61,7 @@ describe("clients in other languages #extra", function()
     "print the output shown in the guide, including a client generated from OpenAPI",
     function()
       local someone <close> = reader.new(folder)
-      assert.equal(14, someone:follow "lua/moonclave/guide/clients.md")
+      assert.equal(14, someone:follow "lua/moonclave/guide/reference/clients.md")
       assert.matches("limit?: number", cluster.read_file(folder .. "/Api.d.ts"), 1, true)
     end
   )

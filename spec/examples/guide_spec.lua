@@ -18,6 +18,6 @@ end
 describe("the commands of", function()
   follows "README.md"
   for _, topic in ipairs { "apps", "workflows", "operating", "backup", "security", "redis" } do
-    follows("lua/moonclave/guide/" .. topic .. ".md")
+    follows(reader.path(topic))
   end
 end)

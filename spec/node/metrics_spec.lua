@@ -167,8 +167,9 @@ describe("the metrics", function()
   cluster.it("match the table in the guide exactly", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
-    local section =
-      cluster.read_file("lua/moonclave/guide/monitoring.md"):match "\n## Metrics\n(.-)\n## "
+    local section = cluster
+      .read_file("lua/moonclave/guide/reference/monitoring.md")
+      :match "\n## Metrics\n(.-)\n## "
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do
       for name in row:gmatch "`([%l_]+)[^`]*`" do

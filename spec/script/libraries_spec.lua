@@ -472,7 +472,9 @@ describe("the real library #extra", function()
       ["tsconfig.json"] = '{ "compilerOptions": { "target": "esnext", "lib": '
         .. '["esnext"], "types": [], '
         .. '"skipLibCheck": true }, "tstl": { "luaTarget": "5.4", "noImplicitSelf": true } }',
-      ["fsm.ts"] = shell.read "lua/moonclave/guide/libraries.md":match "```ts\n(.-)```"
+      ["fsm.ts"] = shell
+        .read "lua/moonclave/guide/reference/libraries.md"
+        :match "```ts\n(.-)```"
         .. [[
         class Sized extends Error { get size() { return 1; } }
         class Small extends Sized {}

@@ -13,6 +13,7 @@
 --   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
 local commands = require "moonclave.cli.shell.commands"
+local shell = require "support.shell"
 
 local reader = {}
 reader.__index = reader
@@ -21,6 +22,11 @@ local PORTS =
   { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094", "6380", "6381", "6382" }
 local READ_ONLY = { health = true, status = true, events = true }
 local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
+
+-- Returns the path of a topic of the guide, such as "http".
+function reader.path(topic)
+  return (shell.must("ls lua/moonclave/guide/*/%s.md", topic):gsub("\n", ""))
+end
 
 function reader.new(folder)
   local self =
@@ -107,9 +113,7 @@ local function pattern_of(shown) return (shown:gsub("%p", "%%%0"):gsub("%%%.%%%.
 
 -- Returns the first ```text block of a guide's page that contains `part`.
 local function block_with(topic, part)
-  for block in
-    cluster.read_file("lua/moonclave/guide/" .. topic .. ".md"):gmatch "```text(\n.-)```"
-  do
+  for block in cluster.read_file(reader.path(topic)):gmatch "```text(\n.-)```" do
     if block:find(part, 1, true) then return block end
   end
   error(("%s.md has no block with: %s"):format(topic, part))

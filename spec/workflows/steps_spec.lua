@@ -51,7 +51,7 @@ describe("a workflow", function()
   end)
 
   it("is not left behind by the guide's command that erases a person", function()
-    local guide <close> = assert(io.open "lua/moonclave/guide/erasure.md")
+    local guide <close> = assert(io.open "lua/moonclave/guide/howto/erasure.md")
     local app = apps.new([[
       function flows.define.main(flow) flow:call "x" end
       local orders = { columns = { person = "string", number = "integer" }, key = { "person", "number" } }
@@ -472,7 +472,7 @@ describe("branches", function()
       assert.same({ "running", {} }, { app:get "w".status, app:take "step3" })
       app:answer(begun, { result = 1 })
       assert.same(
-        { "failed", "no", "undo1" },
+        { "failed", "no", "compensation1" },
         { app:get "w".status, app:get "w".error.code, app:notes() }
       )
       app:assert_no_calls()

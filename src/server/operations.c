@@ -11,7 +11,7 @@
 #define SECRET_BYTES_MAX 65536
 
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action
- * (guide/http.md). */
+ * (guide/reference/http.md). */
 static const struct operation operations[] = {
     {ROLE_WRITE, "command/", "POST", "/v1/command/", .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "query/$sql", "POST", "/v1/sql", .kind = REQUEST_QUERY},

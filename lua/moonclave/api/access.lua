@@ -1,5 +1,6 @@
--- Resolves api.access into one rule for each command, query and route of an app. guide/security.md
--- describes the table, and the node enforces the result (src/server/connections.c).
+-- Resolves api.access into one rule for each command, query and route of an app.
+-- guide/reference/security.md describes the table, and the node enforces the result
+-- (src/server/connections.c).
 local M = {}
 
 ---The rank of each rule. A rule with a lower rank admits more callers.

@@ -138,7 +138,7 @@ function cluster.live(query, arguments, options) end
 ---force?}, "transfer" {id?}. "snapshot" takes a snapshot on this node. "config" {name = value}
 ---changes settings: the cluster's, or this node's own until it restarts; a value is a number or a
 ---text ("64MiB"). Only within a handler, whose client needs the role for the action
----(guide/security.md).
+---(guide/reference/security.md).
 ---@async
 ---@param action string
 ---@param arguments? table<string, any>

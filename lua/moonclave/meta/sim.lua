@@ -6,7 +6,7 @@
 `sim.lua` tells [the simulator](apps.md#test-it-with-faults) what clients ask, and which answers are
 right. Its functions get `random`, which is called like `math.random` and has the methods below.
 
-`require "moonclave.sim"` is the [test kit](../sim/README.md). It adds one function to busted's
+`require "moonclave.sim"` is the [test kit](../../sim/README.md). It adds one function to busted's
 `assert`.
 ]]
 

@@ -1,5 +1,5 @@
 -- Every metric that a node serves at /metrics, in groups. `moonclave monitor board` draws a graph
--- of each, and `make reference` writes their names into guide/monitoring.md.
+-- of each, and `make reference` writes their names into guide/reference/monitoring.md.
 --
 -- A metric is { name, source, help }:
 --

@@ -1,5 +1,5 @@
--- Reading SQL tables (guide/sql.md), with the app in spec/support/notes. The tests share one
--- cluster and depend on their order.
+-- Reading SQL tables (guide/reference/sql.md), with the app in spec/support/notes. The tests share
+-- one cluster and depend on their order.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fsm = require "native.machine"

@@ -1,11 +1,11 @@
 -- Debian's HAProxy and nginx in front of three nodes, with the configurations of
--- guide/balancers.md. Only the addresses are replaced. The nodes have no secret.
+-- guide/howto/balancers.md. Only the addresses are replaced. The nodes have no secret.
 local cluster = require "support.cluster"
 local resp = require "support.resp"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
-local PAGE = shell.read "lua/moonclave/guide/balancers.md"
+local PAGE = shell.read "lua/moonclave/guide/howto/balancers.md"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }

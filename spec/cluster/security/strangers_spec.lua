@@ -1,5 +1,5 @@
--- The limits for users and anonymous clients (guide/security.md). The tests act as a trusted proxy,
--- so that each has its own addresses.
+-- The limits for users and anonymous clients (guide/reference/security.md). The tests act as a
+-- trusted proxy, so that each has its own addresses.
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"

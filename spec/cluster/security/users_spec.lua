@@ -1,5 +1,5 @@
--- The users of an app (guide/users.md). spec/support/inboxes is the app; secret_spec.lua has the
--- table of roles.
+-- The users of an app (guide/reference/users.md). spec/support/inboxes is the app; secret_spec.lua
+-- has the table of roles.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local pack = require("native.base").pack

@@ -227,22 +227,37 @@ static const struct site *site_of(struct slice path)
     }
 }
 
+static bool topic_exists(const char *name)
+{
+    static const char *const parts[] = {"tutorials", "concepts", "howto", "reference"};
+    char file[FILE_MAX + 32];
+    struct buffer text = {0};
+    bool found = false;
+    for (size_t i = 0; !found && i < sizeof parts / sizeof *parts; i++) {
+        snprintf(file, sizeof file, "moonclave/guide/%s/%s.md", parts[i], name);
+        found = library_read(file, &text);
+    }
+    buffer_deinit(&text);
+    return found;
+}
+
 /* Returns false if there is no such file. A name has no slash, so it cannot leave its folder. */
 static bool send_file(struct web_connection *connection, const char *folder, struct slice asked)
 {
     char name[FILE_MAX + 1], file[FILE_MAX + 32];
     snprintf(name, sizeof name, "%.*s", SLICE_PRINTF(asked));
     if (strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != asked.size) return false;
-    bool is_topic = strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL;
-    if (*name == 0 && !is_topic) strcpy(name, "index.html");
-    const char *type = type_of(name);
-    snprintf(file, sizeof file, "moonclave/%s/%s%s", folder, name, is_topic ? ".md" : "");
-    struct buffer text = {0};
-    bool found = *name == 0 || ((is_topic || type != NULL) && library_read(file, &text));
-    if (found && is_topic)
+    if (strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL) {
+        if (*name != 0 && !topic_exists(name)) return false;
         send_topic(connection, name);
-    else if (found)
-        send_text(connection, type, buffer_slice(&text));
+        return true;
+    }
+    if (*name == 0) strcpy(name, "index.html");
+    const char *type = type_of(name);
+    snprintf(file, sizeof file, "moonclave/%s/%s", folder, name);
+    struct buffer text = {0};
+    bool found = type != NULL && library_read(file, &text);
+    if (found) send_text(connection, type, buffer_slice(&text));
     buffer_deinit(&text);
     return found;
 }

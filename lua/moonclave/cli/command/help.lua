@@ -27,9 +27,7 @@ local function from_guide(words)
     WIDTH_MAX
   )
   local colours = tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
-  if words == "guide" then
-    return help.topics(width) .. "\n\n" .. text.render(guide.questions(), width, colours)
-  end
+  if words == "guide" then return help.topics(width) end
   local blocks = guide.blocks(words)
   if blocks then return text.render(blocks, width, colours) end
   return help.search(

@@ -1,12 +1,13 @@
--- The alert rules are made from the table of alerts in guide/monitoring.md, and the Grafana board
--- from the metrics in monitor/metrics.lua.
+-- The alert rules are made from the table of alerts in guide/reference/monitoring.md, and the
+-- Grafana board from the metrics in monitor/metrics.lua.
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
 local metric_groups = require "moonclave.monitor.metrics"
 
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
-  local page, rows = require "moonclave.library".read "moonclave/guide/monitoring.md", {}
+  local page, rows =
+    require "moonclave.library".read "moonclave/guide/reference/monitoring.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
     local cells = {}
     for cell in line:gmatch " ([^|]*) |" do

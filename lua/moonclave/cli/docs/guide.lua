@@ -1,56 +1,39 @@
--- The topics of the guide (moonclave/guide/TOPIC.md), their sections, and the search in them.
+-- The topics of the guide, their sections, and the search in them. A topic is the file
+-- moonclave/guide/PART/TOPIC.md, and its name is unique among all parts. The guide's README.md
+-- lists the topics in the order of reading.
 local markdown = require "moonclave.cli.docs.markdown"
 
 local M = {}
 
--- The topics, in the order of reading.
-local NAMES = {
-  "tutorial",
-  "install",
-  "apps",
-  "modules",
-  "workflows",
-  "sql",
-  "libraries",
-  "developing",
-  "debugging",
-  "reference",
-  "http",
-  "clients",
-  "redis",
-  "migrating",
-  "operating",
-  "balancers",
-  "page",
-  "backup",
-  "erasure",
-  "monitoring",
-  "security",
-  "users",
-  "design",
-  "testing",
-}
-
 -- Only the program has the guide. In another Lua interpreter there are no topics.
-local function read(name)
+local function read_file(path)
   local there, library = pcall(require, "moonclave.library")
-  return there and name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md")
+  return there and library.read("moonclave/guide/" .. path) or nil
 end
 
-function M.has_topic(name) return read(name) and true or false end
+local listed
 
--- Returns { name, title, summary } for each topic. The summary is the page's first sentence.
+-- Returns { name, title, path, part, group } for each topic. `part` and `group` are the headings
+-- above it in the table of contents. The list also has each topic under its name.
 function M.topics()
-  local topics = {}
-  for _, name in ipairs(NAMES) do
-    local title, first = (read(name) or ""):match "^# (.-)\n\n(.-\n)\n"
-    if title then
-      local summary = markdown.plain((first:gsub("\n", " "))):gsub("%. .*", ".")
-      topics[#topics + 1] = { name = name, title = markdown.plain(title), summary = summary }
+  if listed then return listed end
+  listed = {}
+  local part, group
+  for line in (read_file "README.md" or ""):gmatch "[^\n]+" do
+    part, group = line:match "^## (.*)" or part, line:match "^###? (.*)" or group
+    local title, path, name = line:match "^%- %[(.*)%]%((%l+/([%l-]+)%.md)%)$"
+    if title and read_file(path) then
+      listed[name] = { name = name, title = title, path = path, part = part, group = group }
+      listed[#listed + 1] = listed[name]
     end
   end
-  return topics
+  return listed
 end
+
+function M.has_topic(name) return M.topics()[name] ~= nil end
+
+-- Returns the blocks of the table of contents.
+function M.contents() return markdown.parse(read_file "README.md") end
 
 -- Returns the heading at `from`, and the blocks up to the next heading of at most `level`.
 local function section(blocks, from, level)
@@ -65,22 +48,19 @@ end
 -- or section.
 function M.blocks(path)
   local name, anchor = path:gsub("^guide/", ""):match "^([^/#]*).?(.*)$"
-  local source = read(name)
-  if not source then return nil end
-  local blocks = markdown.parse(source)
+  local topic = M.topics()[name]
+  if not topic then return nil end
+  local blocks = markdown.parse(read_file(topic.path))
   if anchor == "" then return blocks end
   for i, block in ipairs(blocks) do
     if block.anchor == anchor then return section(blocks, i, block.level) end
   end
 end
 
--- Returns the common questions: a heading and a list.
-function M.questions() return M.blocks "README/how-do-i-" end
-
 -- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil
 -- if there is none.
 function M.entries(name)
-  local blocks, found = M.blocks "reference" or {}, {}
+  local blocks, found = M.blocks "lua-api" or {}, {}
   for i, block in ipairs(blocks) do
     if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
       for _, part in ipairs(section(blocks, i, 3)) do
@@ -95,8 +75,10 @@ end
 -- in the source tree.
 function M.target(link)
   if link:find "^https?://" then return "web", link end
-  if link:find "^#" or link:find "^%l+%.md" then return "topic", (link:gsub("%.md", "")) end
-  local path, ups = "lua/moonclave/guide/" .. link:gsub("#.*", ""), 1
+  if link:find "^#" then return "topic", link end
+  local name, anchor = link:gsub("^%.%./", ""):gsub("^%l+/", ""):match "^([%l-]+)%.md(.*)"
+  if name then return "topic", name .. anchor end
+  local path, ups = "lua/moonclave/guide/part/" .. link:gsub("#.*", ""), 1
   while ups > 0 do
     path, ups = path:gsub("%w+/%.%./", "", 1)
   end
@@ -156,23 +138,24 @@ local function narrow(block, patterns)
 end
 
 -- Returns the sections that have all the words, best first, as { section, blocks }. A heading that
--- equals the words ranks highest, then the answer to a common question, then a heading that
--- contains the words.
+-- equals the words ranks highest, then the title of a how-to guide that contains the words, then
+-- any other such heading.
 function M.search(words)
-  local patterns, found, answers = patterns_of(words), {}, {}
-  for question, name, anchor in text_of(M.questions() or {}):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
-    answers[name .. "/" .. anchor] = hits(question, patterns) > 0
-  end
+  local patterns, found = patterns_of(words), {}
   for _, topic in ipairs(patterns[1] and M.topics() or {}) do
     local all = M.blocks(topic.name)
     for i, heading in ipairs(all) do
       local blocks = heading.level and section(all, i, 6)
       local count = blocks and hits(blocks, patterns) or 0
       local path = blocks and topic.name .. "/" .. heading.anchor
-      if count > 0 or answers[path] then
+      if count > 0 then
         local titled = hits(heading, patterns) > 0
+        local is_task = titled and i == 1 and topic.path:find "^howto/"
+        if is_task then
+          blocks, path = all, topic.name
+        end
         local rank = heading.text:lower() == words:lower() and 3
-          or answers[path] and 2
+          or is_task and 2
           or titled and 1
           or 0
         for _, block in ipairs(titled and {} or blocks) do

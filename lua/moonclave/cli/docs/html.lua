@@ -114,29 +114,14 @@ local function menu(topics, name, blocks)
   )
   return tag(
     "ul",
-    each(topics, function(topic)
-      if topic.name ~= name then return tag("li", anchor(escape(topic.title), topic.name)) end
-      return tag(
-        "li",
-        anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections)
-      )
+    each(topics, function(topic, i)
+      local is_first = i == 1 or topics[i - 1].part ~= topic.part
+      local entry = topic.name == name
+          and anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections)
+        or anchor(escape(topic.title), topic.name)
+      return (is_first and tag("li", tag("strong", topic.part)) or "") .. tag("li", entry)
     end)
   )
-end
-
--- The first page lists every section, so that the browser's own search finds it.
-local function contents(topics)
-  return tag("h1", "The guide")
-    .. render(guide.questions())
-    .. each(topics, function(topic)
-      local sections = each(guide.blocks(topic.name), function(block)
-        local target = block.level == 2 and topic.name .. "#" .. block.anchor
-        return target and tag("li", anchor(escape(markdown.plain(block.text)), target))
-      end)
-      return tag("h2", anchor(escape(topic.title), topic.name))
-        .. tag("p", escape(topic.summary))
-        .. tag("ul", sections, ' class="sections"')
-    end)
 end
 
 -- Returns 0 and the page of `options.topic`, which is "" for the first page.
@@ -147,7 +132,7 @@ function M.main(options)
     (PAGE:gsub("%$(%l+)", {
       title = blocks and escape(markdown.plain(blocks[1].text)) or "The guide",
       menu = menu(topics, name, blocks or {}),
-      body = blocks and render(blocks) or contents(topics),
+      body = render(blocks or guide.contents()),
       footer = "In a terminal: "
         .. style.code("moonclave help guide" .. (blocks and "/" .. name or "")),
     }))

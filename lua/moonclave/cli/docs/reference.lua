@@ -1,5 +1,5 @@
--- Makes guide/reference.md from the LuaLS annotations in moonclave/meta. The long comment at the
--- top of a file opens its chapter. Each function, value, class and alias gets an entry.
+-- Makes guide/reference/lua-api.md from the LuaLS annotations in moonclave/meta. The long comment
+-- at the top of a file opens its chapter. Each function, value, class and alias gets an entry.
 local M = {}
 
 local FILES = {

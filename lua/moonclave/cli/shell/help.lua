@@ -32,13 +32,17 @@ function M.topic_names()
   return names
 end
 
--- Returns the list of the guide's topics with their summaries, at most `width` columns wide.
+-- Returns the list of the guide's topics with their titles, at most `width` columns wide.
 function M.topics(width)
   local lines =
     { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
-  local names = M.topic_names()
+  local names, group = M.topic_names(), nil
   for i, topic in ipairs(guide.topics()) do
-    lines[i + 1] = text.entry(("  %-14s"):format(names[i]), topic.summary, width)
+    if topic.group ~= group then
+      group = topic.group
+      lines[#lines + 1] = "\n" .. (group == topic.part and "" or topic.part .. ": ") .. group
+    end
+    lines[#lines + 1] = text.entry(("  %-19s"):format(names[i]), topic.title, width)
   end
   return table.concat(lines, "\n")
 end
@@ -96,13 +100,13 @@ function M.overview()
   end
   lines[#lines + 1] = ([[
 
-`%s help COMMAND` explains a command, `help settings` lists the settings of a node, and
-`help guide` describes the guide. `version` prints the version, `env` sets up Lua's paths,
-`snapshot` takes a snapshot before the node would, `purge` removes deleted data from all disks,
-and `sql` runs a SELECT on the app's tables.
+Other commands: `version` prints the version, `env` sets up Lua's paths, `snapshot` takes a
+snapshot at once, `purge` removes deleted data from all disks, and `sql` runs a SELECT.
 
-Topics of the guide, for `help TOPIC`:]]):format(arg[0])
-  lines[#lines + 1] = text.entry("  ", table.concat(M.topic_names(), " "), 100)
+`%s help COMMAND` explains a command, and `help settings` lists the settings of a node.
+`help guide` lists the pages of the guide. If you are new, start with `help tutorial`.]]):format(
+    arg[0]
+  )
   lines[#lines + 1] = "\nExit codes:"
   for _, exit in ipairs(M.EXIT_CODES) do
     lines[#lines + 1] = ("  %-2d  %s"):format(exit[1], exit[2])

@@ -112,7 +112,7 @@ API for clients from Lua scripts.
   for _, topic in ipairs(guide.topics()) do
     lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (7)\n%s"):format(
       topic.name,
-      text(topic.summary)
+      text(topic.title)
     )
   end
   add_exits(lines)
