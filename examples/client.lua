@@ -1,5 +1,5 @@
 -- A client of the key-value store (examples/kv): connects, writes, reads.
---   build/moonclave cluster examples/kv                        starts a cluster, and prints its
+--   build/moonclave dev examples/kv                        starts a cluster, and prints its
 --   addresses LUA_PATH='lua/?.lua;lua/?/init.lua' LUA_CPATH='build/lua/?.so' lua5.4
 --   examples/client.lua 127.0.0.1:5001 ...
 local moonclave = require "moonclave"

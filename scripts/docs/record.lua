@@ -33,7 +33,7 @@ end
 local function story(nodes)
   cluster.eventually(
     "the cluster is ready",
-    function() return cluster.read_file(nodes.log):find "cluster is ready" end
+    function() return cluster.read_file(nodes.log):find "to stop" end
   )
   show("note", "# A counter on three nodes", 0)
   local leader = run("moonclave member list", "n(%d) [^\n]* leader ")
@@ -99,7 +99,7 @@ text { animation: %.1fs step-end -%.1fs infinite }
 end
 
 cluster.run(function()
-  local nodes = cluster.process(cluster.program, { "cluster", "examples/counter.lua" })
+  local nodes = cluster.process(cluster.program, { "dev", "examples/counter.lua" })
   local done, problem = pcall(story, nodes)
   cluster.signal(nodes, "sigterm")
   cluster.wait(nodes)

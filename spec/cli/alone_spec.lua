@@ -49,7 +49,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     )
     assert.matches("sim: 2 seeds, 0 violations", alone("sim", "shop", "--seeds=2"), 1, true)
     local process = cluster.process(command {
-      "cluster",
+      "dev",
       "shop",
       "--nodes=1",
       "--data=nodes",
@@ -58,7 +58,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     })
     cluster.eventually("the cluster is ready", function()
       local text = cluster.read_file(process.log)
-      return process.exited or text:find("The cluster is ready", 1, true), text
+      return process.exited or text:find("Ctrl-C to stop", 1, true), text
     end)
     cluster.signal(process, "sigterm")
     assert.equal(0, cluster.wait(process), cluster.read_file(process.log))

@@ -80,7 +80,6 @@ describe("the command line", function()
     local text = expect.exit(0, run "help")
     for _, name in ipairs {
       "start",
-      "cluster",
       "status",
       "export",
       "bench",
@@ -172,9 +171,9 @@ describe("the command line", function()
       "start: --label zone: labels are NAME=TEXT",
     },
     { { "status", "--addr", "nowhere" }, "status: nowhere: an address is" },
-    { { "cluster", "--nods", "3" }, "cluster: there is no flag --nods: did you mean --nodes?" },
-    { { "cluster", "--election-timeut-ms", "3" }, "did you mean --election-timeout-ms?" },
-    { { "cluster", "--heartbeat-ms", "900" }, "a heartbeat may take at most a third" },
+    { { "dev", "app", "--nods", "3" }, "dev: there is no flag --nods: did you mean --nodes?" },
+    { { "dev", "app", "--election-timeut-ms", "3" }, "did you mean --election-timeout-ms?" },
+    { { "dev", "app", "--heartbeat-ms", "900" }, "a heartbeat may take at most a third" },
   }
   for _, mistake in ipairs(mistakes) do
     cluster.it(

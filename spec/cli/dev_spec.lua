@@ -25,6 +25,7 @@ local function session(story)
   )
   author.folder, author.url = folder.path, "http://127.0.0.1:" .. port + 3
   function author.start(...)
+    seen = ""
     author.screen = screens.open({
       "env",
       "-C",
@@ -159,7 +160,7 @@ describe("moonclave dev", function()
         shell.write(author.folder .. "/node.lua", 'return { secret_file = "secret" }')
         author.start("--nodes=1", "--no-open", "--config=node.lua")
         author.sees(author.url .. "/ui/")
-        author.sees "need a token"
+        author.sees "needs a token"
         author.edit(
           "fsm.lua",
           "return fsm",
@@ -181,6 +182,53 @@ describe("moonclave dev", function()
           select(2, author.screen:text():gsub("said 1", "")),
           "the restart shows an old line"
         )
+      end)
+    end
+  )
+
+  cluster.it(
+    "keeps the state in --data, and deploys changed files unless --no-reload",
+    function()
+      session(function(author)
+        local function save(factor)
+          author.save(
+            "fsm.lua",
+            ([[
+          local fsm = require "moonclave.app" { version = 1 }
+          function fsm.commands.bump(state)
+            state.n = (state.n or 0) + 1
+            print("bump", state.n)
+            return state.n * %d
+          end
+          return fsm]]):format(factor)
+          )
+        end
+        local function restart(...)
+          author.types "exit"
+          assert.equal(0, author.screen:ended())
+          author.screen:close()
+          author.start("--nodes=1", "--data=data", ...)
+        end
+        os.remove(author.folder .. "/shop/api.lua")
+        os.remove(author.folder .. "/shop/sim.lua")
+        save(1)
+        author.start("--nodes=1", "--data=data", "--log-level=info")
+        author.sees "n1 host:"
+        author.sees(author.url .. "/v1/command/bump")
+        assert.equal(1, tonumber(author.asks("/v1/command/bump", "{}")))
+        restart "--no-reload"
+        author.types "reset"
+        author.sees "reset does not delete --data"
+        save(10)
+        restart "--no-reload"
+        author.sees "is not the cluster's"
+        author.sees "to stop"
+        assert.equal(2, tonumber(author.asks("/v1/command/bump", "{}")))
+        restart()
+        author.sees "reloaded fsm.lua; state kept"
+        assert.equal(30, tonumber(author.asks("/v1/command/bump", "{}")))
+        author.sees "bump 3"
+        assert.not_matches("bump%s+[12]%s", author.screen:text())
       end)
     end
   )

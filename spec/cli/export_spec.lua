@@ -522,7 +522,7 @@ describe("a cluster's state", function()
         "`export` shows expiry times",
         complaint(1, repl "expires(state, 'items')")
       )
-      assert.matches("only the prompt of `moonclave cluster`", complaint(1, repl 'kill "n1"'))
+      assert.matches("only the REPL of `moonclave dev`", complaint(1, repl 'kill "n1"'))
       assert.equal("nil", eval("x = nil", "x"))
       assert.matches(
         "there is no name stat: did you mean state%?",

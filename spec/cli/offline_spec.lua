@@ -417,7 +417,23 @@ describe("moonclave repair doctor", function()
           assert.matches(why, expect.exit(2, run(table.unpack(words))), 1, true)
         end
       end
-      assert.matches("this is a file", expect.exit(2, run("cluster", "--data", file)), 1, true)
+      assert.matches(
+        "this is a file",
+        expect.exit(
+          2,
+          run(
+            "dev",
+            "examples/counter.lua",
+            "--port=" .. require "support.cluster".free_port(),
+            "--http-port=" .. require "support.cluster".free_port(),
+            "--nodes=1",
+            "--data",
+            file
+          )
+        ),
+        1,
+        true
+      )
     end)
   )
 

@@ -7,12 +7,17 @@
 --   ```console varies         in this block, numbers, hashes and the width of columns may differ
 --   ```text                   needs a fault or a package: the spec that has it uses `quotes` and
 --                             `command`
---   moonclave cluster app     in a ```sh block or in the text, starts three nodes
---   Save this as `FILE`:      before a block, writes that file. A ```lua block needs this line or
+--   moonclave dev APP         in a ```sh block or in the text, starts three nodes. It may have the
+--                             flags --no-reload and --redis-port 6380. Without --no-reload, each
+--                             command waits until the nodes serve the app's present files
+--   NAME=value moonclave dev  sets the nodes' environment; the value may be $(moonclave secret)
+--   Save this as `FILE`:      before any block, writes that file. A ```lua block needs this line or
 --                             the next
 --   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
 local commands = require "moonclave.cli.shell.commands"
+local fsm = require "moonclave.fsm"
+local moonclave = require "moonclave"
 local shell = require "support.shell"
 
 local reader = {}
@@ -55,19 +60,42 @@ function reader:__close()
   end
 end
 
-function reader:start(app, redis)
+-- Runs `moonclave dev`. `variables` is the text of the shell's assignments before the command.
+function reader:start(app, flags, variables)
   if self.nodes then stop(self.nodes, "sigterm") end
-  self.nodes = cluster.process(cluster.program, {
-    "cluster",
+  local reloads = not flags:find "%-%-no%-reload"
+  local line = ("%s exec '%s' dev %s --port=5001 --http-port=9091%s%s"):format(
+    variables:gsub("build/moonclave", "moonclave"),
+    cluster.program,
     app,
-    "--port=" .. self.port,
-    "--http-port=" .. self.port + 3,
-    redis and "--redis-port=" .. self.real["6380"] or nil,
-  }, { cwd = self.folder })
+    flags:match " %-%-redis%-port 6380" or "",
+    reloads and "" or " --no-reload"
+  )
+  self.nodes = cluster.process("sh", self:shell(line), { cwd = self.folder })
+  self.app = reloads and self.folder .. "/" .. app
+  self.served = self.app and fsm.bundle(self.app)
   cluster.eventually("the cluster is ready", function()
     local output = cluster.read_file(self.nodes.log)
-    return output:find "The cluster is ready", output
+    return output:find "Ctrl%-C to stop", output
   end)
+end
+
+-- Waits until every node serves the app's present files.
+function reader:await_reload()
+  local bundle = self.app and fsm.bundle(self.app)
+  if bundle == self.served then return end
+  local hash = ("%016x"):format(select(2, fsm.files(bundle)))
+  for port = self.port, self.port + 2 do
+    local address = "127.0.0.1:" .. port
+    local client <close> =
+      assert(moonclave.connect { addresses = { address }, session = false })
+    cluster.eventually("the saved files are deployed", function()
+      local status = client:status { address = address }
+      return status and status.ready and status.app.hash == hash,
+        cluster.read_file(self.nodes.log)
+    end)
+  end
+  self.served = bundle
 end
 
 -- Adds --addr after the name of a command that connects. `second` is the next word with its space,
@@ -159,6 +187,7 @@ end
 -- A command that only reads is repeated until it prints what is shown: people type more slowly than
 -- a spec.
 function reader:type(command, shown, varies)
+  self:await_reload()
   local job, name = command:match "^(.*) & (%w+)=%$!$"
   if job then
     assert(not self.jobs[name], command)
@@ -206,10 +235,9 @@ end
 function reader:follow(page)
   local count = 0
   for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do
-    local app, flags = (kind == "sh" and block or before):match(
-      "moonclave cluster (%l[%w/.]*%w)([^`\n]*)"
-    )
-    if app then self:start(app, flags:find "redis%-port 6380") end
+    local text = kind == "sh" and block:gsub("\\\n", "") or before
+    local head, app, flags = text:match "([^`\n]*)moonclave dev (%l[%w/._-]*%w)([^`\n]*)"
+    if app then self:start(app, flags, head:match "^[%u%d_]+=.* " or "") end
     assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
     local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")
     for command, shown in typed:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do

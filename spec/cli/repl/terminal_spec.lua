@@ -482,12 +482,13 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:expect "\nn1 leader t%d+ #%d+>$"
   end)
 
-  cluster.it("is opened by `moonclave cluster`, and stops the cluster when it exits", function()
+  cluster.it("is opened by `moonclave dev`, and stops the cluster when it exits", function()
     local folder = cluster.folder()
     local port, http = cluster.free_port(), cluster.free_port()
     local screen <close> = screens.open({
       cluster.program,
-      "cluster",
+      "dev",
+      "--no-open",
       "examples/counter.lua",
       "--nodes",
       "1",
@@ -498,11 +499,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       "--data",
       folder .. "/data",
     }, { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
-    local text = screen:expect "\nn1 leader t%d+ #%d+>$"
-    assert.is_truthy(
-      text:find("The nodes' logs continue in\n  " .. folder .. "/data/cluster.log\n", 1, true),
-      text
-    )
+    screen:expect "\nn1 leader t%d+ #%d+>$"
     -- Both the app and the REPL have an `add`, and the REPL's keeps the short name.
     screen:type 'add{ name = "x", by = 3 }\n'
     screen:expect(
@@ -514,7 +511,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     cancel(screen, "n1 leader t%d+ #%d+>") -- Ctrl-C is the REPL's alone
     screen:keys "C-d"
     assert.equal(0, screen:ended())
-    assert.is_truthy(cluster.read_file(folder .. "/data/cluster.log"):find("n1 | .*stopped"))
+    assert.equal(0, (cluster.moonclave("inspect", "log", folder .. "/data/n1")))
     cluster.remove(folder)
   end)
 end)

@@ -4,18 +4,13 @@ local cluster = require "moonclave.cli.cluster"
 local credentials = require "moonclave.client.credentials"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
+local hints = require "moonclave.cli.dev.hints"
+local program = require "moonclave.program"
 local reloads = require "moonclave.cli.dev.reload"
 local setup = require "moonclave.cli.nodes.setup"
 local shows = require "moonclave.cli.dev.show"
 local tty = require "moonclave.tty"
 local process = require "moonclave.process"
-
-local FLAGS = { { "no-open", "do not open the page in a browser" } }
-for _, row in ipairs(require "moonclave.cli.command.cluster".flags) do
-  if row[1] ~= "data" and row[1] ~= "log-level" and not row.hidden then
-    table.insert(FLAGS, #FLAGS, row)
-  end
-end
 
 -- Without a display, xdg-open would start a text browser.
 local OPEN =
@@ -24,47 +19,43 @@ local OPEN =
 local dev = {}
 dev.__index = dev
 
--- Returns true if a new cluster could start with the app.
+-- Returns true if a new cluster could start with the app, and keeps the app in `bundle`.
 function dev:loads()
-  local fine, err = pcall(setup.read_app, self.options[1], self.options)
-  if fine then return true end
+  local fine, result = pcall(setup.read_app, self.options[1], self.options)
+  if fine then
+    self.bundle = result
+    return true
+  end
   self.show:problem(
     "error",
-    err.message:gsub("^the app .- is not valid: ", ""),
+    result.message:gsub("^the app .- is not valid: ", ""),
     (fsm.bundle(self.options[1]))
   )
   self.show:say("waiting", "a new cluster needs an app that loads")
 end
 
 function dev:welcome()
-  local page = ("http://127.0.0.1:%d/ui/"):format(self.http_ports[1])
-  local secret = credentials.secret_file and " --secret-file " .. credentials.secret_file
-  local token = secret
-    and ("\nThe page and curl need a token: %s token --name me --role admin%s"):format(
-      arg[0],
-      secret
-    )
-  self.show:say(
-    "ready",
-    page
-      .. (token or "")
-      .. "\nSave a file to reload. "
-      .. (
-        self.has_prompt and 'Type reset for a fresh state, or kill "n1" to try a failure.'
-        or ("For a prompt: %s repl 127.0.0.1:%d%s\nCtrl-C ends it."):format(
-          arg[0],
-          self.ports[1],
-          secret or ""
-        )
-      )
-  )
-  if not self.options.no_open and not self.opened then os.execute(OPEN:format(page)) end
-  self.opened = true
+  local options = self.options
+  local dashboard = ("http://127.0.0.1:%d/ui/"):format(self.http_ports[1])
+  local api = fsm.files(self.bundle)["api.lua"] or ""
+  local is_kv = api:find('"PUT /kv/:key"', 1, true) ~= nil
+  local lines = {
+    "The dashboard is at "
+      .. dashboard
+      .. (credentials.secret_file and " and needs a token" or ""),
+    "Try the app in another terminal:",
+    hints(is_kv, "127.0.0.1:" .. self.ports[1], self.http_ports, options.redis_port),
+    (options.no_reload and "" or "Save a file to reload the app. ")
+      .. ("Press Ctrl-%s to stop."):format(self.has_repl and "D" or "C"),
+  }
+  self.show:say("ready", table.concat(lines, "\n"))
+  if self.opens_browser then os.execute(OPEN:format(dashboard)) end
+  self.opens_browser = false
 end
 
--- Runs a new cluster. Returns the exit code, or nil if the user wants a fresh state.
+-- Runs a cluster. Returns the exit code, or nil if the user wants a fresh state.
 function dev:run_cluster()
-  local folder <close> = setup.make_folder()
+  local folder <close> = setup.make_folder(self.options.data)
   local reload, show, addresses, held, restart_wanted = self.reload, self.show, {}, {}, false
   local plan = {
     nodes = setup.plan_nodes(
@@ -72,16 +63,20 @@ function dev:run_cluster()
       folder.path,
       self.ports,
       self.http_ports,
-      self.has_prompt
+      self.has_repl
     ),
-    stop_s = 10,
-    prompt = self.has_prompt,
+    stop_s = (self.options.settings.stop_timeout_ms or 10000) / 1000,
+    has_repl = self.has_repl,
   }
   for i, node in ipairs(plan.nodes) do
     addresses[i] = node.address
+    node.replays = program.folder(folder.path .. "/" .. node.id) ~= nil
   end
-  reload.running, reload.rejected = fsm.bundle(self.options[1]), false
-  reload.saved = nil -- makes the reloader check this version, too
+  -- Errors quote source lines only if the running version is known. Existing data has its own
+  -- version until the first reload, and with --no-reload the user deploys other versions.
+  local is_known = not (plan.nodes[1].replays or self.options.no_reload)
+  reload.running, reload.rejected = is_known and self.bundle or nil, false
+  reload.saved = nil -- makes the reloader deploy and check the present files
   function plan.ready() self:welcome() end
   local function show_line(node, line, replays)
     if reload.deploying then -- it is not yet known which version the line is about
@@ -92,6 +87,9 @@ function dev:run_cluster()
   end
   function plan.print(_, node, line) show_line(node, line, plan.nodes[node].replays or false) end
   function plan.reset()
+    if self.options.data then
+      return nil, ("reset does not delete --data: exit, and remove %s"):format(folder.path)
+    end
     restart_wanted = self:loads()
     if restart_wanted then plan:stop() end
     return nil, "the state is kept, because the app does not load"
@@ -102,12 +100,15 @@ function dev:run_cluster()
     while held[1] and not reload.deploying do
       show_line(table.unpack(table.remove(held, 1)))
     end
-    if reload:is_saved() then reload:start(table.concat(addresses, ",")) end
+    if not self.options.no_reload and reload:is_saved() then
+      reload:start(table.concat(addresses, ","))
+    end
     if show.closed then plan:stop() end
   end
   show:say(
     "starting",
     ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or "")
+      .. (self.options.data and ", with data in " .. folder.path or "")
   )
   local status = children.run(plan)
   show.out = io.stdout
@@ -116,40 +117,86 @@ function dev:run_cluster()
 end
 
 return {
-  summary = "run an app while you write it, and reload it on save",
+  summary = "run an app on a local cluster, and reload it on save",
   usage = "APP [flags]",
   help = [[
-Starts a local cluster, and opens its page with $BROWSER or xdg-open. When you save a file of the app, the new
-version is deployed and checked. The state is kept; if `version` is higher, migrate converts it. All data is
-removed at the end.
+Starts a cluster on this machine, and prints how to try the app. When you save a file of the app,
+the new version is deployed and checked, and the state is kept. If the new version does not load,
+the old one keeps running. The output shows what the app logs, and each error with its source line.
 
-At a terminal there is a prompt, as in `moonclave cluster`: it calls the app, reads `state`, and kills, pauses and
-partitions nodes. There, reset starts again with a fresh state, and Ctrl-D ends everything.
+At a terminal, the command also opens the dashboard (with $BROWSER or xdg-open) and a REPL. In the
+REPL you can call the app, read `state`, start again with reset, and cause failures with kill "n2",
+pause "n2" or partition "n2". To make partitions possible, RPC traffic passes through a relay
+process, so use --no-repl when you measure speed.
 
-Errors are shown with file, line and source: those of loading, the findings of `moonclave check`, and failures of
-commands, queries, timers, handlers and tasks. If the new version does not load, the old one keeps running.
+The data is removed at the end, unless you give --data. If the app's files have changed since that
+data was last used, they are deployed as soon as the cluster is ready, except with --no-reload.
 
   moonclave dev shop
-  moonclave dev counter.lua --nodes 1 --no-open
+  moonclave dev counter.lua --nodes 5 --data data
 ]],
   arguments = { "APP" },
   needs = 1,
-  flags = FLAGS,
+  flags = {
+    { "nodes", "number of nodes (3)", value = "N", min = 1, max = 9, default = 3 },
+    {
+      "port",
+      "port of n1 for nodes and RPC; n2 has the next one, and so on (5001)",
+      value = "PORT",
+      min = 1,
+      max = 65000,
+    },
+    {
+      "http-port",
+      "HTTP port of n1; n2 has the next one, and so on (9091)",
+      value = "PORT",
+      min = 1,
+      max = 65000,
+    },
+    {
+      "redis-port",
+      "port of n1 for Redis clients; n2 has the next one, and so on (none)",
+      value = "PORT",
+      min = 1,
+      max = 65000,
+    },
+    {
+      "data",
+      "keep data in DIR/n1 ... (a temporary folder, removed at the end)",
+      value = "DIR",
+    },
+    {
+      "log-level",
+      "show the nodes' own log from this level: debug, info, warn, error (warn)",
+      value = "LEVEL",
+      one_of = { "debug", "info", "warn", "error" },
+    },
+    { "config", "a Lua config file for every node", value = "FILE" },
+    { "no-reload", "do not deploy the app when a file is saved" },
+    { "no-repl", "do not open a REPL" },
+    { "no-open", "do not open the dashboard in a browser" },
+    { "relay", hidden = true }, -- runs the relay of one node, which the argument describes
+  },
   settings = true,
   run = function(options)
+    if options.relay then
+      return nil, nil, require "moonclave.cli.nodes.relay".run(options[1])
+    end
     flags.check_settings(options.settings)
     local bundle, code, problem = fsm.bundle(options[1])
     if not bundle then cluster.fail(code, "%s", problem) end
     setup.read_config(options)
-    options.log_level = "debug" -- this level logs the failures of commands and queries
-    local show = shows.new(options[1], io.stdout)
+    local show = shows.new(options[1], io.stdout, options)
+    local at_terminal = tty.isatty(0) and tty.isatty(1)
     local self = setmetatable({
       options = options,
       show = show,
       reload = reloads.new(options[1], show),
-      has_prompt = not options.no_repl and tty.isatty(0) and tty.isatty(1),
+      has_repl = not options.no_repl and at_terminal,
+      opens_browser = not options.no_open and at_terminal,
     }, dev)
-    while not (self.reload:is_saved() and self:loads()) do
+    if options.no_reload then self.bundle = setup.read_app(options[1], options) end
+    while not (self.bundle or self.reload:is_saved() and self:loads()) do
       if process.take_signal() or show.closed then return end
       cluster.sleep(0.05)
     end

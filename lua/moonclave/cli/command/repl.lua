@@ -33,7 +33,6 @@ history. NO_COLOR is respected.
     flags.CONFIG,
     -- from nodes/children.lua
     { "nodes", hidden = true, value = "FOLDER" },
-    { "reset", hidden = true },
     {
       "expressions",
       hidden = true,

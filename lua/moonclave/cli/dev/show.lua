@@ -8,13 +8,18 @@ show.__index = show
 
 local COLOURS = { error = 31, warning = 33, ready = 32, reloaded = 32 }
 local INDENT = "\n" .. (" "):rep(19)
+local LEVELS = { debug = 1, info = 2, warn = 3, error = 4 }
 local POSITIONS_MAX = 3
 local REPEAT_S = 2
 local POSITION = "([%w_./\128-\255-]+%.lua):(%d+)"
 
-function show.new(app, out)
+-- `options` may have the flags log_level and no_reload.
+function show.new(app, out, options)
   local colour = out == io.stdout and tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
-  return setmetatable({ app = app, out = out, colour = colour, seen = {} }, show)
+  return setmetatable(
+    { app = app, out = out, colour = colour, seen = {}, options = options or {} },
+    show
+  )
 end
 
 function show:say(label, text)
@@ -73,15 +78,20 @@ function show:is_repeated(node, text, is_problem, now)
 end
 
 -- Returns the label for a line of a log, or nil if the line is not shown.
-local function label_of(level, component, text)
-  if text == "the app is loaded" or text:find "^the app in .* is not the cluster's" then
+function show:label_of(node, level, component, text)
+  if text == "the app is loaded" then return end
+  -- The reloader is about to deploy the files.
+  if text:find "^the app in .* is not the cluster's" and not self.options.no_reload then
     return
   end
   -- Skip the timer's line, because the command's own line has a traceback.
   if text:find "^timer .*: command_failed: " then return end
   if level == "ERROR" or level == "DEBUG" and component == "fsm" then return "error" end
-  if level == "WARN" then return "warning" end
-  if component == "fsm" or component == "app" then return "log" end
+  local is_app = component == "fsm" or component == "app"
+  if not is_app and LEVELS[level:lower()] < LEVELS[self.options.log_level or "warn"] then
+    return
+  end
+  return level == "WARN" and "warning" or is_app and "log" or "n" .. node
 end
 
 -- Handles a line of a node's log. `bundle` is the app that runs, and `now` is in seconds. While a
@@ -93,7 +103,8 @@ function show:log(node, line, bundle, now, replays)
     level, component, text = "INFO", "app", line
   end
   if replays and component == "fsm" then return end
-  local label = label_of(level, component, text)
+  local label = self:label_of(node, level, component, text)
+  if label == "n" .. node then return self:say(label, component .. ": " .. text) end
   if not label or self:is_repeated(node, (text:gsub("^id %x+: ", "")), label ~= "log", now) then
     return
   end

@@ -1,4 +1,4 @@
--- Runs the nodes of `moonclave cluster` as child processes: starts them, shows their logs, opens a
+-- Runs the nodes of `moonclave dev` as child processes: starts them, shows their logs, opens a
 -- REPL when all are ready, and stops them. Each node stops when its standard input ends. That input
 -- is a pipe from this process, so no node outlives this process, even if this process is killed.
 local channel = require "moonclave.channel"
@@ -8,7 +8,6 @@ local mailboxes = require "moonclave.cli.nodes.mailbox"
 local moonclave = require "moonclave"
 local program = require "moonclave.program"
 local setup = require "moonclave.cli.nodes.setup"
-local tty = require "moonclave.tty"
 local process = require "moonclave.process"
 
 local M = {}
@@ -21,28 +20,26 @@ local SIGINT, SIGTERM = 2, 15
 
 -- A relay needs two descriptors for each client of its node, so it raises its limit as the node
 -- does.
-local RELAY = 'ulimit -Sn "$(ulimit -Hn)" 2>/dev/null; exec "$0" cluster "$1"'
+local RELAY = 'ulimit -Sn "$(ulimit -Hn)" 2>/dev/null; exec "$0" dev --relay "$1"'
 
 ---@class moonclave.cli.nodes.children
 ---@field nodes { id: string, address: string, port: integer, words: string[] }[]
 ---  `words` is the node's command line
 ---@field stop_s number     how long a node may take to stop
 ---@field ready fun()       called when all nodes are ready
----@field prompt boolean true to open a REPL once all nodes are ready, and stop them when it ends
----@field log? string       the file for the nodes' logs while there is a REPL
----@field reset? fun(self): string?, string? the REPL's reset(), which returns the same values as an
+---@field has_repl boolean true to open a REPL once all nodes are ready, and stop them when it ends
+---@field reset fun(self): string?, string? the REPL's reset(), which returns the same values as an
 ---  action of faults.lua
 ---@field news? file* is set while there is a REPL, which shows the lines that are written to it
----@field print? fun(self, number: integer, line: string) receives the log lines instead of the
----  terminal
----@field tick? fun(self)   called in each step while the cluster runs
+---@field print fun(self, number: integer, line: string) receives the nodes' log lines
+---@field tick fun(self)   called in each step while the cluster runs
 ---@field signal? integer   is set to the signal that asked this process to end
 local children = {}
 children.__index = children
 
 local function complain(text, ...)
   io.stdout:flush()
-  io.stderr:write("moonclave: cluster: ", text:format(...), "\n")
+  io.stderr:write("moonclave: dev: ", text:format(...), "\n")
   return 1
 end
 
@@ -58,7 +55,7 @@ function children:stop()
   if self.kill_at then return end
   self.kill_at = channel.clock() + self.stop_s + KILL_AFTER_S
   if self.repl then self.repl:terminate() end
-  if self.prompt then faults.heal(self) end
+  if self.has_repl then faults.heal(self) end
   self:each "terminate"
 end
 
@@ -107,16 +104,6 @@ end
 
 -- ---- the logs ----
 
-function children:print(number, line)
-  local id = self.nodes[number].id
-  local head = self.colour
-      and not self.output
-      and ("\27[%dm%s |\27[0m "):format(31 + number % 6, id)
-    or id .. " | "
-  -- Stop the cluster if the output was closed.
-  if not (self.output or io.stdout):write(head, line, "\n") then self:stop() end
-end
-
 -- A node whose relay has ended cannot be reached, so it is stopped.
 function children:check_relay(node)
   if not node.relay or not node.relay:ended() then return end
@@ -144,7 +131,6 @@ function children:listen(node)
   end
   node.rest = text:match "[^\n]*$"
   if ending and node.rest ~= "" then self:print(number, node.rest) end
-  if not (self.output or io.stdout):flush() then self:stop() end
   if not ending then return end
   if node.relay then node.relay:kill() end
   node.over, node.relay, node.rest, node.is_paused = true, nil, nil, false
@@ -165,13 +151,13 @@ end
 function children:launch(node)
   node.child, node.over, self.running =
     process.run(program.path(), node.words), false, self.running + 1
-  node.relay = self.prompt
+  node.relay = self.has_repl
     and process.run("/bin/sh", {
       "sh",
       "-c",
       RELAY,
       program.path(),
-      ("--relay=%d,%d,%s"):format(node.port, node.child:pid(), self.partition_file),
+      ("%d,%d,%s"):format(node.port, node.child:pid(), self.partition_file),
     })
 end
 
@@ -190,7 +176,7 @@ function children:await()
   end
   self.all_ready = true
   self.ready()
-  if not self.prompt then return end
+  if not self.has_repl then return end
   local addresses = {}
   for i, node in ipairs(self.nodes) do
     addresses[i] = node.address
@@ -200,10 +186,9 @@ function children:await()
     "repl",
     table.concat(addresses, ","),
     "--nodes=" .. self.folder,
-    "--reset=" .. tostring(self.reset ~= nil),
     credentials.secret_file and "--secret-file=" .. credentials.secret_file or nil,
   }, true)
-  self.output, self.news = self.log and io.open(self.log, "a"), self.mailbox.news
+  self.news = self.mailbox.news
 end
 
 -- ---- requests from the REPL ----
@@ -258,7 +243,7 @@ function children:step()
     self:stop()
   end
   if not self.all_ready and not self.kill_at then self:await() end
-  if self.tick and self.all_ready and not self.kill_at then self:tick() end
+  if self.all_ready and not self.kill_at then self:tick() end
   if self.running == 0 and not self.kill_at and not self.repl then
     self.status, self.kill_at = complain "all nodes have ended", math.huge
   elseif self.running > 0 and self.kill_at and channel.clock() > self.kill_at then
@@ -275,11 +260,10 @@ end
 ---@return integer status  the exit code
 function M.run(plan)
   local self = setmetatable(plan, children)
-  local no_colour = os.getenv "NO_COLOR" or ""
-  self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, 0
+  self.status, self.running = 0, 0
   self.signal = process.take_signal()
   if self.signal then return 0 end
-  local folder <close> = self.prompt and setup.make_folder() or nil
+  local folder <close> = self.has_repl and setup.make_folder() or nil
   if folder then
     self.folder, self.mailbox = folder.path, mailboxes.open(folder.path)
     self.partition_file = folder.path .. "/partition"

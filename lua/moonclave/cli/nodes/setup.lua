@@ -1,4 +1,4 @@
--- Prepares a cluster on this machine, for `cluster` and `dev`: the app, ports, a folder, the nodes'
+-- Prepares a cluster on this machine, for `moonclave dev`: the app, ports, a folder, the nodes'
 -- command lines.
 local config = require "moonclave.cli.shell.config"
 local credentials = require "moonclave.client.credentials"
@@ -13,10 +13,8 @@ local M = {}
 
 -- ---- the app ----
 
--- Loads the app, so that an error is shown once, not by each node. Returns whether it serves
--- /kv/KEY.
+-- Loads the app, so that an error is shown once, not by each node. Returns its bundle.
 function M.read_app(path, options)
-  if not path then return true end
   local bundle, code, problem = fsm.bundle(path)
   if not bundle then fail(code, "%s", problem) end
   local machine = fsm.new(options.settings)
@@ -25,8 +23,7 @@ function M.read_app(path, options)
     -- With a config file, init may depend on its values, so the nodes report any error instead.
     fail(code, "the app %s is not valid: %s", path, problem)
   end
-  local api = fsm.files(bundle)["api.lua"] or ""
-  return api:find('"PUT /kv/:key"', 1, true) ~= nil
+  return bundle
 end
 
 -- Reads the nodes' config file, if there is one. From now on this process uses the secret that it
@@ -96,8 +93,7 @@ function M.remove(path)
   os.remove(path)
 end
 
-local temporary = { is_temporary = true, __close = function(folder) M.remove(folder.path) end }
-temporary.__index = temporary
+local temporary = { __close = function(folder) M.remove(folder.path) end }
 
 -- Creates the data folder, or a temporary one without `path`. Closing the result deletes a
 -- temporary folder.
@@ -137,20 +133,20 @@ function M.plan_nodes(options, folder, ports, http_ports, has_relays)
     local words = {
       "moonclave",
       "start",
+      options[1],
       "--id=" .. id,
       "--addr=" .. (has_relays and relay.NODE_HOST .. ":" .. port or address),
       "--http=127.0.0.1:" .. http_ports[i],
       "--peers=" .. table.concat(peers, ","),
       "--data=" .. folder .. "/" .. id,
+      "--log-level=debug", -- this level logs the failures of commands and queries
       "--stop-with-stdin",
     }
-    if options[1] then table.insert(words, 3, options[1]) end
     if options.redis_port then
       words[#words + 1] = "--redis=127.0.0.1:" .. options.redis_port + i - 1
     end
     if has_relays then words[#words + 1] = "--advertise=" .. address end
     if not options.data then words[#words + 1] = "--temporary-data" end
-    if options.log_level then words[#words + 1] = "--log-level=" .. options.log_level end
     if options.config then words[#words + 1] = "--config=" .. options.config end
     for name, value in pairs(options.settings) do
       words[#words + 1] = ("--%s=%d"):format(name, value)

@@ -95,7 +95,7 @@ local function report(err, json)
 end
 
 -- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list),
--- `json` and `yes`; and in a local cluster `nodes` and `reset`, for nodes.lua.
+-- `json` and `yes`; and in a local cluster `nodes`, for nodes.lua.
 function M.main(options)
   local interactive = not options.expressions
     and not options.json
@@ -116,7 +116,6 @@ function M.main(options)
     yes = options.yes,
     program = arg and arg[0],
     nodes = options.nodes,
-    can_reset = options.reset,
     print = function(text) io.stdout:write(text, "\n") end,
     style = {
       format = options.json and "json" or "table",

@@ -1,4 +1,4 @@
--- The additional functions that the REPL has in `moonclave cluster` and `moonclave dev`. The
+-- The additional functions that the REPL has in `moonclave dev`. The
 -- process that runs the nodes does the work (../nodes/faults.lua).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
@@ -41,12 +41,12 @@ local ROWS = {
     { "partition(leader())", 'partition("n1", "n2")', "heal()" },
   },
   { "heal", "heal()", "end all partitions and pauses", nil, { "heal()" } },
-}
-local RESET = {
-  "reset",
-  "reset()",
-  "start again with a fresh state",
-  "All data is removed, and init runs again.",
+  {
+    "reset",
+    "reset()",
+    "start again with a fresh state",
+    "All data is removed, and init runs again.",
+  },
 }
 
 -- Returns the lines that the parent has sent since the last call, or nil.
@@ -58,9 +58,8 @@ local function news(mailbox)
   return lines[1] and table.concat(lines, "\n")
 end
 
--- Puts the functions into `env`, and sets session.news. `folder` has the mailbox. `reset` exists
--- only if `can_reset`.
-function M.install(session, env, folder, can_reset)
+-- Puts the functions into `env`, and sets session.news. `folder` has the mailbox.
+function M.install(session, env, folder)
   local mailbox, unanswered = mailboxes.open(folder), 0
   function session.news() return news(mailbox) end
   local function show(text)
@@ -123,13 +122,10 @@ function M.install(session, env, folder, can_reset)
 
   function env.heal() ask("heal", {}) end
 
-  if can_reset then
-    function env.reset() ask("reset", {}) end
-  end
+  function env.reset() ask("reset", {}) end
 
   session.local_addresses = session.addresses
   table.move(ROWS, 1, #ROWS, #help.functions + 1, help.functions)
-  help.functions[#help.functions + 1] = can_reset and RESET or nil
 end
 
 return M

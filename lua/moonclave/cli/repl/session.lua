@@ -80,9 +80,7 @@ local LOCAL_ONLY = { kill = true, start = true, pause = true, partition = true, 
 
 -- Returns advice about an unknown global. `known` lists the globals that exist.
 local function advice(name, known)
-  if LOCAL_ONLY[name] then
-    return "only the prompt of `moonclave cluster` and `moonclave dev` has it"
-  end
+  if LOCAL_ONLY[name] then return "only the REPL of `moonclave dev` has it" end
   if name == "expires" then
     return "`export` shows expiry times, and a query of the app can return them"
   end
@@ -130,7 +128,7 @@ end
 --   ask(question)      returns a boolean, or nil if there is no terminal
 --   yes                true to skip confirmations
 --   style              as for printer.show
---   nodes, can_reset   only in a local cluster (nodes.lua)
+--   nodes              only in a local cluster (nodes.lua)
 function session.new(options)
   local self = setmetatable({
     client = options.client,
@@ -163,9 +161,7 @@ function session.new(options)
   end
   functions.install(self, env)
   state.install(self, env)
-  if options.nodes then
-    require "moonclave.cli.repl.nodes".install(self, env, options.nodes, options.can_reset)
-  end
+  if options.nodes then require "moonclave.cli.repl.nodes".install(self, env, options.nodes) end
   local fallbacks
   self.shell, fallbacks = shell.functions(self)
   for name, f in pairs(state.ranges) do

@@ -33,7 +33,7 @@ local M = {}
 
 -- The commands and groups as `moonclave help` lists them.
 local SECTIONS = {
-  { heading = "Write and test an app", "new", "dev", "cluster", "repl", "check", "sim" },
+  { heading = "Write and test an app", "new", "dev", "repl", "check", "sim" },
   { heading = "Run a cluster", "start", "deploy", "member", "config", "secret", "token" },
   { heading = "Watch a cluster", "status", "top", "health", "events", "monitor", "bench" },
   {

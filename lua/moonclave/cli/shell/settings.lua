@@ -6,7 +6,7 @@ local program = require "moonclave.program"
 local M = {}
 
 M.INTRODUCTION = [[
-Each setting is a flag of `start`, `cluster` and `dev`, and a name in a config file (with _ for -). `moonclave config`
+Each setting is a flag of `start` and `dev`, and a name in a config file (with _ for -). `moonclave config`
 shows and changes the settings of a running cluster. The defaults suit most clusters.
 
   moonclave start --config node.lua --request-timeout-ms 2s --state-bytes-max 4GiB

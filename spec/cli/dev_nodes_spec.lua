@@ -1,4 +1,4 @@
--- `moonclave cluster` in a terminal: three nodes that one signal stops, and the faults that its
+-- `moonclave dev` in a terminal: three nodes that one signal stops, and the faults that its
 -- REPL can inject.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
@@ -15,17 +15,17 @@ local function processes_with(text)
   return found
 end
 
-describe("moonclave cluster --no-repl", function()
+describe("moonclave dev --no-repl", function()
   for _, signal in ipairs { "sigint", "sigterm" } do
     cluster.it(
       "starts nodes that answer, and leaves nothing behind after " .. signal,
       function()
         local folder = cluster.folder() -- the nodes' data are in a temporary folder within this one
         local screen <close> = screens.open(
-          { cluster.program, "cluster", "examples/counter.lua", "--no-repl" },
+          { cluster.program, "dev", "--no-open", "examples/counter.lua", "--no-repl" },
           { columns = 200, rows = 100, environment = { TMPDIR = folder } }
         )
-        screen:expect("\nCtrl%-C ends it%.", 60000)
+        screen:expect("Ctrl%-C to stop%.", 60000)
 
         local ids, parent, data_flag = {}, nil, "\0--data=" .. folder .. "/"
         for pid, line in pairs(processes_with(data_flag)) do
@@ -51,7 +51,7 @@ describe("moonclave cluster --no-repl", function()
   end
 end)
 
-describe("moonclave cluster", function()
+describe("moonclave dev", function()
   cluster.it(
     "has a REPL that pages the state, and kills, pauses and partitions nodes with a secret",
     function()
@@ -63,7 +63,13 @@ describe("moonclave cluster", function()
           ("return { secret_file = %q }"):format(folder .. "/secret")
         )
         local screen <close> = screens.open(
-          { cluster.program, "cluster", "examples/kv", "--config=" .. folder .. "/node.lua" },
+          {
+            cluster.program,
+            "dev",
+            "--no-open",
+            "examples/kv",
+            "--config=" .. folder .. "/node.lua",
+          },
           {
             columns = 200,
             rows = 100,
@@ -76,7 +82,7 @@ describe("moonclave cluster", function()
         end
         local first =
           screen:expect("(n%d) leader t%d+ #%d+>$", 60000):match "(n%d) leader t%d+ #%d+>$"
-        local hints = screen:text():match "on any node:\n(.- status %-%-addr [^\n]*)"
+        local hints = screen:text():match "another terminal:\n(.- status %-%-addr [^\n]*)"
         local code, said = cluster.execute("sh", { "-ec", "export no_proxy='*'\n" .. hints })
         assert.equal(0, code, said)
         assert.matches('{"revision":%d+}', said)
