@@ -606,7 +606,8 @@ describe("the Redis port", function()
       cluster.eventually("it is rejected", function() return other:call "INCR".err end)
       pusher:call("PUSH", "job")
       local reply = taker:receive()
-      if reply then rejected("^NOAUTH", reply) end -- or its grace period has ended, and it is closed
+      -- There is no reply if its grace period has ended, and it is closed.
+      if reply then rejected("^NOAUTH", reply) end
       assert.same({ "job" }, pusher:call("TAKE", 1))
       rejected("^EXECABORT", other:call "EXEC")
       assert.same(OK, other:call("AUTH", token "admin"))

@@ -242,7 +242,7 @@ describe("flow:child", function()
   end)
 
   it(
-    "whose compensation a deploy has removed suspends its open ancestor until the compensation is back",
+    "whose compensation a deploy has removed suspends its open ancestor until it is back",
     function()
       local SOURCE = [[
       function flows.define.main(flow) flow:child "mid" flow:wait "go" end

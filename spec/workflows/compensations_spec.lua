@@ -150,7 +150,8 @@ describe("flows.get has a warning", function()
       'compensation "note" may reverse',
     },
     ["finds no step for a compensation"] = {
-      'flow:command("note", {}) flow:add_compensation("note", {}) flow:wait "ok" flow:add_compensation("refund", order)',
+      'flow:command("note", {}) flow:add_compensation("note", {}) '
+        .. 'flow:wait "ok" flow:add_compensation("refund", order)',
       'compensation "refund" may reverse',
     },
     ["finds one compensation, and is unsure of the next"] = {
@@ -377,8 +378,8 @@ end)
 
 describe("the stored arguments of a compensation", function()
   it("can be replaced after a deploy, while the workflow runs its compensations", function()
-    local body =
-      'flow:add_compensation("note", { text = "old" }) flow:add_compensation("refund") flow:wait "go"'
+    local body = 'flow:add_compensation("note", { text = "old" }) '
+      .. 'flow:add_compensation("refund") flow:wait "go"'
     local app = apps.new(source(body))
     app:start "w"
     cancel(app)

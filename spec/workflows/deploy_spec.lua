@@ -4,7 +4,8 @@ local apps = require "workflows.support"
 local function main(body) return "function flows.define.main(flow, input) " .. body .. " end" end
 
 local OLD = main(
-  'flow:add_compensation("other") flow:all { function() flow:now() end } flow:wait "go" return "old"'
+  'flow:add_compensation("other") flow:all { function() flow:now() end } '
+    .. 'flow:wait "go" return "old"'
 ) .. " function fsm.commands.other() end"
 
 describe("a deploy with open workflows", function()

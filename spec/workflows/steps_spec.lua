@@ -147,7 +147,7 @@ describe("a workflow", function()
   end)
 
   it(
-    "does not keep its commands, or the command that woke it, from using math.random and fsm.command",
+    "lets its commands, and the command that woke it, use math.random and fsm.command",
     function()
       local app = apps.new [[
       function fsm.commands.roll() return fsm.command("note", { text = math.random(1, 1) }) end

@@ -315,7 +315,8 @@ function M.search(world, run, steps, instructions)
   end
   if not has_effect then return {} end
   local flow = setmetatable({ id = run.id, version = replay.version(world, run) }, {
-    __index = function(_, kind)
+    __index = function(_, method)
+      local kind = method == "add_compensation" and "compensation" or method
       return function(_, ...) return take_step(search, kind, ...) end
     end,
   })
