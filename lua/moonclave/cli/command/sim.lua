@@ -12,8 +12,8 @@ APP/sim.lua defines what clients ask, a model that judges the answers, and invar
 examples/kv/sim.lua to start). Without it, every command and query is called with made-up arguments.
 
 --deploy NEXT tests an upgrade: each seed deploys NEXT at some moment. A rejected deploy (its
---migrate fails on some
-state) counts as a violation, and so does an invariant that no longer holds afterwards.
+migrate fails on some state) counts as a violation, and so does an invariant that no longer holds
+afterwards.
 
 A failing seed is shrunk to a short schedule and printed, with a command that repeats it. Exit codes: 0 no violation, 1
 a violation (or an app or sim.lua that does not load), 2 wrong usage.

@@ -17,7 +17,7 @@ Roles, each with the rights of those before it: read (queries, status, metrics),
 leadership, snapshots, backups, settings), admin (deploy, restore, skip).
 
 --revoke waits until every member rejects the name. If one does not confirm that within 5 s, the
---exit code is 1.
+exit code is 1.
 ]],
   connects = true,
   flags = {

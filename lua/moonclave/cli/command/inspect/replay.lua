@@ -775,8 +775,7 @@ it; if it passes a gap, the exit code is 1. The first line tells which entries t
 replayed.
 
 --profile counts steps by command, function and line. --debug opens a prompt inside one command,
---with
-breakpoints. `moonclave help debugging` shows both at work. --query also takes a backup without a history.
+with breakpoints. `moonclave help debugging` shows both at work. --query also takes a backup without a history.
 
   moonclave inspect replay data/n1 --key prices.7
   moonclave inspect replay data/n1 --app shop-v2 --from 5000
