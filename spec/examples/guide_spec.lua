@@ -3,21 +3,27 @@ local cluster = require "support.cluster"
 local reader = require "support.reader"
 local uv = require "luv"
 
-local function follows(page)
-  cluster.it(page .. " print the output that it shows", function()
+-- Follows one page, or several pages that continue each other's example.
+local function follows(...)
+  local pages = { ... }
+  cluster.it(table.concat(pages, ", ") .. " print the output that it shows", function()
     cluster.in_folder(function(folder)
       assert(uv.fs_symlink(uv.cwd() .. "/examples", folder .. "/examples"))
       local someone <close> = reader.new(folder)
-      local _, commands = cluster.read_file(page):gsub("```text\n.-```", ""):gsub("\n *%$ ", "")
-      assert.is_true(commands > 0)
-      assert.equal(commands, someone:follow(page))
+      for _, page in ipairs(pages) do
+        local _, commands =
+          cluster.read_file(page):gsub("```text\n.-```", ""):gsub("\n *%$ ", "")
+        assert.is_true(commands > 0)
+        assert.equal(commands, someone:follow(page))
+      end
     end)
   end)
 end
 
 describe("the commands of", function()
   follows "README.md"
-  for _, topic in ipairs { "apps", "workflows", "operating", "backup", "security", "redis" } do
+  for _, topic in ipairs { "apps", "workflows", "operating", "tokens", "redis" } do
     follows(reader.path(topic))
   end
+  follows(reader.path "back-up", reader.path "restore-a-backup", reader.path "backup")
 end)

@@ -23,7 +23,7 @@ a node's own rocks.
 ---  which of [the app's users](users.md) sends an HTTP request that has no token of the cluster;
 ---  nil: nobody. It may wait
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"> says
----  [who may call what](security.md#who-may-call-what). A key is a command, a query, a route,
+---  [who may call what](security.md#access-rules). A key is a command, a query, a route,
 ---  "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands and queries, or SUBSCRIBE
 ---  for subscriptions on the Redis port. A key that covers nothing is an error. The rules apply to
 ---  clients, not to the app's own handlers, tasks and timers
@@ -39,7 +39,7 @@ a node's own rocks.
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
----[Who has made a call](security.md#who-has-called). The role "internal" stands for the app itself,
+---[Who has made a call](security.md#identifying-the-caller). The role "internal" stands for the app itself,
 ---as in timers and tasks. On a node without a secret, clients are admins with an empty name, except
 ---for the users and visitors of an app with api.authenticate.
 ---@class moonclave.caller

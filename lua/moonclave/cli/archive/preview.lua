@@ -241,7 +241,7 @@ function M.lines(preview)
     or next(overdue.rows)
     or preview.repeats[1]
   then
-    note "note:     for a way around this, see `moonclave help backup/getting-lost-data-back`"
+    note "note:     for a way around this, see `moonclave help recover-data`"
   end
   return lines
 end

@@ -88,7 +88,7 @@ the app and the settings are only in a backup. `moonclave help backup/export-and
 
 This needs the role `operate`. With --backup, the command reads a backup or a moment of an archive instead, and asks no
 node. No time passes in that state, so it still has what a timer, an expiry or keep_ms has removed since.
-`moonclave help backup/getting-lost-data-back` shows how to put that back.
+`moonclave help recover-data` shows how to put that back.
 
   moonclave export lost.jsonl --backup /mnt/archive/kv --to 81233 --table items
 

@@ -336,7 +336,7 @@ If anything fails before it, nothing changes. If a node lacks a secret that api.
 
 The time does not go back. So timers, expiries and keep_ms that are overdue take effect at once, and workflows, jobs and
 schedules act on the outside world again, in any cluster. The command lists them before it asks. To look at a backup or
-to get a part of it back, use `export --backup` and `sql --backup`: see `moonclave help backup/getting-lost-data-back`.
+to get a part of it back, use `export --backup` and `sql --backup`: see `moonclave help recover-data`.
 
 DIR is an archive of `moonclave backup --follow`. --to INDEX is the state after that entry, and --to TIME the state just
 before that time. A time is in UTC, unless it has an offset. `moonclave inspect log DIR` finds an entry.

@@ -40,7 +40,7 @@ function M.parse(url)
   if url:find "^rediss:" then
     flags.usage(
       "rediss:// is not supported: open a TLS tunnel, as `moonclave help "
-        .. "migrating/passwords-and-tls` shows"
+        .. "redis/connecting-to-a-protected-redis-server` shows"
     )
   end
   local login, rest = url:match "^redis://(.*)@(.*)$"
