@@ -253,7 +253,7 @@ describe("the guide's page about HTTP", function()
     local actions = sorted(shell.read "src/host/members/admin.c", '\n    {"(%l+)",')
     assert.is_true(#actions > 10)
     for _, name in ipairs(actions) do
-      assert.matches("\n|[^|]*`" .. name .. "`", page:match "\n## Actions\n.-\n## ")
+      assert.matches("\n|[^|]*`" .. name .. "`", page:match "\n## Admin actions\n.-\n## ")
     end
   end)
 

@@ -22,6 +22,9 @@ end
 
 describe("the commands of", function()
   follows "README.md"
+  follows(reader.path "actions")
+  follows(reader.path "backfill")
+  follows(reader.path "change-a-workflow")
   for _, topic in ipairs { "apps", "workflows", "operating", "tokens", "redis" } do
     follows(reader.path(topic))
   end

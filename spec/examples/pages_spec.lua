@@ -32,7 +32,7 @@ describe("the commands of", function()
     function()
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
-        assert.equal(10, someone:follow "lua/moonclave/guide/reference/sql.md")
+        assert.equal(7, someone:follow "lua/moonclave/guide/reference/sql.md")
       end)
     end
   )

@@ -51,7 +51,8 @@ through a step are JSON of at most 256 KiB.
 
 ---The second argument of a function in `api.actions`.
 ---@class moonclave.workflows.call
----@field key string 32 hexadecimal digits, the same in all attempts: use it as an idempotency key
+---@field key string an idempotency key, which is the same in all attempts: 32 hexadecimal digits in
+---  a workflow, and the job's id in a queue
 ---@field attempt integer     from 1. It also counts attempts that were released or lost
 ---@field failures integer    how many earlier attempts count towards the option `attempts`
 ---@field id string|integer   of the workflow, or of the job in a queue

@@ -1,5 +1,5 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
--- the requests of unreliable workers (../sim/workers). guide/reference/workflows.md describes the
+-- the requests of unreliable workers (../sim/workers). guide/reference/testing.md describes the
 -- settings.
 local fronts = require "moonclave.sim.front"
 local history = require "moonclave.workflows.history"

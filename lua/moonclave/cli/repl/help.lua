@@ -253,7 +253,7 @@ M.functions = {
     "admin",
     'admin("ACTION", { ... })',
     "call any admin action",
-    'help "http/actions" lists the actions.',
+    'help "http/admin-actions" lists the actions.',
     { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' },
   },
   {
