@@ -304,7 +304,7 @@ describe("an attempt", function()
     function()
       local app = apps.new [[
       function flows.define.main(flow)
-        flow:add_compensation("note", { text = "undone" })
+        flow:add_compensation("note", { text = "reversed" })
         flow:first { function() flow:call "x" end, function() flow:sleep(5000) end }
         flow:command("note", { text = "continued" })
       end]]
@@ -314,7 +314,7 @@ describe("an attempt", function()
       app:pass(4000)
       assert.equal("running", app:get "w".status)
       app:pass(1000)
-      assert.same({ "cancelled", "undone" }, { app:get "w".status, app:notes() })
+      assert.same({ "cancelled", "reversed" }, { app:get "w".status, app:notes() })
       app:assert_no_calls()
     end
   )

@@ -149,7 +149,7 @@ describe("flow:child", function()
     assert.is_true(app:must("flows.delete", { id = first.id }))
   end)
 
-  it("is cancelled with its parent, which compensates after the child has", function()
+  it("is cancelled with its parent, and runs its compensations first", function()
     local app = started(apps.new(ITEM .. [[
       function flows.define.main(flow) flow:add_compensation("note", { text = "parent" }) flow:child("mid") end
       function flows.define.mid(flow)
@@ -187,7 +187,7 @@ describe("flow:child", function()
     assert.equal(0, total(app))
   end)
 
-  it("is reached by a forced cancel although its ancestors have begun to compensate", function()
+  it("is reached by a forced cancel while its ancestors are compensating", function()
     local app = started(main [[
         flow:add_compensation("note", { text = input and "compensation-middle" or "compensation-top" })
         if not input then return flow:child("main", true) end

@@ -20,7 +20,7 @@ local function cancel(app)
   return { app:get "w".status, app:notes() }
 end
 
-describe("a cancel runs a compensation that stands behind", function()
+describe("cancelling  runs a compensation that is registered after", function()
   for what, body in pairs {
     ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end '
       .. 'flow:add_compensation("note", { text = "p1" })',
@@ -71,7 +71,7 @@ describe("a cancel runs a compensation that stands behind", function()
   end)
 end)
 
-describe("a cancel does not run the compensation", function()
+describe("cancelling  does not run the compensation", function()
   for what, body in pairs {
     ["of a step that has not happened"] = 'flow:call("ship", order) '
       .. 'flow:add_compensation("note", { text = order.item })',
@@ -262,7 +262,7 @@ describe("a compensation that may belong to either of two calls", function()
   end)
 end)
 
-describe("a failure runs a compensation that stands behind", function()
+describe("a failure runs a compensation that is registered after", function()
   for what, body in pairs {
     ["the rejected call"] = 'flow:call "ship"',
     ["the rejected branch"] = 'flow:all { function() flow:call "ship" end, '

@@ -567,7 +567,7 @@ describe("compensations", function()
   end)
 
   it(
-    "include that of a call in progress, even if commands come before its flow:add_compensation",
+    "run for a call in progress, even if commands precede its flow:add_compensation",
     function()
       for _, charge in ipairs {
         'flow:call "charge"',

@@ -102,7 +102,7 @@ end
 function clients.signal(world, command)
   local run = find_open(world, command.id)
   if run.error then
-    reject("ended", "the workflow %s is compensating its steps, and takes no signals", run.id)
+    reject("ended", "the workflow %s is compensating, and accepts no signals", run.id)
   end
   check_capacity(world, run, command.name)
   local value = command.value == nil and "true" or encode(command.value, "the value")
@@ -124,7 +124,7 @@ local function skip_compensation(world, run)
       run.id
     )
   end
-  if run.looks_ahead then -- leave out the compensations in doubt that are not accepted
+  if run.looks_ahead then -- skip the ambiguous compensations that were not accepted
     run.looks_ahead = "skip"
     return
   end

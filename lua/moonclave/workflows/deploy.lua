@@ -45,7 +45,7 @@ local function objection(world, run)
   return bug and (line and line:match "[^\n]+" .. ": " or "") .. bug.message
 end
 
--- Checks the compensations that done children hold for their parents (children.lua). A child that
+-- Checks the compensations that ended children hold for their parents (children.lua). A child that
 -- does not fit makes its nearest open ancestor unfit. After check_max steps, a child is checked
 -- only if it is the first with its name, version and number of steps.
 local function check_held(world)

@@ -102,8 +102,8 @@ end
 
 -- `search.effects` lists the steps that have an effect, each with `kind`, `name`, `place`, `done`,
 -- the list of the parts of its input (`inputs`), and the set of those parts of its result that no
--- input had before (`outputs`). An effect may get a `gap`, which is a message. It `is_named` if the
--- gap is a compensation that names it, so that its other compensations do not make up for that.
+-- input had before (`outputs`). An effect may get a `gap`, which is a message. `is_named` is set if
+-- the missed compensation names this effect, which then causes a warning even if it has others.
 local function note_effect(search, effect, input, result)
   close_owners(search)
   effect.inputs, effect.outputs = parts_of(input), {}

@@ -350,8 +350,8 @@ local function describe_doubt(found)
 end
 
 -- Appends the compensations that lookahead.lua finds. After a failure, a compensation in doubt
--- belongs to the skipped step, because that is the usual case of a rejected call with its
--- compensation behind it. After a cancel, the operator decides with flows.retry; until then, this
+-- belongs to the skipped step, because that is the usual case of a rejected call followed by its
+-- compensation. After a cancellation, the operator decides with flows.retry; until then, this
 -- appends nothing and returns a bug. Sets `run.warning` if a compensation may have been left out.
 local function look_ahead(world, run, steps)
   local found, warning = lookahead.search(world, run, steps, most_instructions(world, run))
@@ -381,7 +381,7 @@ local function look_ahead(world, run, steps)
   run.looks_ahead = nil
 end
 
--- A workflow that runs its compensations is no longer replayed. This pass lets a new version of the
+-- A workflow that is compensating is no longer replayed. This pass lets a new version of the
 -- app correct their names, and the inputs that the operator has accepted. Returns the new history.
 local function correct_compensations(world, run, steps)
   local corrected = history.decode(run.steps)

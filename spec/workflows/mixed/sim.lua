@@ -26,7 +26,7 @@ return {
       },
       ended = function(workflow, state)
         return workflow.status == "done" or (state.taken[workflow.id] or 0) == 0,
-          "not all was undone"
+          "some steps were not compensated"
       end,
     },
   },
