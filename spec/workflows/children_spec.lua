@@ -241,24 +241,21 @@ describe("flow:child", function()
     end
   end)
 
-  it(
-    "whose compensation a deploy has removed suspends its open ancestor until it is back",
-    function()
-      local SOURCE = [[
+  it("suspends its open ancestor while the deployed app lacks its compensation", function()
+    local SOURCE = [[
       function flows.define.main(flow) flow:child "mid" flow:wait "go" end
       function flows.define.mid(flow) flow:child "leaf" end
       function flows.define.leaf(flow) flow:add_compensation "tidy" end]]
-      local TIDY = " function fsm.commands.tidy() end"
-      local app = started(apps.new(SOURCE .. TIDY))
-      assert(app:deploy(SOURCE))
-      assert.matches(
-        '^its child w/.*/.*: step 1, compensation "tidy", would fail',
-        app:get "w".problem or ""
-      )
-      assert(app:deploy(SOURCE .. TIDY))
-      assert.equal("done", app:signal("w", "go").status)
-    end
-  )
+    local TIDY = " function fsm.commands.tidy() end"
+    local app = started(apps.new(SOURCE .. TIDY))
+    assert(app:deploy(SOURCE))
+    assert.matches(
+      '^its child w/.*/.*: step 1, compensation "tidy", would fail',
+      app:get "w".problem or ""
+    )
+    assert(app:deploy(SOURCE .. TIDY))
+    assert.equal("done", app:signal("w", "go").status)
+  end)
 
   it(
     "whose compensation fails is suspended, and its parent shows that it waits for it",
