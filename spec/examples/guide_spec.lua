@@ -22,6 +22,19 @@ end
 
 describe("the commands of", function()
   follows "README.md"
+  for _, topic in ipairs {
+    "tutorial",
+    "tutorial-shop",
+    "schedule-work",
+    "call-services",
+    "receive-webhooks",
+    "sign-in",
+    "api-keys",
+    "public-pages",
+    "rate-limit",
+  } do
+    follows(reader.path(topic))
+  end
   follows(reader.path "actions")
   follows(reader.path "backfill")
   follows(reader.path "change-a-workflow")

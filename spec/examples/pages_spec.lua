@@ -1,20 +1,10 @@
--- The tutorial and the examples' READMEs, line by line: each command must print what the page
+-- Pages of the guide and the examples' READMEs, line by line: each command must print what the page
 -- shows. Only the ports are replaced.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local uv = require "luv"
 
 describe("the commands of", function()
-  cluster.it(
-    "the tutorial lead from an empty folder to a service that survives a kill",
-    function()
-      cluster.in_folder(function(folder)
-        local someone <close> = reader.new(folder)
-        assert.is_true(someone:follow "lua/moonclave/guide/tutorials/tutorial.md" > 10)
-      end)
-    end
-  )
-
   cluster.it("the installation guide print the version that it describes", function()
     local someone <close> = reader.new(uv.cwd())
     assert.equal(1, someone:follow "lua/moonclave/guide/howto/install.md")

@@ -11,6 +11,7 @@
 --                             flags --no-reload and --redis-port 6380. Without --no-reload, each
 --                             command waits until the nodes serve the app's present files
 --   NAME=value moonclave dev  sets the nodes' environment; the value may be $(moonclave secret)
+--   Press Ctrl-D              in the text, stops those nodes
 --   Save this as `FILE`:      before any block, writes that file. A ```lua block needs this line or
 --                             the next
 --   Add this to `FILE`, before its last line:
@@ -237,6 +238,10 @@ function reader:follow(page)
   for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do
     local text = kind == "sh" and block:gsub("\\\n", "") or before
     local head, app, flags = text:match "([^`\n]*)moonclave dev (%l[%w/._-]*%w)([^`\n]*)"
+    if self.nodes and before:find "Press Ctrl%-D" then
+      stop(self.nodes, "sigterm")
+      self.nodes, self.app, self.served = nil, nil, nil
+    end
     if app then self:start(app, flags, head:match "^[%u%d_]+=.* " or "") end
     assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
     local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")
