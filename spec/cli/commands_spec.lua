@@ -94,7 +94,7 @@ describe("the command line", function()
       local flag_code, flag_help = run(name, "--help")
       assert.are.same({ 0, help }, { flag_code, flag_help })
     end
-    assert.matches("`snapshot` takes a snapshot", text, 1, true)
+    assert.matches("`snapshot`%s+takes%s+a%s+snapshot", text)
     text = expect.exit(0, run "--version")
     assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)
   end)

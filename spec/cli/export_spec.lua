@@ -428,7 +428,7 @@ describe("a cluster's state", function()
       "admin.*Nothing was imported",
       complaint(1, as("operate", "import", path "lines", "-y", "--addr", address))
     )
-    assert.matches("no_such_command", complaint(1, repl 'call("command/$import", { "\\x90" })'))
+    assert.matches("no_such_command", complaint(1, repl 'rpc("command/$import", { "\\x90" })'))
   end)
 
   it("is not changed by a batch that `import` would never send", function()
@@ -450,7 +450,7 @@ describe("a cluster's state", function()
           1,
           repl(
             'pack = require "moonclave.channel".pack',
-            ('call("state/import", { %s })'):format(batch)
+            ('rpc("state/import", { %s })'):format(batch)
           )
         )
       )

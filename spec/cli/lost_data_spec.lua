@@ -338,7 +338,7 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
         local writes = ('{ { version = %d }, { path = { "late" }, value = 1 } }'):format(
           version
         )
-        local call = ('call("state/import", { require "moonclave.channel".pack %s })'):format(
+        local call = ('rpc("state/import", { require "moonclave.channel".pack %s })'):format(
           writes
         )
         return cluster.moonclave("repl", c:address "n1", "-e", call)
@@ -497,7 +497,7 @@ describe("an import into a cluster with newer data", function()
 
   cluster.it("keeps a key or a row that a client writes after the import has looked", function()
     local function send(write)
-      local call = ('call("state/import", { require "moonclave.channel".pack { %s } })'):format(
+      local call = ('rpc("state/import", { require "moonclave.channel".pack { %s } })'):format(
         write
       )
       return cluster.moonclave("repl", c:address "n1", "-e", call)

@@ -235,9 +235,9 @@ describe("Tab completion", function()
     { 'put{ key = 1, value = "a', nil },
     { "put{ key = mem", "put{ key = members(" },
     { "command.pu", "command.put{" },
-    { 'remove"n2', 'remove"n2"' },
-    { 'remove "', 'remove "n' },
-    { 'transfer("n1', nil, "n1   n10\n" },
+    { 'member.remove"n2', 'member.remove"n2"' },
+    { 'member.remove "', 'member.remove "n' },
+    { 'member.transfer("n1', nil, "n1   n10\n" },
     { 'help "tr', 'help "transfer"' },
     { "\\us", "\\use " },
     { "\\use n2", "\\use n2" },
@@ -372,9 +372,11 @@ describe("the REPL's help", function()
     assert.is_nil(help.topic "xyzzy")
     for _, width in ipairs { 60, 80, 100 } do
       for line in
-        help
-          .overview({ commands = { "put", "remove_all" }, queries = { "get" } }, width)
-          :gmatch "[^\n]+"
+        (
+          help.overview({ commands = { "put", "remove_all" }, queries = { "get" } }, width)
+          .. "\n"
+          .. help.topic("repl", nil, width)
+        ):gmatch "[^\n]+"
       do
         assert.is_true(#line <= width, line)
       end
@@ -435,47 +437,35 @@ describe("moonclave repl", function()
     end
   end)
 
-  cluster.it("calls app functions that share a built-in's name, or explains how to", function()
+  cluster.it("calls the app with NAME{}, whichever names Lua and the REPL have", function()
     cluster.in_folder(function(app)
+      local names = "add transfer snapshot next status show config count state member command"
       cluster.write_file(
         app .. "/fsm.lua",
-        [[
-        local function own(_, arguments) return "the app's " .. arguments.id end
-        return { commands = { transfer = own, add = own, snapshot = own, next = own },
-          queries = { status = own, show = own } }]]
+        ([[
+        local fsm = require "moonclave.app" { version = 1 }
+        fsm.use("events", require "moonclave.queue")
+        for name in (%q):gmatch "%%l+" do
+          fsm.commands[name] = function(_, arguments) return name .. arguments.id end
+        end
+        return fsm]]):format(names)
       )
       local c <close> = cluster.started { nodes = 1, app = app }
-      local function eval(text) return run { c:address "n1", "-e", text } end
-      for _, name in ipairs {
-        "transfer",
-        "snapshot",
-        "status",
-        "command.add",
-        "command.next",
-        "query.show",
-      } do
-        assert.equal("the app's x\n", (expect.exit(0, eval(name .. '{ id = "x" }'))))
-      end
-      assert.equal("n1\n", (expect.exit(0, eval "status().id")))
-      for text, form in pairs {
-        ['add{ id = "x" }'] = "command.add{",
-        ['next{ id = "x" }'] = "command.next{",
-        ['show({ id = "x" })'] = "query.show{",
-        ['transfer "n9"'] = "command.transfer{",
-        ["transfer x"] = "command.transfer{ id",
-      } do
-        assert.matches(
-          "the app's own is " .. form,
-          select(2, expect.exit(1, eval(text))),
-          1,
-          true
-        )
-      end
-      assert.matches(
-        '^transfer "n2".*\ncommand%.transfer{ id',
-        (expect.exit(0, eval 'help "transfer"'))
+      local function eval(text) return (expect.exit(0, run { c:address "n1", "-e", text })) end
+      assert.equal(
+        names:gsub(" ", "7\n") .. "7\n",
+        eval(names:gsub("%l+", "%0{id=7}"):gsub(" ", ","))
       )
-      assert.matches("command%.add{},.*query%.status{}", (expect.exit(0, eval "help()")))
+      assert.equal(
+        "n1\n0\n2\n{ 1 }\nfunction\n",
+        eval "status().id, events.counts{}.ready, repl.count{ 5, 6 }, repl.show{ 1 }, type(repl.member.add)"
+      )
+      assert.matches("^config{.*\nrepl%.config%(%)", eval 'help "config"')
+      assert.matches("events%.push", eval 'help "events"')
+      local text = eval "help()"
+      assert.matches("^The app's functions:\n  commands: add{.*\n  modules:  events ", text)
+      assert.not_matches("events%.push", text)
+      assert.is_true(select(2, text:gsub("\n", "")) < 24, text)
     end)
   end)
 
@@ -577,11 +567,11 @@ describe("moonclave repl", function()
         { { "put{ key = 1 }" }, "bad_request: a key is a string that is not empty" },
         { { 'error{ code = "mine", message = "said" }' }, 'code = "mine"' },
         {
-          { 'remove "n3"' },
+          { 'member.remove "n3"' },
           "unconfirmed: removing n3 leaves 2 voters: the cluster will not survive a failure",
         },
-        { { 'remove "n9"' }, "there is no server n9: the members are n1, n2, n3" },
-        { { 'voters{ "n1", "n9" }' }, "there is no server n9 among the members" },
+        { { 'member.remove "n9"' }, "there is no server n9: the members are n1, n2, n3" },
+        { { 'member.set_voters{ "n1", "n9" }' }, "there is no server n9 among the members" },
         {
           { "config{ command_steps_max = 1000000 }" },
           "unconfirmed: command_steps_max becomes 1000000 in the whole cluster",
@@ -592,7 +582,7 @@ describe("moonclave repl", function()
         },
         { { 'on("n9", status)' }, "there is no node n9: the members are n1, n2, n3" },
         { { 'help "xyzzy"' }, 'there is no help about "xyzzy"' },
-        { { 'call "no/such"' }, "this node does not know `no/such`" },
+        { { 'rpc "no/such"' }, "this node does not know `no/such`" },
         { { "inside '1'" }, "no control socket is attached" },
         { { "\\watch 1 members()" }, "\\watch needs a terminal" },
         { { "\\nothing" }, "there is no command \\nothing: there are \\all, " },
@@ -613,12 +603,12 @@ describe("moonclave repl", function()
       for _, row in ipairs {
         { "members", "id +address +role" },
         { "status", "applied_index = " },
-        { "help", "Lua, with functions" },
-        { "?", "Lua, with functions" },
+        { "help", "The app's functions" },
+        { "?", "The app's functions" },
         { "? transfer", "transfer leadership" },
         { "help put", "put{ key = " },
         { "put", "put{ key = ..., value = ... }    a command of the app" },
-        { "transfer", "transfer leadership" },
+        { "member.transfer", "transfer leadership" },
         { "all 'leader'", 'n1 = "n%d"' },
       } do
         local code, text, complaint = run { address, "-e", row[1] }
@@ -635,7 +625,7 @@ describe("moonclave repl", function()
         { 'put({ key = "a", value = "1" }, 5)', "put takes one table" },
         { "put a 1", "write put{ key = ..., value = ... }" },
         { "get a", "write get{ key = string }" },
-        { "remove n3", 'write remove "n4"' },
+        { "remove n3", 'write member.remove "n4"' },
         { "use n2", "begins with a backslash: \\use" },
         { 'get{ kye = "a" }', "get has no argument 'kye': it takes key" },
         { 'put({ key = "a", value = "1" }, { timeuot = 1 })', "there is no option timeuot" },
@@ -644,7 +634,7 @@ describe("moonclave repl", function()
           "deploy has no option dryrun: did you mean dry_run",
         },
         { 'backup("none/x", { histroy = true })', "backup has no option histroy" },
-        { 'remove("n9", { force = true })', "remove has no option force" },
+        { 'member.remove("n9", { force = true })', "remove has no option force" },
       } do
         local code, _, complaint = run { address, "-e", row[1] }
         assert.equal(1, code, row[1])
@@ -730,7 +720,7 @@ error "not reached"
       assert.is_nil(text:find "\27")
       assert.matches("^id  address +role   state     match  lag  contact\nn1  ", text)
       assert.is_truthy(
-        text:find("  commands: append, cas, delete, put\n  queries:  get, list\n", 1, true),
+        text:find "  commands: append%b{}%s+cas%b{}%s+delete%b{}%s+put%b{}\n  queries:  get%b{}%s+list",
         text
       )
     end)
@@ -756,10 +746,11 @@ error "not reached"
     end)
 
     it("needs -y for a change that requires confirmation", function()
-      local code, _, complaint = run { address, "-e", 'demote "n3"' }
+      local code, _, complaint = run { address, "-e", 'member.demote "n3"' }
       assert.equal(1, code)
       assert.is_truthy(complaint:find("add -y to confirm", 1, true), complaint)
-      code, _, complaint = run { address, "-y", "-e", 'demote "n3"', "-e", 'promote "n3"' }
+      code, _, complaint =
+        run { address, "-y", "-e", 'member.demote "n3"', "-e", 'member.promote "n3"' }
       assert.equal("", complaint)
       assert.equal(0, code)
     end)
@@ -839,7 +830,7 @@ error "not reached"
     end)
 
     it("knows the arguments and comments of the app's commands", function()
-      local _, text = run { address, "--json", "-e", 'call "app"' }
+      local _, text = run { address, "--json", "-e", 'rpc "app"' }
       assert.is_truthy(
         text:find(
           '"arguments":{"command":{"append":["key","value"],"cas":["key","expected","value"],'
@@ -1018,9 +1009,9 @@ error "not reached"
     end)
 
     it("cannot run Lua on a node over the network", function()
-      local _, _, complaint = run { address, "-e", 'call("console/eval", { { text = "1" } })' }
+      local _, _, complaint = run { address, "-e", 'rpc("console/eval", { { text = "1" } })' }
       assert.is_truthy(complaint:find("unauthorized", 1, true), complaint)
-      _, _, complaint = run { address, "-e", 'call("query/$console", { { text = "1" } })' }
+      _, _, complaint = run { address, "-e", 'rpc("query/$console", { { text = "1" } })' }
       assert.is_truthy(complaint:find("no_such_command", 1, true), complaint)
     end)
 

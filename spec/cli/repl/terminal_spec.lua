@@ -163,11 +163,11 @@ n1 leader t1 #4>]]
 
       -- A fourth server is added before it runs. It becomes a learner, then a voter.
       local port, http_port = cluster.free_port(c.claims), cluster.free_port(c.claims)
-      screen:type 'add{ id = "n4", addr'
+      screen:type 'member.add{id="n4", addr'
       screen:keys "Tab"
-      screen:type(('"127.0.0.1:%d", learner = true }\n'):format(port))
+      screen:type(('"127.0.0.1:%d", learner=true}\n'):format(port))
       shows [[
-n1 leader t1 #4> add{ id = "n4", address = "127.0.0.1:5004", learner = true }
+n1 leader t1 #4> member.add{id="n4", address = "127.0.0.1:5004", learner=true}
 n4 does not answer yet. Waiting for it; start it with
   moonclave start --join 127.0.0.1:5001 --id n4 \
     --addr 127.0.0.1:5004 --data DIR    (an empty folder)]]
@@ -191,9 +191,9 @@ n3  127.0.0.1:25003  voter    follower      5    0    84 ms
 n4  127.0.0.1:25004  learner  follower      5    0    40 ms
 -- 5.4 ms
 n1 leader t1 #5>]]
-      screen:type 'promote "n4"\n' -- which waits until it has caught up
+      screen:type 'member.promote "n4"\n' -- which waits until it has caught up
       shows [[
-n1 leader t1 #5> promote "n4"
+n1 leader t1 #5> member.promote "n4"
 { index = 6 }                                                     -- 23.5 ms
 n1 leader t1 #7>]]
       screen:type "members()\n"
@@ -209,17 +209,17 @@ n1 leader t1 #7>]]
 
       -- The new server becomes the leader, and dies while a line is typed. The line stays, and its
       -- prompt changes.
-      screen:type 'transfer "n'
+      screen:type 'member.transfer "n'
       screen:keys "Tab"
       shows [[
-n1 leader t1 #7> transfer "n
+n1 leader t1 #7> member.transfer "n
 n1  n2  n3  n4
-n1 leader t1 #7> transfer "n]]
+n1 leader t1 #7> member.transfer "n]]
       screen:type "4"
       screen:keys "Tab"
       screen:type "\n"
       shows [[
-n1 leader t1 #7> transfer "n4"
+n1 leader t1 #7> member.transfer "n4"
 { leader = "n4" }                                                 -- 14.9 ms
 n4 leader t2 #8>]]
       screen:type 'put{ key = "b", '
@@ -250,9 +250,9 @@ n4: Connection refused
 n2 leader t3 #10>]]
 
       -- The REPL says what will be left before it removes a server.
-      screen:type 'remove "n1"\n'
+      screen:type 'member.remove "n1"\n'
       shows [[
-n2 leader t3 #10> remove "n1"
+n2 leader t3 #10> member.remove "n1"
 removing n1 leaves 3 voters: n4 does not answer, so the cluster will not survive
 a failure
 go on? [y/N] ]]
@@ -261,9 +261,9 @@ go on? [y/N] ]]
 go on? [y/N] n
 not done
 n2 leader t3 #10>]]
-      screen:type 'remove "n4"\n'
+      screen:type 'member.remove "n4"\n'
       shows [[
-n2 leader t3 #10> remove "n4"
+n2 leader t3 #10> member.remove "n4"
 removing n4 leaves 3 voters: the cluster will survive one failure
 go on? [y/N] ]]
       screen:type "y\n"
@@ -500,13 +500,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       folder .. "/data",
     }, { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
     screen:expect "\nn1 leader t%d+ #%d+>$"
-    -- Both the app and the REPL have an `add`, and the REPL's keeps the short name.
     screen:type 'add{ name = "x", by = 3 }\n'
-    screen:expect(
-      "\nerror: usage: add takes a server, as in [^;]+; the app's own%s+is "
-        .. "command.add{ %.%.%. }\n"
-    )
-    screen:type 'command.add{ name = "x", by = 3 }\n'
     screen:expect "\n3 +%-%- "
     cancel(screen, "n1 leader t%d+ #%d+>") -- Ctrl-C is the REPL's alone
     screen:keys "C-d"

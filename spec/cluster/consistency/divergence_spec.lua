@@ -264,8 +264,14 @@ describe("a node that computes a different result", function()
         select(2, run("repair", "choose", "n9", "--yes", "--addr", c:address "n1")),
         "no such voter"
       )
-      has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
-      has(select(2, run("repl", c:address "n1", "-y", "-e", 'choose "n9"')), "no such voter")
+      has(
+        select(2, run("repl", c:address "n1", "-e", 'repair.choose "n3"')),
+        "add -y to confirm"
+      )
+      has(
+        select(2, run("repl", c:address "n1", "-y", "-e", 'repair.choose "n9"')),
+        "no such voter"
+      )
       local function here(line) return line .. " --addr " .. c:address "n1" end
       cluster.eventually(
         "a choice",

@@ -1,29 +1,29 @@
 local flags = require "moonclave.cli.shell.flags"
 
 return {
-  summary = "control a cluster from an interactive prompt",
+  summary = "call the app and manage the cluster in a Lua REPL",
   usage = "[ADDR | DATA_FOLDER] [-e EXPR ...] [-y] [flags]",
   help = [[
-A Lua prompt with the cluster as functions: status(), members(), transfer"n2", and each command and query of the app by
-its name: put{ key = "a", value = "1" }. ADDR is the address of any node, or several separated by commas (default:
-127.0.0.1:5001). help() lists all functions. `state` is the cluster's state, read-only and in pages: state.items.a. The
-commands of the shell are functions, too: export "state.jsonl".
+Opens a Lua REPL that is connected to a cluster. Each command and query of the app is a function, as
+in put{ key = "a", value = "1" }, and `state` is the cluster's state, read-only. Type help() to see
+what else is available. ADDR is the address of any node, or several addresses separated by commas.
+The default is 127.0.0.1:5001.
 
-With the data folder of a node, on its own machine, Lua runs on the node itself, where a loop over a large state is
-faster. Each input is then a query, with the sandbox and the limits of one. The node applies no
-commands while it runs, so choose a follower for long loops.
+If you give the data folder of a running node instead, your input runs on the node itself, which
+makes loops over a large state faster. Each input then has the sandbox and the limits of a query.
+The node applies no commands while an input runs, so choose a follower for long loops.
 
--e EXPR evaluates an expression and exits; you can give several. Input from a pipe works the same way. There are no
-colours or questions then: dangerous operations need -y, and the first expression that fails ends it. Exit codes: 0
-done, 1 an expression failed or no node answers, 2 wrong usage.
+In a script, give one or more expressions with -e, or on standard input. The REPL then stops at the
+first error, and operations that need confirmation fail unless you add -y. The exit code is 0 for
+success, 1 if an expression failed or no node responds, and 2 for an invalid command line.
 
   moonclave repl
   moonclave repl -e 'put{ key = "a", value = "1" }' -e 'get{ key = "a" }'
   moonclave repl --json -e 'members()' | jq '.[].id'
   moonclave repl data/n1 -e 'count(state.items)'
 
-The history is kept in ~/.moonclave_history. MOONCLAVE_HISTORY=FILE names another file; if it is empty, there is no
-history. NO_COLOR is respected.
+The history is kept in ~/.moonclave_history. Set MOONCLAVE_HISTORY to use another file, or to an
+empty value to keep no history. Set NO_COLOR to turn colours off.
 ]],
   arguments = { "ADDR" },
   flags = {

@@ -22,7 +22,7 @@ local fail = cluster.fail
 
 local function check_id(name, id)
   if type(id) ~= "string" or id == "" then
-    fail("usage", '%s takes a server\'s id, as in %s "n4"', name, name)
+    fail("usage", '%s takes a node\'s id, as in %s "n4"', name, name)
   end
   return id
 end
@@ -217,45 +217,54 @@ function M.install(session, env)
     return rows
   end
 
-  function env.add(server)
-    if
-      type(server) ~= "table"
-      or type(server.id) ~= "string"
-      or type(server.address) ~= "string"
-    then
-      fail("usage", 'add takes a server, as in add{ id = "n4", address = "127.0.0.1:5004" }')
+  -- These groups have the names of the program's commands. Their other functions run those.
+  env.member = setmetatable({}, { __index = session.shell.member })
+  env.repair = setmetatable({}, { __index = session.shell.repair })
+
+  function env.member.add(node)
+    if type(node) ~= "table" or type(node.id) ~= "string" or type(node.address) ~= "string" then
+      fail(
+        "usage",
+        'member.add takes a table, as in member.add{ id = "n4", address = "127.0.0.1:5004" }'
+      )
     end
-    return session:add(server)
+    return session:add(node)
   end
 
   for _, name in ipairs { "remove", "promote", "demote" } do
-    env[name] = function(id, options)
-      check_options(name, options, {}, 0)
-      return session[name](session, check_id(name, id))
+    env.member[name] = function(id, options)
+      check_options("member." .. name, options, {}, 0)
+      return session[name](session, check_id("member." .. name, id))
     end
   end
 
-  function env.voters(ids, options)
-    check_options("voters", options, {}, 0)
+  function env.member.set_voters(ids, options)
+    check_options("member.set_voters", options, {}, 0)
     if type(ids) ~= "table" or #ids == 0 then
-      fail("usage", 'voters takes a list of ids, as in voters{ "n1", "n4" }')
+      fail("usage", 'member.set_voters takes ids, as in member.set_voters{ "n1", "n4" }')
     end
     for _, id in ipairs(ids) do
-      check_id("voters", id)
+      check_id("member.set_voters", id)
     end
     return session:set_voters(ids)
   end
 
-  function env.transfer(id) return session:transfer(id and check_id("transfer", id)) end
+  function env.member.transfer(id)
+    return session:transfer(id and check_id("member.transfer", id))
+  end
 
-  function env.choose(id)
+  function env.repair.choose(id)
     session:confirm(
-      ("the state of %s will replace every state that differs"):format(check_id("choose", id))
+      ("the state of %s will replace every state that differs"):format(
+        check_id("repair.choose", id)
+      )
     )
     return session:admin("choose", { id = id })
   end
 
-  function env.priority(id, number) return session:priority(check_id("priority", id), number) end
+  function env.member.priority(id, number)
+    return session:priority(check_id("member.priority", id), number)
+  end
 
   function env.snapshot() return session:snapshot() end
 
@@ -373,7 +382,7 @@ function M.install(session, env)
     return results
   end
 
-  function env.call(method, params) return session:call(method, params) end
+  function env.rpc(method, params) return session:call(method, params) end
 
   function env.admin(action, arguments) return session:admin(action, arguments) end
 
@@ -389,7 +398,7 @@ function M.install(session, env)
 
   function env.help(name)
     if name == nil then
-      return session:print(help.overview(session:app(), session.style.width, session.shadowed))
+      return session:print(help.overview(session:app(), session.style.width))
     end
     for global, value in pairs(env) do -- help(status) is help "status"
       if rawequal(value, name) and (session.reserved[global] or session.app_names[global]) then
@@ -398,7 +407,11 @@ function M.install(session, env)
     end
     local text = help.topic(tostring(name), session:app(), session.style.width)
     if not text then
-      fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name))
+      fail(
+        "not_found",
+        'there is no help about "%s": see help() and help "repl"',
+        tostring(name)
+      )
     end
     session:print(text)
   end
@@ -423,23 +436,12 @@ local function check_call(app, kind, name, ...)
   fail("usage", "%s takes one table: %s", name, help.call(app, name, value))
 end
 
--- These functions of the REPL take a table first, as all functions of an app do.
-local TAKES_TABLE =
-  { add = true, voters = true, config = true, at = true, json = true, show = true }
-
--- Returns the function for a name that both the REPL and the app define. A call with a table goes
--- to the app, unless the REPL's function also takes a table. If the REPL's function fails, its
--- error says how to call the app's function.
-local function shared(env, name, kind, builtin)
+-- Returns the function for a name that both the REPL and the app define. The app's functions always
+-- take a table, so calls such as status() and kill "n2" keep their meaning with every app.
+local function shared(own, builtin)
   return function(...)
-    if type((...)) == "table" and not TAKES_TABLE[name] then return env[kind][name](...) end
-    local results = table.pack(pcall(builtin, ...))
-    if results[1] then return table.unpack(results, 2, results.n) end
-    local err = results[2]
-    if type(err) == "table" and err.message then
-      err.message = ("%s; the app's own is %s.%s{ ... }"):format(err.message, kind, name)
-    end
-    error(err, 0)
+    if type((...)) == "table" then return own(...) end
+    return builtin(...)
   end
 end
 
@@ -459,63 +461,38 @@ local function module_table(module)
   })
 end
 
--- Makes a module's functions available as `locks.take`, `command.locks.take` and
--- `query.locks.holder`. If the module's name is already taken, it is recorded in session.shadowed.
-local function install_modules(session, env, app)
-  local modules = {}
-  for _, kind in ipairs { "query", "command" } do
-    for _, name in ipairs(kind == "query" and app.queries or app.commands) do
-      local module, own = name:match "^([%a_][%w_]*)%.(.+)$"
-      if module and not session.app_names[module] then
-        modules[module] = modules[module] or module_table(module)
-        env[kind][module] = env[kind][module] or module_table(module)
-        modules[module][own], env[kind][module][own] = env[kind][name], env[kind][name]
-        if session.reserved[module] then session.shadowed[name] = kind end
-      end
-    end
-  end
-  for name, functions in pairs(modules) do
-    session.app_names[name] = true
-    rawset(env, name, session.reserved[name] or functions)
-  end
-end
-
--- Adds a function for each command and query, in the tables `command` and `query`, and as a global
--- if the name is free. Fills session.shadowed, which has the kind, "command" or "query", of each
--- name that is not free.
+-- Makes each command and query a global, and each module a table of its functions, as in
+-- `locks.take`. They replace the REPL's own globals, which remain in the table `repl`.
 function M.install_app(session, env, app)
-  local reserved = session.reserved
+  local reserved, globals = session.reserved, {}
   for name in pairs(session.app_names) do
     rawset(env, name, reserved[name])
   end
-  env.command, env.query, session.app_names, session.shadowed = {}, {}, {}, {}
-  for _, name in ipairs(app.queries) do
-    env.query[name] = function(...)
-      check_call(app, "query", name, ...)
-      return session:query(name, ...)
-    end
-    session.app_names[name] = true
-  end
-  for _, name in ipairs(app.commands) do
-    env.command[name] = function(...)
-      check_call(app, "command", name, ...)
-      return session:command(name, ...)
-    end
-    session.app_names[name] = true
-  end
-  workflows.install(session, env, app)
-  for name in pairs(session.app_names) do
-    local kind = env.command[name] and "command" or "query"
-    if not reserved[name] then
-      rawset(env, name, env[kind][name])
-    else
-      session.shadowed[name] = kind
-      if help.row(help.functions, name) and type(reserved[name]) == "function" then
-        env[name] = shared(env, name, kind, reserved[name])
+  for kind, names in pairs { query = app.queries, command = app.commands } do
+    reserved[kind] = {}
+    rawset(env, kind, reserved[kind])
+    for _, name in ipairs(names) do
+      reserved[kind][name] = function(...)
+        check_call(app, kind, name, ...)
+        return session[kind](session, name, ...)
       end
     end
   end
-  install_modules(session, env, app)
+  workflows.install(session, env, app)
+  for _, kind in ipairs { "query", "command" } do
+    for name, f in pairs(reserved[kind]) do
+      globals[name] = type(reserved[name]) == "function" and shared(f, reserved[name]) or f
+      local module, own = name:match "^([%a_][%w_]*)%.(.+)$"
+      if module and not (reserved.query[module] or reserved.command[module]) then
+        globals[module] = globals[module] or module_table(module)
+        globals[module][own] = f
+      end
+    end
+  end
+  globals.repl, session.app_names = nil, globals
+  for name, value in pairs(globals) do
+    rawset(env, name, value)
+  end
 end
 
 return M

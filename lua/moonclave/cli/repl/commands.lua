@@ -15,11 +15,9 @@ end
 function commands.help(console, rest)
   local app = console.session:app()
   local width = console.session.style.width
-  if rest == "" then
-    return console.print(help.overview(app, width, console.session.shadowed))
-  end
+  if rest == "" then return console.print(help.overview(app, width)) end
   local text = help.topic(rest, app, width)
-  if not text then usage('there is no help about "%s": \\help lists all topics', rest) end
+  if not text then usage('there is no help about "%s": see \\help and \\help repl', rest) end
   console.print(text)
 end
 

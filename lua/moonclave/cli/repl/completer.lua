@@ -5,12 +5,12 @@ local M = {}
 
 -- These functions take the id of a server.
 local TAKES_ID = {
-  remove = true,
-  promote = true,
-  demote = true,
-  transfer = true,
+  ["member.remove"] = true,
+  ["member.promote"] = true,
+  ["member.demote"] = true,
+  ["member.transfer"] = true,
   on = true,
-  priority = true,
+  ["member.priority"] = true,
   kill = true,
   start = true,
   pause = true,

@@ -10,16 +10,17 @@ M.functions = {
     "status",
     "status()",
     "show the status of the leader, or of the node chosen with `\\use`",
-    "Role, term, indexes, snapshot, sessions, app: see `moonclave help status`.",
+    "The status includes the node's role, term, log indexes, snapshot and app. "
+      .. "`moonclave help status` explains the fields.",
     { "status().term", 'on("n2", status).applied_index' },
   },
   {
     "members",
     "members()",
-    "list the members: who leads, who lags",
-    "match: the index up to which a member's log is on disk. lag: "
-      .. "how many entries it is behind. contact: the time "
-      .. "since the leader last heard from it. Only the leader knows these.",
+    "list the cluster's members with their roles and progress",
+    "The column match is the last log index that a member has stored, lag is the "
+      .. "number of entries that it is behind, and contact is the time since the leader "
+      .. "last heard from it. These columns are empty when there is no leader.",
     { "members()", "#members()" },
   },
   {
@@ -32,83 +33,74 @@ M.functions = {
   {
     "health",
     "health()",
-    "ask every member whether it is ready, and for its progress",
+    "show whether each member is ready, and any problems",
     nil,
     { "health()", "\\watch 1 health()" },
   },
   {
-    "add",
-    'add{ id = "n4", address = "127.0.0.1:5004" }',
-    "add a server",
-    "Start the server with --join and an empty data folder. It joins as a learner and "
-      .. "votes once it has caught up; "
-      .. "with learner = true it stays a learner. A server started with --join also asks to "
-      .. "be added by itself.",
-    {
-      'add{ id = "n4", address = "127.0.0.1:5004" }',
-      'add{ id = "n4", address = "127.0.0.1:5004", learner = true }',
-    },
+    "member.add",
+    'member.add{ id = "n4", address = "127.0.0.1:5004" }',
+    "add a node to the cluster",
+    "Start the node with --join and an empty data folder. It joins as a learner, and "
+      .. "becomes a voter once it has caught up, unless you give learner = true. A node "
+      .. "that is started with --join also asks to be added by itself.",
+    { 'member.add{ id = "n4", address = "127.0.0.1:5004", learner = true }' },
   },
   {
-    "remove",
-    'remove "n4"',
-    "remove a server; asks first",
-    "The server stops once it learns of this.",
-    { 'remove "n4"' },
+    "member.remove",
+    'member.remove "n4"',
+    "remove a node, after confirmation",
+    "The node stops when it learns that it was removed.",
   },
   {
-    "promote",
-    'promote "n4"',
+    "member.promote",
+    'member.promote "n4"',
     "make a learner a voter",
-    "Waits until the server has caught up and votes.",
-    { 'promote "n4"' },
+    "The function returns when the node has caught up and is a voter.",
   },
-  { "demote", 'demote "n4"', "make a voter a learner; asks first", nil, { 'demote "n4"' } },
+  { "member.demote", 'member.demote "n4"', "make a voter a learner, after confirmation" },
   {
-    "voters",
-    'voters{ "n1", "n4", "n5" }',
-    "make exactly these servers the voters, in one step; asks first",
-    "The step is a joint configuration: until it is done, decisions need the old "
-      .. "majority and the new one.",
-    { 'voters{ "n1", "n4", "n5" }' },
+    "member.set_voters",
+    'member.set_voters{ "n1", "n4", "n5" }',
+    "replace the set of voters in one step, after confirmation",
+    "Until the change is committed, the cluster needs a majority of the old voters "
+      .. "and a majority of the new ones.",
   },
   {
-    "transfer",
-    'transfer "n2"',
-    "transfer leadership",
-    "Without a name: to the server that is most up to date.",
-    { 'transfer "n2"', "transfer()" },
+    "member.transfer",
+    'member.transfer "n2"',
+    "transfer leadership to another node",
+    "Without an id, the most up-to-date node becomes the leader.",
+    { 'member.transfer "n2"', "member.transfer()" },
   },
   {
-    "choose",
-    'choose "n2"',
-    "pick the right state when nodes disagree",
-    "Only when no majority agrees. Every node with another state takes that server's.",
-    { 'choose "n2"' },
+    "member.priority",
+    'member.priority("n2", 5)',
+    "set a node's priority for becoming the leader",
+    "The cluster prefers the node with the highest priority as its leader.",
   },
   {
-    "priority",
-    'priority("n2", 5)',
-    "set which server should lead: the one with the highest priority",
-    nil,
-    { 'priority("n2", 5)' },
+    "repair.choose",
+    'repair.choose "n2"',
+    "choose the correct state when the nodes disagree",
+    "This is needed only when no majority has the same state. Every node whose state "
+      .. "differs replaces it with the state of the chosen node.",
   },
   {
     "snapshot",
     "snapshot()",
-    "take a snapshot now, on the leader or the node chosen with `\\use`",
-    "Use it before a restart, to make the restart faster.",
+    "take a snapshot on the leader, or on the node chosen with `\\use`",
+    "A node restarts faster after a snapshot, because it has less of the log to " .. "replay.",
     { "snapshot()", 'on("n2", snapshot)', "all(snapshot)" },
   },
   {
     "config",
     "config()",
-    "show the settings; config{ NAME = value } changes them, and asks first",
-    "Cluster settings change on every node, through the log. A node's own settings "
-      .. "change only on the leader, or on "
-      .. "the node chosen with `\\use`, until it restarts.",
+    "show the settings, or change them with config{ NAME = value }",
+    "A change needs confirmation. A cluster setting changes on every node. A node "
+      .. "setting changes only on the leader, or on the node chosen with `\\use`, and lasts"
+      .. " until that node restarts.",
     {
-      "config()",
       "config().settings.command_steps_max",
       "config{ command_steps_max = 1000000 }",
       'on("n2", function() return config{ trailing_entries = 5000 } end)',
@@ -117,25 +109,24 @@ M.functions = {
   {
     "events",
     "events()",
-    "show events as they happen, until Ctrl-C; events(5) ends after five",
-    nil,
-    { "events()", "events(5)" },
+    "show events as they happen, until Ctrl-C",
+    "With a number, the function returns after that many events.",
+    { "events(5)" },
   },
   {
     "live",
     "live QUERY{ ... }",
     "show a query's result whenever it changes, until Ctrl-C",
-    'Write live get{ key = "a" }. As a function, live takes a name, arguments, '
-      .. "and the number of results to show.",
+    'For example, type live get{ key = "a" }. Within Lua code, call live with the '
+      .. "query's name, its arguments, and the number of results to show.",
     { 'live("get", { key = "a" }, 5)' },
   },
   {
     "sql",
     'sql "SELECT ..."',
     "run a SELECT on the app's SQL tables; sql() lists them",
-    "Returns a list of rows. A table after the statement has the values of its "
-      .. "parameters. This needs the role "
-      .. "`operate`.",
+    "The result is a list of rows. Pass the values of the statement's parameters in a"
+      .. " table. This needs the role `operate`.",
     {
       'sql "SELECT count(*) FROM entries"',
       'sql("SELECT * FROM entries WHERE account = ?", { "ann" })',
@@ -144,12 +135,11 @@ M.functions = {
   {
     "deploy",
     'deploy "APP"',
-    "deploy a new version of the app; shows what would change, and asks first",
-    "The new version is first tried on a copy of the state. If the cluster would reject "
-      .. "it, nothing is sent. "
-      .. "dry_run = true only shows the changes, and drop_data = true allows dropping data "
-      .. "of SQL tables, and timers. "
-      .. "See `moonclave help deploy`.",
+    "deploy a new version of the app, after confirmation",
+    "The new version is first tested on a copy of the state, and is not sent if it "
+      .. "fails. With dry_run = true, the function only shows what would change. With "
+      .. "drop_data = true, the deploy may delete SQL data and timers. See `moonclave help"
+      .. " deploy`.",
     { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
   },
   {
@@ -169,23 +159,21 @@ M.functions = {
   {
     "import",
     'import "FILE"',
-    "write JSON lines into the state; asks first",
+    "load JSON lines into the state, after confirmation",
     "See `moonclave help import`.",
     { 'import "state.jsonl"' },
   },
   {
     "state",
     "state",
-    "the cluster's state, read-only: state.items.a",
-    "A table is shown in pages of 20 keys. pairs, #, range, count, at, "
-      .. "rank and copy work as in fsm.lua; the last "
-      .. "three read the whole table. Each access asks the leader, "
-      .. "or the node chosen with `\\use`, so the state may "
-      .. "change during a loop. Without a leader, any node answers with what it has. "
-      .. "at(INDEX) and export "
-      .. "show one moment. This needs the role `operate`.",
+    "read the cluster's state, as in state.items.a",
+    "A table is shown in pages of 20 keys. You can use pairs, #, range, count, at, "
+      .. "rank and copy as in fsm.lua, but the last three fetch the whole table. Each "
+      .. "access is a request to the leader, or to the node chosen with `\\use`, so the "
+      .. "state may change during a loop. For a consistent view, use at(INDEX) or export. "
+      .. "If there is no leader, any node returns its own state. This needs the role "
+      .. "`operate`.",
     {
-      "state",
       "state.items.a",
       "count(state.items)",
       'for k, v in range(state.items, { prefix = "user/", limit = 5 }) do print(k, v.value) end',
@@ -201,82 +189,78 @@ M.functions = {
   {
     "at",
     "at(INDEX)",
-    "return the state as it was after that entry of the log",
-    "Fetches the recent history of the leader, or of the node chosen with `\\use`, "
-      .. "and replays it here. The result "
-      .. "is a copy in plain tables. This needs the same role as a backup. With a table, "
-      .. "at(t, n) returns its nth key "
-      .. "and value; range, count, rank, key and unkey also work as in fsm.lua.",
+    "return the state as it was after a log entry",
+    "The REPL fetches the recent history of the leader, or of the node chosen with "
+      .. "`\\use`, and replays it. The result is a copy in plain tables. This needs the "
+      .. "role `operate`. If the first argument is a table, at(t, n) returns its nth key "
+      .. "and value, as in fsm.lua.",
     { "at(120).items.a", "old = at(status().applied_index - 10)" },
   },
   {
     "on",
     'on("n2", status)',
-    "run a function or an expression on one node",
-    "Commands still go through the log. Queries are linearizable; "
-      .. 'with { consistency = "stale" } they read what '
-      .. "this node has.",
+    "run a function or an expression against one node",
+    "The node still forwards commands to the leader, and queries are still "
+      .. "linearizable. To read the node's own state, give a query the option { "
+      .. 'consistency = "stale" }.',
     { 'on("n2", status)', 'on("n3", \'get({ key = "a" }, { consistency = "stale" })\')' },
   },
   {
     "as",
     'as("ann", "rooms{}")',
     "call commands and queries as a user of the app",
-    "Runs a function or an expression. The user is an id, or the table that becomes ctx.user. "
-      .. "This needs the role admin, and is audited. Only what api.access opens to users or "
-      .. "to the public can be called.",
+    "The first argument is a user's id, or the table that becomes ctx.user. The "
+      .. "second is a function or an expression, which can call only the names that "
+      .. "api.access opens to users or to the public. This needs the role `admin`, and is "
+      .. "audited.",
     { 'as({ id = "ann", team = "red" }, "live rooms{}")' },
   },
   {
     "all",
     "all(status)",
-    "run a function or an expression on every member; results by id",
-    nil,
+    "run a function or an expression against every member",
+    "The result is a table with each member's result under its id.",
     { "all(status)", "all 'status().applied_index'" },
   },
   {
     "command",
-    "command.NAME{ ... }",
-    "call a command of the app whose name has another meaning here",
+    'command["NAME"]{ ... }',
+    "send a command whose name is not a Lua name",
     nil,
-    { 'command.put{ key = "a", value = "1" }' },
+    { 'command["sign-up"]{ name = "ann" }' },
   },
   {
     "query",
-    "query.NAME{ ... }",
-    "call a query of the app whose name has another meaning here",
+    'query["NAME"]{ ... }',
+    "run a query whose name is not a Lua name",
     nil,
-    { 'query.get{ key = "a" }' },
+    { 'query["top-ten"]{}' },
   },
-  { "call", 'call("METHOD", params)', "call any RPC method", nil, { 'call("status")' } },
+  { "rpc", 'rpc("METHOD", params)', "send any RPC request", nil, { 'rpc("status")' } },
   {
     "admin",
     'admin("ACTION", { ... })',
-    "call any admin action",
-    'help "http/admin-actions" lists the actions.',
+    "send any administrative request",
+    'help "http" lists the requests.',
     { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' },
   },
   {
     "inside",
     'inside "count(state.items)"',
     "run Lua on a node whose control socket is attached",
-    "The node runs it as a query, in the sandbox of fsm.lua. "
-      .. "`state` is the root; pairs, #, "
-      .. "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), "
-      .. "at(t, n) and rank(t, k) "
-      .. "work on its tables; key(...), unkey(s), ctx.time, status() and members() are "
-      .. "available. Large results are cut. The node applies no commands while an input runs, "
-      .. "so attach a follower for long loops.",
+    "The node runs the text as a query, so it has `state`, ctx.time and the functions"
+      .. " of fsm.lua, such as range and count. It also has status() and members(). Large "
+      .. "results are truncated. The node applies no commands while the text runs, so "
+      .. "attach a follower for long loops.",
     { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" },
   },
   {
     "shell",
     "shell.NAME(...)",
-    "run any command of the shell: shell.top(), shell.member.label(...)",
-    "Texts and numbers are its arguments, and a table has its flags. "
-      .. "With json = true the function returns the "
-      .. "answer. The command talks to this cluster. `shell.` can be left out if the name "
-      .. "has no other meaning here.",
+    "run any command of the moonclave program on this cluster",
+    "Pass the command's arguments as strings and numbers, and its flags in a table. "
+      .. "With json = true, the function returns the command's output as a value. You can "
+      .. "omit `shell.` if the name has no other meaning in the REPL.",
     {
       "top()",
       'restore "kv.backup"',
@@ -285,23 +269,23 @@ M.functions = {
       "shell.health{ json = true }.state",
     },
   },
-  { "sleep", "sleep(SECONDS)", "wait; Ctrl-C ends it", nil, { "sleep(0.5)" } },
+  { "sleep", "sleep(SECONDS)", "wait for that long, or until Ctrl-C", nil, { "sleep(0.5)" } },
   { "json", "json(value)", "return a value as JSON text", nil, { "json(status())" } },
   {
     "show",
     "show(value)",
-    "return a value as text, as it is printed here",
+    "return the text that the REPL would print for a value",
     nil,
     { "print(show(members()))" },
   },
   {
     "help",
-    'help "transfer"',
-    "explain a function, a command of the app, or a \\command",
-    "Also explains what a script may call, such as expire or cluster.command, "
-      .. "the commands of the shell and the "
-      .. "topics of the guide. Other words are searched for.",
-    { "help()", 'help "transfer"', 'help "ctx.after"', 'help "\\\\watch"' },
+    'help "NAME"',
+    "explain a function, or search the guide",
+    "NAME can be a function of the app or the REPL, a function that apps can use, a "
+      .. "command of the moonclave program, or a page of the guide. For any other text, "
+      .. "the guide is searched.",
+    { 'help "member.add"', 'help "ctx.after"', 'help "\\\\watch"' },
   },
 }
 
@@ -309,14 +293,14 @@ M.commands = {
   {
     "all",
     "\\all [EXPR]",
-    "run this expression, or everything from now on, on every member (`\\use` ends that)",
+    "run an expression against every member; without one, every input until `\\use`",
     nil,
     { "\\all status().applied_index" },
   },
   {
     "attach",
     "\\attach ADDR | PATH",
-    "connect to another cluster; or run Lua on a node, by its data folder",
+    "connect to another cluster, or to the control socket in a data folder",
     nil,
     { "\\attach 127.0.0.1:5001", "\\attach data/n1" },
   },
@@ -328,14 +312,14 @@ M.commands = {
     nil,
     { "\\format json" },
   },
-  { "help", "\\help", "show this help" },
+  { "help", "\\help", "show the same text as help()" },
   { "history", "\\history [N]", "list the last inputs" },
   { "quit", "\\quit", "end the session, as Ctrl-D, exit and quit do" },
   { "time", "\\time", "turn the display of times on or off" },
   {
     "use",
     "\\use [ID]",
-    "send everything to this node; without an id, to the leader again",
+    "send all requests to this node, or to the leader if there is no id",
     nil,
     { "\\use n2" },
   },
@@ -426,59 +410,73 @@ local function list(lines, rows, width)
   end
 end
 
--- Returns a note on how to call the app's functions whose names are taken in the REPL, or nil if
--- there are none. `shadowed` maps these names to "command" or "query".
-function M.shadowed_note(shadowed, width)
-  local calls = {}
-  for name, kind in pairs(shadowed or {}) do
-    calls[#calls + 1] = ("%s.%s{}"):format(kind, name)
+local BASICS = { "state", "live", "members", "kill", "reset", "help" }
+local CALLS_SHOWN = 12 -- if an app has more functions than this, only their names are listed
+
+-- Adds lines for the commands and queries of a module, or for the app's own if `module` is nil.
+local function list_app(lines, app, module, width)
+  local names = { commands = {}, queries = {} }
+  for kind, found in pairs(names) do
+    for _, name in ipairs(app[kind]) do
+      local owner = name:match "^(.-)%."
+      if ((app.modules or {})[owner] and owner) == module then found[#found + 1] = name end
+    end
   end
-  table.sort(calls)
-  return calls[1]
-    and wrap(
-      "The prompt has names that the app has, too. The app's own: " .. table.concat(calls, ", "),
-      width
-    )
+  for _, kind in ipairs { "commands", "queries" } do
+    if #names.commands + #names.queries <= CALLS_SHOWN then
+      for i, name in ipairs(names[kind]) do
+        lines[#lines + 1] = entry(i == 1 and kind .. ":" or "", M.call(app, name), width, 12)
+      end
+    elseif names[kind][1] then
+      lines[#lines + 1] = entry(kind .. ":", table.concat(names[kind], ", "), width, 12)
+    end
+  end
 end
 
--- Returns the list of all topics. `app` is the answer of the RPC method `app`, or nil. `width` is
--- that of the screen. `shadowed` is as for M.shadowed_note.
-function M.overview(app, width, shadowed)
+-- Returns the text of help(). `app` is the result of the RPC method `app`, or nil. `width` is the
+-- width of the screen.
+function M.overview(app, width)
   width = width or 100
-  local lines = {
-    wrap(
-      "Lua, with functions for the cluster. An expression needs no `return`. "
-        .. "_ is the last result; _1, _2 ... "
-        .. "are all results.",
-      width
-    ),
-    "",
-  }
-  list(lines, M.functions, width)
+  local lines, rows = {}, {}
   if app then
-    lines[#lines + 1] = "\nThe app's own functions; each takes one table:"
-    for _, kind in ipairs { "commands", "queries" } do
-      if #app[kind] > 0 then
-        lines[#lines + 1] = entry(kind .. ":", table.concat(app[kind], ", "), width, 12)
-      end
+    lines[1] = "The app's functions:"
+    list_app(lines, app, nil, width)
+    local modules = printer.sorted_keys(app.modules or {})
+    if modules[1] then
+      local text = ('%s (see help "%s")'):format(table.concat(modules, ", "), modules[1])
+      lines[#lines + 1] = entry("modules:", text, width, 12)
     end
-    for _, module in ipairs(app.workflows and app.workflows.modules or {}) do
-      lines[#lines + 1] = (
-        'help "%s" shows how to list, signal, ' .. "cancel and retry workflows."
-      ):format(module)
-    end
-    lines[#lines + 1] = M.shadowed_note(shadowed, width)
+    lines[#lines + 1] = ""
   end
+  lines[#lines + 1] = "You can type any Lua expression or statement, and:"
+  for _, name in ipairs(BASICS) do
+    rows[#rows + 1] = M.row(M.functions, name)
+  end
+  rows[#rows + 1] = { "repl", 'help "repl"', "list all functions of the REPL" }
+  list(lines, rows, width)
+  lines[#lines + 1] = "\nTab completes names, Ctrl-C cancels, and Ctrl-D exits."
+  return table.concat(lines, "\n")
+end
+
+local function repl_topic(width)
+  local lines = {}
+  list(lines, M.functions, width)
   lines[#lines + 1] = ""
   list(lines, M.commands, width)
   lines[#lines + 1] = "\n"
     .. wrap(
-      'help "transfer" explains one of them. Tab completes, Ctrl-R searches the '
-        .. "history, Ctrl-C cancels, Ctrl-D or exit ends the session. "
-        .. "An input can have several lines; it ends when it is "
-        .. "complete, or with an empty line.",
+      "If the app has a function with one of these names, NAME{ ... } calls the app, "
+        .. "and repl.NAME is the REPL's own. The variable _ holds the last result, and _1, "
+        .. "_2 and so on hold the earlier ones. Ctrl-R searches the history.",
       width
     )
+  return table.concat(lines, "\n")
+end
+
+local function module_topic(app, name, width)
+  if not (app and app.modules and app.modules[name]) then return nil end
+  local lines = { name .. "    a module of the app" }
+  list_app(lines, app, name, width)
   return table.concat(lines, "\n")
 end
 
@@ -522,10 +520,9 @@ local function add_declared(lines, prefix, fields)
   end
 end
 
-local function app_topic(app, name, is_shadowed)
+local function app_topic(app, name)
   local call, kind = M.call(app, name)
   if not call then return nil end
-  if is_shadowed then call = kind .. "." .. call end
   local lines = { ("%s    a %s of the app"):format(call, kind) }
   local about = app.about and app.about[kind] and app.about[kind][name]
   if about and about ~= "" then lines[#lines + 1] = about end
@@ -549,8 +546,8 @@ local WORKFLOWS = {
   },
   {
     'retry{ id = "w1" }',
-    "wake a suspended workflow, or begin a failed or cancelled one again; skip = true "
-      .. "leaves out a compensation that fails",
+    "resume a suspended workflow, or restart a failed or cancelled one; skip = true "
+      .. "skips a compensation that fails",
   },
 }
 
@@ -588,22 +585,26 @@ end
 -- Returns the help for one topic, or nil if there is none. The backslash of a command may be left
 -- out.
 function M.topic(name, app, width)
+  if name == "repl" then return repl_topic(width or 100) end
   local row = name:sub(1, 1) ~= "\\" and M.row(M.functions, name)
-  local own = app_topic(app, name, row or _G[name]) or workflows_topic(app, name, width or 100)
+  local own = app_topic(app, name)
+    or workflows_topic(app, name, width or 100)
+    or module_topic(app, name, width or 100)
   if own and not row then return own end
-  row = row or M.row(M.commands, (name:gsub("^\\", "")))
+  row = row
+    or M.row(M.functions, "member." .. name)
+    or M.row(M.commands, (name:gsub("^\\", "")))
   if not row then return from_guide(name, width) end
-  local lines = { row[2] .. "    " .. row[3] }
+  local lines = { (own and own .. "\n\nrepl." or "") .. row[2] .. "    " .. row[3] }
   if row[4] then lines[#lines + 1] = wrap(row[4], width or 100) end
   for i, example in ipairs(row[5] or {}) do
     lines[#lines + 1] = (i == 1 and "\n" or "") .. "  " .. example
   end
-  if own then lines[#lines + 1] = "\n" .. own end
   return table.concat(lines, "\n")
 end
 
 function M.topics(app)
-  local names = {}
+  local names = { "repl" }
   for _, row in ipairs(M.functions) do
     names[#names + 1] = row[1]
   end

@@ -9,10 +9,6 @@ local M = {}
 
 local ENDS = { exit = true, quit = true, q = true }
 
--- These functions of the REPL accept any table, as Lua's `next` or `type` do. If the app has a
--- function of the same name, a call that is meant for the app would succeed without reaching it.
-local TAKES_ANY_VALUE = { json = true, show = true }
-
 -- Returns the value of a global without the environment's metamethod, which would ask the cluster
 -- about an unknown name and then raise an error.
 local function lookup(environment, name)
@@ -41,17 +37,10 @@ local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
-  local name, rest = text:match "^%s*([%a_][%w_]*)%s*(.-)%s*$"
+  local name, rest = text:match "^%s*([%a_][%w_.]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
-  if rest:find "^%." and session.app_names[name .. rest] then
-    return ("help(%q)"):format(name .. rest)
-  end
-  local row, known =
-    help.row(help.functions, name), type(lookup(environment, name)) == "function"
-  local shadowed = session.shadowed[name]
-  if shadowed and (not row or TAKES_ANY_VALUE[name]) and rest:find "^%(?%s*{" then
-    usage("%s has another meaning here; the app's own is %s.%s{ ... }", name, shadowed, name)
-  end
+  local row = help.row(help.functions, name)
+  local known = type(lookup(environment, name)) == "function" or row and name:find "%."
   if rest == "" and known and (row or session.app_names[name]) then
     if row and needs_nothing(row) then return name .. "()" end
     return ("help(%q)"):format(name)
@@ -71,14 +60,11 @@ function M.meant(session, text)
     usage("%s is a command that begins with a backslash: %s", name, command[2])
   end
   if known and (row or session.app_names[name]) then
-    local own = help.call(session:app(), name) or name .. "{ ... }"
-    if shadowed then own = shadowed .. "." .. own end
-    usage(
-      "write %s%s",
-      row and row[2] or own,
-      row and shadowed and "; the app's own is " .. own or ""
-    )
+    local own = session.app_names[name] and help.call(session:app(), name)
+    usage("write %s", own and row and own .. " or " .. row[2] or own or row[2])
   end
+  local grouped = help.row(help.functions, "member." .. name)
+  if grouped then usage("write %s", grouped[2]) end
   if session.shell[name] and not session.app_names[name] then
     usage(
       'write the words of a shell command in quotes, and its flags in a table: help "%s" shows how',

@@ -14,22 +14,22 @@ local ROWS = {
   {
     "kill",
     'kill "n2"',
-    "end a node at once, as a crash does",
+    "crash a node; see also start, pause, partition and heal",
     "The node gets SIGKILL, and keeps its data.",
     { 'kill "n2"', "kill(leader())", 'kill("n1", "n2")' },
   },
   {
     "start",
     'start "n2"',
-    "start a node again, or let a paused one go on",
-    "Returns when the node answers.",
+    "restart a killed node, or resume a paused one",
+    "The function returns when the node responds.",
     { 'start "n2"' },
   },
   {
     "pause",
     'pause "n2"',
     "freeze a node, as a stalled machine does",
-    "The node gets SIGSTOP. Its connections stay open, and it answers nothing.",
+    "The node gets SIGSTOP. Its connections stay open, but it does not respond.",
     { "pause(leader())", "heal()" },
   },
   {
@@ -37,7 +37,7 @@ local ROWS = {
     'partition "n2"',
     "cut nodes off from the others",
     "The named nodes reach only each other. Clients still reach every node. "
-      .. "Another call makes another side.",
+      .. "Each further call creates another group.",
     { "partition(leader())", 'partition("n1", "n2")', "heal()" },
   },
   { "heal", "heal()", "end all partitions and pauses", nil, { "heal()" } },

@@ -81,6 +81,9 @@ local LOCAL_ONLY = { kill = true, start = true, pause = true, partition = true, 
 -- Returns advice about an unknown global. `known` lists the globals that exist.
 local function advice(name, known)
   if LOCAL_ONLY[name] then return "only the REPL of `moonclave dev` has it" end
+  if help.row(help.functions, "member." .. name) then
+    return ("did you mean member.%s?"):format(name)
+  end
   if name == "expires" then
     return "`export` shows expiry times, and a query of the app can return them"
   end
@@ -142,7 +145,6 @@ function session.new(options)
     inputs = 0,
     sources = {},
     app_names = {},
-    shadowed = {},
     table_styles = setmetatable({}, { __mode = "k" }),
   }, session)
   self.tag = ("repl-%08x%08x-"):format(
@@ -159,18 +161,22 @@ function session.new(options)
     end
     self:print(table.concat(parts, "\t"))
   end
+  local fallbacks
+  self.shell, fallbacks = shell.functions(self)
   functions.install(self, env)
   state.install(self, env)
   if options.nodes then require "moonclave.cli.repl.nodes".install(self, env, options.nodes) end
-  local fallbacks
-  self.shell, fallbacks = shell.functions(self)
   for name, f in pairs(state.ranges) do
     fallbacks[name] = f
   end
   env.shell, env.command, env.query = self.shell, {}, {}
-  self.reserved = {} -- the globals of Lua and of the REPL, which the app's names do not replace
+  self.reserved = {} -- the globals of Lua and of the REPL, before the app's names replace any
   for name, value in pairs(env) do
     self.reserved[name] = value
+  end
+  env.repl = setmetatable({}, { __index = self.reserved })
+  for name, value in pairs(fallbacks) do
+    if self.reserved[name] == nil then env.repl[name] = value end
   end
   close_environment(self, fallbacks)
   return self
@@ -336,7 +342,7 @@ function session:inside(text)
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
       return ("there is no name %s: %s"):format(
         name,
-        meant or "the prompt has it, but Lua on a node does not"
+        meant or "the REPL has it, but Lua on a node does not"
       )
     end)
     error(

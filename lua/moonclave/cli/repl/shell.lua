@@ -15,7 +15,7 @@ local M = {}
 local SIGINT = 2
 
 -- These commands are only in the table `shell`, because their names would be misleading as globals.
-local NOT_GLOBAL = { start = true, cluster = true, dev = true, repl = true }
+local NOT_GLOBAL = { start = true, dev = true, repl = true }
 
 -- Returns the addresses for --addr: the node chosen with \use; or all nodes, the leader first.
 local function addresses_of(session)

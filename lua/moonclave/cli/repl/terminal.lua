@@ -230,14 +230,15 @@ local function context_of(console)
   local session = console.session
   if session.is_inside then return inside_context(session) end
   local app = session:app()
-  local arguments, takes_table = {}, { add = true, voters = true, config = true }
+  local arguments, takes_table = {}, { config = true }
   for _, kind in ipairs { "query", "command" } do
     for _, name in ipairs(app and (kind == "query" and app.queries or app.commands) or {}) do
       arguments[name] = app.arguments and app.arguments[kind] and app.arguments[kind][name]
         or {}
     end
   end
-  arguments.add = arguments.add or { "id", "address", "learner", "labels" }
+  arguments["member.set_voters"] = {}
+  arguments["member.add"] = { "id", "address", "learner", "labels" }
   return {
     environment = session.environment,
     arguments = arguments,
@@ -294,8 +295,6 @@ local function greet(console)
     )
   )
   session:app()
-  local note = help.shadowed_note(session.shadowed, (tty.size()))
-  if note then write(note) end
 end
 
 -- Runs the REPL, and returns the exit code. `connection` is from main.lua: { session, follower,

@@ -51,9 +51,8 @@ local SECTIONS = {
 M.UNLISTED =
   { heading = "Other commands", "help", "version", "env", "snapshot", "purge", "sql" }
 
--- Users also try the names of the REPL's functions in a shell. These two differ from the names of
--- their subcommands.
-local PROMPT_NAMES = { members = "member list", voters = "member set-voters" }
+-- Words that users try as commands, and the subcommands to suggest for them.
+local LIKELY_MEANT = { members = "member list", voters = "member set-voters" }
 
 local function contains(list, wanted)
   for _, name in ipairs(list) do
@@ -197,7 +196,7 @@ function M.full_name(word)
   for _, name in ipairs(M.names()) do
     if name:match " (.*)" == word then return name end
   end
-  return PROMPT_NAMES[word]
+  return LIKELY_MEANT[word]
 end
 
 -- Returns the full name of the command that a user may have meant by an unknown `word`, or nil.
