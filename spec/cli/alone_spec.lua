@@ -101,11 +101,6 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
   cluster.it("reports that other Lua programs need the library as files", function()
     local text = expect.exit(1, cluster.execute(command { "env" }))
     assert.not_matches("traceback", text)
-    assert.matches(
-      "moonclave.sim is not found: other Lua programs need the library as files",
-      text,
-      1,
-      true
-    )
+    assert.matches("the test kit is missing (no moonclave.sim in LUA_PATH)", text, 1, true)
   end)
 end)

@@ -89,8 +89,8 @@ describe("moonclave dev", function()
       author.sees "state kept"
       author.edit(
         "fsm.lua",
-        "= 1,",
-        "= 2,\nmigrate = function(s) s.items.fig = s.fig * 2 return s end,"
+        "version = 1",
+        "version = 2,\nmigrate = function(s) s.items.fig = s.fig * 2 return s end,"
       )
       author.sees "(field 'fig') shop/fsm.lua:7: migrate = function(s)"
       author.edit("fsm.lua", "s.fig * 2", "s.items.fig * 2")

@@ -84,7 +84,25 @@ describe("moonclave new", function()
       0,
       shell.run("cd '%s/shop' && %s && busted -o plainTerminal", folder.path, unset)
     )
-    assert.matches("\n6 successes / 0 failures / 0 errors / 0 pending", text, 1, true)
+    assert.matches("\n5 successes / 0 failures / 0 errors / 0 pending", text, 1, true)
+  end)
+
+  it("writes a spec that fails with one line if the test kit is missing", function()
+    local bare <close> = shell.folder()
+    shell.must("cp '%s' '%s/moonclave'", shell.program, bare.path)
+    local code, text = shell.run(
+      "cd '%s/shop' && unset LUA_PATH LUA_CPATH LUA_PATH_5_4 LUA_CPATH_5_4 && MOONCLAVE='%s/moonclave' busted",
+      folder.path,
+      bare.path
+    )
+    assert.equal(1, code)
+    assert.matches("^[^\n]*the test kit is missing[^\n]*run `make`[^\n]*\n$", text)
+  end)
+
+  it("has its test kit after scripts/demo", function()
+    local build = shell.read "scripts/demo":match "(make %-j2[^>]*)>"
+    local plan = shell.must("BUILD=build/unbuilt; %s --dry-run", build)
+    assert.matches("/lua/moonclave/simcore.so", plan, 1, true)
   end)
 
   it("lets specs and sim.lua require its rocks, JSON, base64 and SHA-256", function()

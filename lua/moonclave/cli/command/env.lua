@@ -16,9 +16,8 @@ local function folder_of(module, paths, variable)
     error {
       code = "not_found",
       message = (
-        "%s is not found: other Lua programs need the library as files, "
-        .. "where `make install` and luarocks put "
-        .. "them, or in %s"
+        "the test kit is missing (no %s in %s): run `make` in Moonclave's source folder, "
+        .. "or see `moonclave help install`"
       ):format(module, variable),
     }
   end

@@ -1,10 +1,8 @@
--- @NAME@ in simulated clusters: `busted` in the app's folder.
--- Each node runs api.lua. Tasks run while virtual time passes, and the spec answers the calls of
--- moonclave.http.
+-- Tests @NAME@ in simulated clusters. Run `busted` in the app's folder.
 local sim = require "moonclave.sim"
 
 describe("@NAME@", function()
-  it("counts items, and rejects what it does not have", function()
+  it("counts items, and rejects taking more than is in stock", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 3, seed = 1 }
     assert.same(
       { name = "apple", count = 3 },
@@ -34,7 +32,7 @@ describe("@NAME@", function()
     assert.same({ { name = "pear", count = 1 } }, cluster:query("list", { after = "fig" }))
   end)
 
-  it("serves its routes, and does a request that is repeated with its key once", function()
+  it("applies a request only once if it is repeated with the same idempotency key", function()
     local cluster <close> = sim.cluster { app = "." }
     local headers = { ["idempotency-key"] = "order-1" }
     for _, node in ipairs { "n1", "n2" } do
@@ -52,22 +50,7 @@ describe("@NAME@", function()
     assert.matches("'limit' must be an integer from 1", rejected:json().error.message)
   end)
 
-  it("reports to its webhook, and tries again after a failure", function()
-    local status, reported = 503, nil
-    local function webhook(call)
-      if status == 204 then reported = call:json() end
-      return { status = status }
-    end
-    local cluster <close> =
-      sim.cluster { app = ".", config = { webhook = "https://example.com" }, http = webhook }
-    cluster:command("add", { name = "apple", count = 3 })
-    cluster:run(5)
-    status = 204
-    cluster:run(30)
-    assert.same({ kinds = 1 }, reported)
-  end)
-
-  it("keeps what it has acknowledged when its leader is lost", function()
+  it("keeps acknowledged commands when the leader crashes", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 3, seed = 3 }
     cluster:command("add", { name = "apple", count = 3 })
     cluster:crash((assert(cluster:leader())))
@@ -76,7 +59,7 @@ describe("@NAME@", function()
   end)
 
   it(
-    "survives seeds of crashes, partitions, full disks and jumping clocks",
+    "survives random crashes, partitions, full disks and jumping clocks",
     function() sim.check(".", { seeds = 10 }) end
   )
 end)

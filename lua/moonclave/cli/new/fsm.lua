@@ -1,14 +1,14 @@
--- @NAME@: the replicated state machine.
--- Every node runs these functions with the same log, and so has the same state.
--- Increase `version` when the structure of the state changes: `moonclave deploy` then calls
--- fsm.migrate(state, from_version), if you define it, which returns the converted state.
+-- @NAME@: the state machine, which counts the items in stock.
+-- Every node applies the same commands in the same order, so all nodes have the same state.
+--
+-- When you change the structure of the state, increase `version` and define fsm.migrate.
 ---@type moonclave.fsm
-local fsm = { version = 1, commands = {}, queries = {} }
+local fsm = require "moonclave.app" { version = 1 }
 
--- The arguments of the commands and queries. Other calls are rejected (400), and the error names
--- the argument.
 local NAME = { type = "string", required = true, min = 1, max = 200 }
-local COUNT = { type = "integer", required = true, min = 1, max = 1000000000 }
+local COUNT = { type = "integer", required = true, min = 1, max = 1000000 }
+
+-- A request whose arguments do not match these declarations is rejected with the status 400.
 fsm.arguments = {
   add = { name = NAME, count = COUNT },
   take = { name = NAME, count = COUNT },
@@ -16,50 +16,39 @@ fsm.arguments = {
   list = { after = "string", limit = { type = "integer", default = 100, min = 1, max = 1000 } },
 }
 
--- The first state. `config` is the app_config of the node that started the cluster.
-function fsm.init(config)
-  return { items = {}, count_max = config.count_max or 1000000, webhook = config.webhook }
+-- Returns the state of a new cluster.
+function fsm.init() return { items = {} } end
+
+-- Adds items to the stock, and returns the new count.
+function fsm.commands.add(state, args)
+  local count = (state.items[args.name] or 0) + args.count
+  state.items[args.name] = count
+  return { name = args.name, count = count }
 end
 
-local function reject(code, message) return nil, { code = code, message = message } end
-
--- Commands change the state, through the log. They return the answer, or nil and an error to
--- reject.
-function fsm.commands.add(state, command)
-  local count = (state.items[command.name] or 0) + command.count
-  if count > state.count_max then
-    return reject("too_many", ("at most %d of an item"):format(state.count_max))
-  end
-  state.items[command.name] = count
-  return { name = command.name, count = count }
-end
-
-function fsm.commands.take(state, command)
-  local count = (state.items[command.name] or 0) - command.count
+-- Takes items from the stock, and returns the new count.
+function fsm.commands.take(state, args)
+  local count = (state.items[args.name] or 0) - args.count
   if count < 0 then
-    return reject("not_enough", ("there are %d"):format(count + command.count))
+    -- This rejects the command. A rejected command never changes the state.
+    error { code = "not_enough", message = "there is not enough in stock" }
   end
-  state.items[command.name] = count > 0 and count or nil
-  return { name = command.name, count = count }
+  state.items[args.name] = count > 0 and count or nil
+  return { name = args.name, count = count }
 end
 
--- Queries read the state.
-function fsm.queries.get(state, query)
-  return { name = query.name, count = state.items[query.name] or 0 }
+-- Returns the count of one item.
+function fsm.queries.get(state, args)
+  return { name = args.name, count = state.items[args.name] or 0 }
 end
 
-function fsm.queries.summary(state)
-  return { kinds = count(state.items), webhook = state.webhook }
-end
-
--- Up to `limit` items, in the order of their names, that follow the name `after`.
-function fsm.queries.list(state, query)
-  local list = {}
-  local page = { after = query.after, limit = query.limit }
-  for name, count in range(state.items, page) do
-    list[#list + 1] = { name = name, count = count }
+-- Returns a page of items, sorted by name. To get the next page, pass the last name as `after`.
+function fsm.queries.list(state, args)
+  local items = {}
+  for name, count in range(state.items, { after = args.after, limit = args.limit }) do
+    table.insert(items, { name = name, count = count })
   end
-  return list
+  return items
 end
 
 return fsm

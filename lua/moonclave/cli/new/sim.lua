@@ -1,21 +1,21 @@
--- For `moonclave sim .`: what simulated clients ask, and how to check the answers. Nodes do not use
--- this file.
+-- Tells `moonclave sim .` which requests the simulated clients send, and how to check the
+-- responses. Real nodes do not use this file.
 
-local function some(random) return { name = random:key(), count = random(5) } end
+local function random_change(random) return { name = random:key(), count = random(5) } end
 
 ---@type moonclave.sim.scenario
 return {
-  -- These functions make up arguments. Use only `random`, so that a seed always gives the same run.
-  commands = { add = some, take = some },
+  -- These functions generate arguments. Use only `random`, so that a seed can be repeated.
+  commands = { add = random_change, take = random_change },
   queries = {
     get = function(random) return { name = random:key() } end,
     list = function(random) return { limit = random(10) } end,
   },
   weights = { add = 3, take = 3, get = 4, list = 1 },
 
-  -- A model of one item, since items are independent. The model's state is the item's count. `step`
-  -- returns whether an answer is right for that count, and the count afterwards. An operation that
-  -- is `unknown` got no answer: it may or may not have been done.
+  -- Items are independent, so the model describes one item, and its state is that item's count.
+  -- `step` returns whether a response is correct for the count, and the new count. An `unknown`
+  -- operation got no response, so it may or may not have been applied.
   model = {
     init = function() return 0 end,
     partition = function(operation)
