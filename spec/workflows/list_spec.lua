@@ -31,6 +31,14 @@ local function six(options)
 end
 
 describe("flows.list", function()
+  it("includes the result or the error of each ended workflow", function()
+    local app = six()
+    app:must("flows.signal", { id = "b", name = "go", value = 7 })
+    app:must("flows.signal", { id = "d", name = "go", value = false })
+    local list = app:query("flows.list", {}).workflows
+    assert.same({ 7, "no" }, { list[2].result, list[4].error.code })
+  end)
+
   it("selects by name, age and status, and orders by age across names and statuses", function()
     local app = six()
     app:signal("d", "go")

@@ -7,6 +7,8 @@
 local M =
   { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.locks.sim" }
 
+M.access = { end_lease = "internal" }
+
 local DAY_MS = 24 * 60 * 60 * 1000
 
 function M.init() return { leases = {} } end

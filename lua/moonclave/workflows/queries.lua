@@ -10,7 +10,7 @@ local values = require "moonclave.runner.values"
 
 local queries = {}
 
-local PAGE_BYTES = 2 << 20 -- a page ends after replays of this size
+local PAGE_BYTES = 2 << 20 -- a page ends after replays and results of this size
 
 -- Returns the steps for which a workflow waits, and its unread signals. A step whose event has
 -- arrived is marked as done in `steps`, even if the workflow is suspended. The source lines come
@@ -83,9 +83,10 @@ function queries.list(world, query)
       return { workflows = page, after = listing.after(query, page[#page]) }
     end
     local run = runs.find(world.state, id)
-    local shown = runs.show(run)
+    local shown = run.ended and runs.show_outcome(run) or runs.show(run)
     shown.waits = waits_of(world, run, run.ended and {} or history.decode(run.steps))
-    page[#page + 1], bytes = shown, bytes + (run.ended and 0 or runs.size(run))
+    page[#page + 1], bytes =
+      shown, bytes + (run.ended and #(run.result or run.error or "") or runs.size(run))
   end
   return { workflows = page }
 end

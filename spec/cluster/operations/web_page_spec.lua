@@ -344,6 +344,37 @@ describe("the dashboard #extra", function()
     end
   )
 
+  cluster.it("opens on the app's own functions, and lists the results of workflows", function()
+    local app = [[
+      local fsm = require "moonclave.app" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      fsm.use("locks", require "moonclave.locks")
+      function flows.define.pay(_, amount) return amount and { paid = amount } or error { code = "declined" } end
+      function fsm.init()
+        flows.start { id = "a", name = "pay", input = 7 }
+        flows.start { id = "b", name = "pay" }
+        return {}
+      end
+      function fsm.commands.order() end
+      function fsm.commands.tidy() end
+      return fsm]]
+    with_cluster(1, function(c, token)
+      c:leader()
+      local page <close> =
+        browser.open(c.folder, ("http://127.0.0.1:%d/#/app"):format(c.nodes.n1.http_port))
+      page:sees("#login", "needs a token")
+      page:type(token "admin")
+      page:press "Enter"
+      page:sees("#names", "^Commands order Module flows Module locks$")
+      page:sees("#call", "^order ")
+      page:choose "Module locks"
+      page:sees("#names", "Queries locks.holder Commands locks.acquire ?locks.release$")
+      page:choose "Workflows"
+      page:sees("#runs", '^a .*{"paid":7}.* b .*failed {"code":"declined"')
+      assert.same({}, page.errors)
+    end, app, 'return { access = { tidy = "internal" } }')
+  end)
+
   cluster.it("deletes an ended workflow through its link", function()
     with_cluster(1, function(c, token)
       c:leader()

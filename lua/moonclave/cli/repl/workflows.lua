@@ -52,11 +52,15 @@ local function progress(wait)
 end
 
 local function list_text(module, app, query, page, style)
-  local rows = {}
+  local rows, has_results = {}, false
   for _, run in ipairs(page.workflows) do
     local row =
       { id = run.id, name = run.name, status = status(run), ["waits at"] = run.problem }
     row.started = date(run.started)
+    local result = run.error or run.result
+    if result ~= nil then
+      row.result, has_results = printer.lua(result, { width = math.huge }), true
+    end
     rows[#rows + 1] = row
     for i, wait in ipairs(run.problem and {} or run.waits) do
       if i > 1 then rows[#rows + 1] = { id = "", name = "", status = "", started = "" } end
@@ -68,9 +72,10 @@ local function list_text(module, app, query, page, style)
     or query.failing
     or query.min_age_ms
     or query.max_age_ms
+  local columns = { "id", "name", "status", "waits at", has_results and "result" or nil }
+  if is_by_age then table.insert(columns, 4, "started") end
   local text = printer.columns(rows, {
-    columns = is_by_age and { "id", "name", "status", "started", "waits at" }
-      or { "id", "name", "status", "waits at" },
+    columns = columns,
     colours = style.colours,
     width = style.width,
   }) or "no workflows"

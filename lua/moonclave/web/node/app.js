@@ -1,6 +1,6 @@
 // A form for each query and command, made from GET /v1/app. The parts of the address are the kind and the name.
 import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
-import { ask, follow, lacks, parse, token } from "./http.js";
+import { ask, follow, lacks, parse, sleep, token } from "./http.js";
 
 const SHOWN = 200000; // characters of a result
 const typed = new Map(); // what is in the fields, kept for the next visit to the form
@@ -10,11 +10,24 @@ export async function open([kind, name], signal) {
   report("Nothing has run yet");
   const app = await ask("/v1/app").catch(fail);
   if (!app || signal.aborted) return;
-  const lists = new Map([["query", app.queries], ["command", app.commands]]);
-  if (!lists.get(kind)?.includes(name)) [kind, [name]] = [...lists].find(([, names]) => names.length) ?? [null, []];
+  if (app.roles_unknown) { // until the node has loaded api.lua, it also lists the internal names
+    show($("call"), "The node has not loaded the app's access rules yet.");
+    await sleep(250);
+    return signal.aborted || open([kind, name], signal);
+  }
+  const calls = [...app.queries.map(one => ["query", one]), ...app.commands.map(one => ["command", one])];
+  const modules = Object.keys(app.modules ?? {}).sort();
+  const callsOf = module => calls.filter(([, one]) => modules.find(its => one.startsWith(`${its}.`)) === module);
+  const isCurrent = ([its, one]) => its === kind && one === name;
+  if (!calls.some(isCurrent)) [kind, name] = callsOf()[0] ?? calls[0] ?? [];
+  const links = list => Object.entries({ query: "Queries", command: "Commands" }).map(([its, heading]) => {
+    const some = list.filter(call => call[0] === its);
+    return some.length > 0 && [h("h2", {}, heading),
+      some.map(call => h("a", { href: link("app", ...call), "aria-current": isCurrent(call) }, call[1]))];
+  });
   const chosen = $("names").contains(document.activeElement);
-  show($("names"), [...lists].map(([its, names]) => [h("h2", {}, its === "query" ? "Queries" : "Commands"),
-    names.map(one => h("a", { href: link("app", its, one), "aria-current": its === kind && one === name }, one))]));
+  show($("names"), links(callsOf()), modules.map(module => callsOf(module).length > 0 &&
+    h("details", { open: callsOf(module).some(isCurrent) }, h("summary", {}, `Module ${module}`), links(callsOf(module)))));
   if (!kind) return show($("call"), "This node has no queries or commands yet.");
   form(app, kind, name, signal);
   if (chosen) $("call").querySelector("input, select, button").focus();
@@ -92,14 +105,14 @@ function form(app, kind, name, signal) {
     });
   }
 
-  // With a key, a command is done once even if the leader changes meanwhile.
+  // With a key, a command is applied once even if the leader changes meanwhile.
   async function once(body) {
     const headers = userHeader(user.read());
     if (kind === "command") headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
     const began = performance.now();
     report("Running…");
     const result = await ask(path, body, { headers }).catch(error => {
-      if (kind === "command" && !error.status) error.message += " The command may have been done.";
+      if (kind === "command" && !error.status) error.message += " The command may have been applied.";
       throw error;
     });
     if (!signal.aborted) report([`${millis(performance.now() - began)} `, badge("good", "Done")], result);

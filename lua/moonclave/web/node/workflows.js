@@ -35,9 +35,14 @@ function position(wait) {
 
 // ---- the list ----
 
+function outcome({ result, error }) {
+  const text = JSON.stringify(error ?? result) ?? "";
+  return h(error ? "code.bad" : "code", {}, text.slice(0, FOLDED), text.length > FOLDED && "…");
+}
+
 const row = run => h("tr", {}, h("td", {}, linkTo(run.id)),
   h("td.wide", {}, run.name), h("td", {}, statusOf(run)),
-  h("td", {}, run.problem ? h("code.bad", {}, run.problem) : run.waits.map(position)),
+  h("td", {}, run.problem ? h("code.bad", {}, run.problem) : run.ended ? outcome(run) : run.waits.map(position)),
   h("td.wide", {}, h("time", {}, time(run.started))));
 
 function offer(button, pages) {
