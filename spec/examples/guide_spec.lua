@@ -1,6 +1,7 @@
 -- The README and pages of the guide, each followed in an empty folder (support/reader.lua).
 local cluster = require "support.cluster"
 local reader = require "support.reader"
+local shell = require "support.shell"
 local uv = require "luv"
 
 -- Follows one page, or several pages that continue each other's example.
@@ -38,8 +39,42 @@ describe("the commands of", function()
   follows(reader.path "actions")
   follows(reader.path "backfill")
   follows(reader.path "change-a-workflow")
-  for _, topic in ipairs { "apps", "workflows", "operating", "tokens", "redis" } do
+  for _, topic in ipairs { "apps", "workflows", "tokens", "redis" } do
     follows(reader.path(topic))
   end
+  follows(reader.path "operating", reader.path "failures")
   follows(reader.path "back-up", reader.path "restore-a-backup", reader.path "backup")
+end)
+
+-- This spec takes the place of systemd: it copies the files that LoadCredential= names.
+cluster.it("the guide's production config starts a cluster with secrets and HTTPS", function()
+  cluster.in_folder(function(folder)
+    local page = cluster.read_file(reader.path "start-a-cluster"):gsub("/etc/moonclave/", "")
+    local someone <close> = reader.new(folder)
+    local function run(line) shell.must("cd '%s' && %s", folder, line) end
+    run(("mkdir secrets copies && cp -r '%s/examples/kv' shop"):format(uv.cwd()))
+    run [[sed -i '$i api.secrets = { "PAY_KEY" }' shop/api.lua && echo key >secrets/PAY_KEY]]
+    run [[openssl req -x509 -newkey ed25519 -nodes -subj /CN=localhost \
+      -keyout secrets/tls.key -out secrets/tls.crt 2>&1]]
+    someone:type("moonclave secret >secrets/cluster.secret", "")
+    for name, path in page:gmatch "\nLoadCredential=(.-):(%S+)" do
+      run(("cp -p %s copies/%s"):format(path, name))
+    end
+    local config = page:match("```lua\n(.-)```"):gsub("/srv/", "")
+    for i = 1, 3 do
+      local own = config
+        :gsub('id = "n1"', ('id = "n%d"'):format(i))
+        :gsub('addr = "10%.0%.0%.1', 'addr = "10.0.0.' .. i)
+        :gsub("10%.0%.0%.(%d):5001", "127.0.0.1:500%1")
+        :gsub("9091", "909" .. i)
+      someone:save(("Save this as `n%d.lua`:"):format(i), own)
+      local start = "env CREDENTIALS_DIRECTORY=copies moonclave start --config n%d.lua & n%d=$!"
+      someone:type(start:format(i, i))
+    end
+    someone:type("moonclave health --config n1.lua", page:match "\n(healthy: .-)\n")
+    someone:type(
+      "curl --cacert secrets/tls.crt https://localhost:9091/readyz",
+      '{"ready":true}'
+    )
+  end)
 end)

@@ -313,7 +313,7 @@ function M.check_tables(name, folder)
       "%s: the SQL tables were already damaged on the node that has made this backup (%s): %s",
       name,
       why:match "tables%.db: (.*)" or why,
-      "back up another node, and see `moonclave help guide/operating`"
+      "back up another node, and see `moonclave help failures`"
     )
   end
   if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", name, why) end

@@ -148,7 +148,7 @@ describe("a node that computes a different result", function()
         c:http("n2", "GET", "/v1/health").body,
         "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0"
       )
-      reader.quotes("operating", "the state diverged", c:log "n2")
+      reader.quotes("failures", "the state diverged", c:log "n2")
       assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
       for _, name in ipairs(c:others "n2") do
         assert.is_nil(c:log(name):find "the state diverged")
@@ -195,7 +195,7 @@ describe("a node that computes a different result", function()
         .. index
         .. " with ok, and the repair undoes that outcome"
       has(c:log "n2", told)
-      reader.quotes("operating", "this node answered", c:log "n2")
+      reader.quotes("failures", "this node answered", c:log "n2")
       cluster.eventually("health tells it, whichever node is asked", function()
         local _, text = run("health", "--addr", c:address "n1")
         return text:find(told, 1, true) and text:find "degraded", text
@@ -275,7 +275,7 @@ describe("a node that computes a different result", function()
       local function here(line) return line .. " --addr " .. c:address "n1" end
       cluster.eventually(
         "a choice",
-        function() return reader.command("operating", "moonclave repair choose", here) == 0 end
+        function() return reader.command("failures", "moonclave repair choose", here) == 0 end
       )
       for _, name in ipairs(c.names) do
         answers(c, name, "cost", "8.5")

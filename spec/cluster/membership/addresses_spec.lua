@@ -64,7 +64,7 @@ describe("a cluster of real processes", function()
         log:find("another process calls itself n2, at " .. c:address "n2", 1, true),
         log
       )
-      reader.quotes("operating", "another process calls itself", log)
+      reader.quotes("failures", "another process calls itself", log)
       assert.is_falsy(c.nodes.n2.process.exited)
       assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
       local health = c:http("n2", "GET", "/v1/health").body

@@ -95,7 +95,7 @@ local function survives(nodes, make_secret, typed)
   end
   for _, start in ipairs(typed) do
     cluster.eventually(start, function()
-      local code, text = reader.command("install", start, here)
+      local code, text = reader.command("containers", start, here)
       return code == 0, text
     end)
   end

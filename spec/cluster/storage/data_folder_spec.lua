@@ -106,7 +106,7 @@ describe("a data folder", function()
         end
         if start == 1 then c:kill "n2" end
       end
-      reader.quotes("operating", "dropped the journal's last batch", c:log "n2")
+      reader.quotes("failures", "dropped the journal's last batch", c:log "n2")
       assert.matches(
         "n2 may have lost the end of its log",
         (select(2, run("health", "--addr", c:address "n2")))
@@ -178,7 +178,7 @@ describe("a data folder", function()
       c:launch "n1"
       assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
       local data = c.nodes.n1.data
-      reader.quotes("operating", "has lost committed entries", c:log "n1")
+      reader.quotes("failures", "has lost committed entries", c:log "n1")
       assert.is_truthy(
         c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true),
         c:log "n1"
@@ -194,11 +194,11 @@ describe("a data folder", function()
         health:find("leads without acknowledged entries that n1 holds", 1, true),
         health
       )
-      reader.quotes("operating", "leads without acknowledged", health)
+      reader.quotes("failures", "leads without acknowledged", health)
 
       local function here(line) return line:gsub("data/n1", data) end
       local text =
-        expect.exit(70, reader.command("operating", "moonclave repair doctor", here, 70))
+        expect.exit(70, reader.command("failures", "moonclave repair doctor", here, 70))
       assert.is_truthy(
         text:find("are committed here, and " .. leader .. " leads without them", 1, true),
         text
@@ -235,7 +235,7 @@ describe("a data folder", function()
         assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
         assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
       end
-      reader.quotes("operating", "the file was deleted", c:log "n2")
+      reader.quotes("failures", "the file was deleted", c:log "n2")
       -- The folder that was moved is intact.
       assert(os.rename(data[2] .. ".moved", data[2]))
       assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))
