@@ -39,7 +39,18 @@ describe("the commands of", function()
   follows(reader.path "actions")
   follows(reader.path "backfill")
   follows(reader.path "change-a-workflow")
-  for _, topic in ipairs { "apps", "workflows", "tokens", "redis" } do
+  for _, topic in ipairs {
+    "apps",
+    "timers",
+    "routes",
+    "modules",
+    "deploy-a-change",
+    "roll-back",
+    "write-a-module",
+    "workflows",
+    "tokens",
+    "redis",
+  } do
     follows(reader.path(topic))
   end
   follows(reader.path "operating", reader.path "failures")

@@ -27,16 +27,6 @@ describe("the commands of", function()
     end
   )
 
-  cluster.it(
-    "the page on modules call two modules over HTTP and in the REPL, and deploy a third",
-    function()
-      cluster.in_folder(function(folder)
-        local someone <close> = reader.new(folder)
-        assert.is_true(someone:follow "lua/moonclave/guide/reference/modules.md" > 5)
-      end)
-    end
-  )
-
   for _, name in ipairs {
     "locks",
     "bank",

@@ -161,7 +161,7 @@ static int run_rollback(lua_State *L)
         return luaL_error(L,
                           "the running app has no fsm.rollback[%I], and older code may misread "
                           "its data. First deploy the running version with that function added: "
-                          "see `moonclave help apps/roll-back-a-deploy`",
+                          "see `moonclave help roll-back`",
                           version);
     fsm_push_context(L);
     return replace_state(L, 1);

@@ -265,7 +265,7 @@ new version are named, and the deploy suspends them; that needs --force too, unl
 
   migrate is called if `version` (an integer, 0 if absent) is higher. Without a migrate, the state stays as it is.
   To roll back, deploy the older files. If their `version` is lower, the running app's fsm.rollback converts the state,
-  and without one the deploy is rejected: `moonclave help apps/roll-back-a-deploy`.
+  and without one the deploy is rejected: `moonclave help roll-back`.
   api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
   rejected unless you give --force: the file may need what only the nodes have.
   SQL tables, indexes, and columns that are optional or have a default may be added. A version that drops a table or a
