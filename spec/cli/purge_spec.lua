@@ -17,7 +17,7 @@ local function run(bytes)
     left = returning(1),
     where = returning(),
     wait_text = returning(),
-    client = { call = returning(members), ask_each = returning { { result = status } } },
+    client = { rpc = returning(members), ask_each = returning { { result = status } } },
   })
   return code, text
 end

@@ -440,7 +440,7 @@ describe("misuse of the client", function()
       )
       raises("leader: there is no option id", function() client:leader { id = 3 } end)
       raises("members: there is no option id", function() client:members { id = 3 } end)
-      raises("call: there is no option tiemout", function() client:status { tiemout = 3 } end)
+      raises("rpc: there is no option tiemout", function() client:status { tiemout = 3 } end)
       raises(
         "events: types is a list of names",
         function() client:events { types = "role" } end
@@ -449,7 +449,7 @@ describe("misuse of the client", function()
         "admin: the arguments.a: a function is not plain data",
         function() client:admin("add", { a = print }) end
       )
-      raises("call: the first argument is a name", function() client:call() end)
+      raises("rpc: the first argument is a name", function() client:rpc() end)
       raises("connect: addresses are missing", function() moonclave.connect {} end)
       raises(
         "connect: there is no option adresses",

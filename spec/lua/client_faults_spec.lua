@@ -206,7 +206,7 @@ describe("a silent node", function()
         fillers[i] = uv.new_tcp()
         fillers[i]:connect("127.0.0.1", port, function() end)
       end
-      local _, err = client:call(
+      local _, err = client:rpc(
         "command/add",
         {},
         { address = "127.0.0.1:" .. port, timeout = 0.3 }

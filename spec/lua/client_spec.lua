@@ -237,8 +237,8 @@ describe("a client of three nodes", function()
       assert.is_number(assert(client:admin("snapshot", nil, { node = "n2" })).index)
       local _, rejected = client:admin("remove", { id = "n9" })
       assert.is_string(rejected.code)
-      assert.are.equal(3, #assert(client:call "members"))
-      assert.are.equal("voter", assert(client:call("members", {}, { node = "n2" }))[1].role)
+      assert.are.equal(3, #assert(client:rpc "members"))
+      assert.are.equal("voter", assert(client:rpc("members", {}, { node = "n2" }))[1].role)
 
       c:signal(other, "sigstop") -- it leads, takes what is sent, and says nothing
       local result, silent = client:command("add", {}, { timeout = 15 })

@@ -44,7 +44,7 @@ describe("a node", function()
       c:start()
       local client <close> =
         assert(moonclave.connect { addresses = { c:address "n1" }, timeout = 60 })
-      local function resident() return client:call "status".process.resident_bytes end
+      local function resident() return client:rpc "status".process.resident_bytes end
       local function command(...) assert.is_nil(select(2, client:command(...))) end
       local empty = resident()
 
@@ -79,7 +79,7 @@ describe("a node", function()
     c:start()
     local client <close> =
       assert(moonclave.connect { addresses = { c:address(c:leader()) }, timeout = 60 })
-    local function resident() return client:call "status".process.resident_bytes end
+    local function resident() return client:rpc "status".process.resident_bytes end
     local empty = resident()
     assert.is_nil(select(2, client:command("ignore", { text = ("v"):rep(8 * MIB) })))
     -- The four buffers take 32 MiB. The node keeps three others of 8 MiB for the next command.

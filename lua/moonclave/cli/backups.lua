@@ -133,11 +133,11 @@ local function open_backup(node, options, scratch)
     file:seek "set"
     return opened, function() return file:read(PIECE_BYTES) or "" end
   end
-  local opened = node:call("backup/open", {
+  local opened = node:rpc("backup/open", {
     { tables = options.tables or false },
     { consistency = consistency, timeout = timeout },
   }, timeout + 2)
-  return opened, function() return node:call("backup/read", nil, PIECE_S) end
+  return opened, function() return node:rpc("backup/read", nil, PIECE_S) end
 end
 
 -- Fetches a node's current state. Returns the reader that holds the state, a description of it, and
@@ -153,7 +153,7 @@ end
 --   rows(bytes)    receives the pieces of the file of SQL tables
 function M.fetch(cluster, options)
   local node = M.one_node(cluster)
-  local lacks_rows = node:call("status", nil, options.timeout or 60).tables == "lacking"
+  local lacks_rows = node:rpc("status", nil, options.timeout or 60).tables == "lacking"
   if lacks_rows and options.tables then
     fail(
       "unavailable",

@@ -78,8 +78,8 @@ function cluster.explain_rejection(err, address)
   )
 end
 
-function cluster:call(method, params, seconds)
-  local result, err = self.client:call(method, params, self:where(seconds))
+function cluster:rpc(method, params, seconds)
+  local result, err = self.client:rpc(method, params, self:where(seconds))
   if err then self.explain_call(err, method) end
   return result
 end
@@ -87,16 +87,16 @@ end
 -- Asks the leader, because only the leader has complete information. If the leader does not answer,
 -- asks any node. With `always`, the leader is asked even if the user has named another node.
 function cluster:ask_leader(method, always)
-  if self.target and not always then return self:call(method) end
+  if self.target and not always then return self:rpc(method) end
   for _ = 1, 2 do
     -- The second attempt may find a new leader.
     local address = self.client:members() and select(2, self.client:leader())
     local result = address
-      and self.client:call(method, nil, { address = address, timeout = LEADER_S })
+      and self.client:rpc(method, nil, { address = address, timeout = LEADER_S })
     if result then return result end
     if not address then break end
   end
-  return self:call(method)
+  return self:rpc(method)
 end
 
 -- Returns the ids of the voters that do not answer, if the remaining voters are not a majority.
@@ -118,7 +118,7 @@ end
 local function check_majority(self)
   local deadline = channel.clock() + math.min(self:left(), MAJORITY_S)
   repeat
-    local report = self.client:call("health", nil, self:where(LEADER_S))
+    local report = self.client:rpc("health", nil, self:where(LEADER_S))
     local silent = report and report.state ~= "healthy" and missing_majority(self, report)
     if not silent then return end
     if report.leader == "" then
@@ -149,7 +149,7 @@ function cluster:members()
   fail(
     "unavailable",
     "%s has not joined a cluster yet: ask a member, with --addr HOST:PORT",
-    self:call "status".id
+    self:rpc "status".id
   )
 end
 
@@ -184,7 +184,7 @@ end
 
 -- Tells a user who adds a server before it runs how to start it.
 local function explain_how_to_start(self, server)
-  if self.client:call("status", nil, { address = server.address, timeout = ANSWER_S }) then
+  if self.client:rpc("status", nil, { address = server.address, timeout = ANSWER_S }) then
     return
   end
   local _, address = self.client:leader()
@@ -292,7 +292,7 @@ end
 -- the members that have not confirmed the entry.
 function cluster:await_applied(index)
   local waited, unconfirmed, applied =
-    self.client:call("members", nil, self:where(LEADER_S)), {}, {}
+    self.client:rpc("members", nil, self:where(LEADER_S)), {}, {}
   if not waited then return { "the other nodes" } end
   local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
   while waited[1] do

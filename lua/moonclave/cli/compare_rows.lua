@@ -25,7 +25,7 @@ end
 local function catch_up(cluster, nodes)
   local index = 0
   for _, node in ipairs(nodes) do
-    index = math.max(index, node:call "status".applied_index)
+    index = math.max(index, node:rpc "status".applied_index)
   end
   local behind = cluster:await_applied(index)
   if behind[1] then

@@ -47,11 +47,11 @@ end
 
 -- Fetches a node's history. `node` is a cluster whose calls all go to that node (backups.one_node).
 function M.fetch(node)
-  local opened = node:call("backup/history", nil, PIECE_S)
+  local opened = node:rpc("backup/history", nil, PIECE_S)
   local pieces =
     { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size) }
   repeat
-    pieces[#pieces + 1] = node:call("backup/read", nil, PIECE_S)
+    pieces[#pieces + 1] = node:rpc("backup/read", nil, PIECE_S)
   until pieces[#pieces] == ""
   return M.decode(table.concat(pieces))
 end
@@ -61,7 +61,7 @@ end
 function M:fetch_records(node)
   local select, records = lookups.on_cluster(node, { consistency = "stale" }), {}
   local done, err = pcall(function()
-    if node:call("status").tables == "lacking" then return end -- A SELECT would wait.
+    if node:rpc("status").tables == "lacking" then return end -- A SELECT would wait.
     lookups.fetch_records(select, self.index, self.last, records)
   end)
   if not done and not err.code then error(err, 0) end

@@ -46,7 +46,7 @@ function M.describe(schema)
 end
 
 -- Returns the result of M.describe for the app's tables.
-function M.tables(cluster) return M.describe((cluster:call "app".sql or {}).tables or {}) end
+function M.tables(cluster) return M.describe((cluster:rpc "app".sql or {}).tables or {}) end
 
 -- Converts a result with `columns` and `rows`. Returns its rows as records, and the names of its
 -- columns in order. A name that several columns have is numbered, as in n, n:2.

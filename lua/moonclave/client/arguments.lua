@@ -77,12 +77,12 @@ M.COMMAND = { timeout = SECONDS, key = KEY, session = FLAG, user = USER }
 M.QUERY =
   { timeout = SECONDS, consistency = CONSISTENCY, node = TEXT, address = TEXT, user = USER }
 
----@class moonclave.client.call_options
+---@class moonclave.client.rpc_options
 ---@field timeout? number
 ---@field node? string         the id of the only node to ask
 ---@field address? string
 ---@field again? boolean       true if executing the call twice is harmless
-M.CALL = { timeout = SECONDS, node = TEXT, address = TEXT, again = FLAG }
+M.RPC = { timeout = SECONDS, node = TEXT, address = TEXT, again = FLAG }
 
 local TYPES = {
   function(value)

@@ -300,14 +300,14 @@ local READ_ONLY = {
 ---no side effects.
 ---@param method string     "status", "admin/transfer", "session/open" ...
 ---@param params? table     a list: the RPC's params; anything else: its only param
----@param options? moonclave.client.call_options
+---@param options? moonclave.client.rpc_options
 ---@return any result
 ---@return moonclave.client.error? err
-function client:call(method, params, options)
+function client:rpc(method, params, options)
   check.open(self)
-  check.name("call", method)
-  options = check.options("call", options, check.CALL)
-  local packed = params == nil and NO_PARAMS or check.pack("call", params)
+  check.name("rpc", method)
+  options = check.options("rpc", options, check.RPC)
+  local packed = params == nil and NO_PARAMS or check.pack("rpc", params)
   local first = packed:byte()
   local is_list = first & 0xf0 == 0x90 or first == 0xdc or first == 0xdd
   local target, err = target_of(self, options)
@@ -325,19 +325,19 @@ function client:call(method, params, options)
 end
 
 ---Returns the status of any node, or of options.node.
----@param options? moonclave.client.call_options
+---@param options? moonclave.client.rpc_options
 ---@return table? status
 ---@return moonclave.client.error? err
-function client:status(options) return self:call("status", nil, options) end
+function client:status(options) return self:rpc("status", nil, options) end
 
 ---Returns the members of the cluster as a node sees them.
----@param options? moonclave.client.call_options
+---@param options? moonclave.client.rpc_options
 ---@return table[]? members
 ---@return moonclave.client.error? err
 function client:members(options)
   check.open(self)
-  options = check.options("members", options, check.CALL)
-  local members, err = self:call("members", nil, options)
+  options = check.options("members", options, check.RPC)
+  local members, err = self:rpc("members", nil, options)
   if members then self:learn(members) end
   return members, err
 end
@@ -356,13 +356,13 @@ end
 ---Changes the cluster itself: "add", "remove", "promote", "demote", "transfer", "snapshot" ...
 ---@param action string
 ---@param arguments? table
----@param options? moonclave.client.call_options
+---@param options? moonclave.client.rpc_options
 ---@return any result
 ---@return moonclave.client.error? err
 function client:admin(action, arguments, options)
   check.open(self)
   check.name("admin", action)
-  options = check.options("admin", options, check.CALL)
+  options = check.options("admin", options, check.RPC)
   local packed = arguments == nil and NO_ARGUMENTS or check.pack("admin", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
@@ -397,7 +397,7 @@ end
 ---@return string? address
 function client:leader(options)
   check.open(self)
-  check.options("leader", options, check.CALL)
+  check.options("leader", options, check.RPC)
   local known = self.address_book
   if not known.leader or channel.clock() - (known.learned_at or -math.huge) > LEADER_S then
     self:members(options)

@@ -229,7 +229,7 @@ describe("an app's clients", function()
       end
       assert.equal(400, http("POST", "/v1/query/kept?a=1", "{}").status)
     end)
-    local _, err = client:call("query/kept", { {}, { consistancy = "stale" } })
+    local _, err = client:rpc("query/kept", { {}, { consistancy = "stale" } })
     assert.same(
       { "bad_request", true },
       { err.code, err.message:find('no option "consistancy"', 1, true) ~= nil }

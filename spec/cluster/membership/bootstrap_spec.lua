@@ -75,7 +75,7 @@ describe("an uninitialized cluster", function()
     assert.matches('"commands":%[%]', c:http("n1", "GET", "/v1/app").body)
     local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
     for _, method in ipairs { "log/commands", "state/page", "backup/history", "backup/log" } do
-      client:call(method, { { from = 1 } }, { address = c:address "n1", timeout = 1 })
+      client:rpc(method, { { from = 1 } }, { address = c:address "n1", timeout = 1 })
       assert.is_truthy(c:status "n1", method)
     end
   end)

@@ -80,7 +80,7 @@ describe("a client whose cluster advertises the address of another cluster", fun
     assert.equal(ids.b, client:status().cluster)
     local _, err = moonclave.connect { addresses = { both[1] }, cluster = ids.b }
     assert.matches("belongs to cluster " .. ids.a, err.message)
-    assert.equal("bad_request", select(2, client:call("cluster/expect", { "b" })).code)
+    assert.equal("bad_request", select(2, client:rpc("cluster/expect", { "b" })).code)
   end)
 
   cluster.it(
@@ -91,7 +91,7 @@ describe("a client whose cluster advertises the address of another cluster", fun
       local client <close> = assert(moonclave.connect { addresses = { b:address "n1" } })
       local there = { address = uninitialized:address "n1" }
       cluster.eventually("it tells its status", function() return client:status(there) end)
-      local _, err = client:call("command/put", { { key = "early", value = "v" } }, there)
+      local _, err = client:rpc("command/put", { { key = "early", value = "v" } }, there)
       assert.matches("does not belong to a cluster yet", err.message)
     end
   )

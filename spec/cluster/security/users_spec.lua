@@ -185,7 +185,7 @@ describe("an app with users", function()
       local client <close> =
         assert(moonclave.connect { addresses = { c:address(leader) }, token = admin })
       assert.equal("forbidden", select(2, client:command("sweep", {})).code)
-      local listed = client:call "app".about.command
+      local listed = client:rpc "app".about.command
       assert.same({ true, false }, { listed.caller ~= nil, listed.sweep ~= nil })
       local redis <close> = assert(resp.connect(c.redis_port))
       assert.truthy(redis:call("AUTH", "ann").err)

@@ -244,7 +244,7 @@ end
 -- Returns an error if the node fails.
 function Archiver:read(node, batch)
   repeat
-    local bytes, err = self.client:call(
+    local bytes, err = self.client:rpc(
       "backup/log",
       { { from = batch.last + 1 } },
       { address = node.address, timeout = self.read_s }

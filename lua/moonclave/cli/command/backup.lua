@@ -37,7 +37,7 @@ local function unfollow(cluster)
   local members, failures = cluster:members(), {}
   for _, member in ipairs(members) do
     local where = { address = member.address, timeout = ANSWER_S }
-    local _, err = cluster.client:call("backup/archived", { { unfollow = true } }, where)
+    local _, err = cluster.client:rpc("backup/archived", { { unfollow = true } }, where)
     failures[#failures + 1] = err and ("%s (%s)"):format(member.id, err.message)
   end
   if failures[1] then
@@ -58,7 +58,8 @@ Copies the state, the SQL tables, the app with its config, the settings and the 
 index. The node keeps serving. Everything is checked as it arrives. The file is called FILE.partial until it is complete
 and on disk. `-` writes to stdout. `moonclave restore` restores it.
 
---follow runs until it is stopped. It keeps snapshots and every committed entry in an archive, so that
+--follow runs until it is stopped. It keeps snapshots and every committed entry in an archive, so
+--that
 `moonclave restore DIR --to TIME` can bring back any moment. Give it the addresses of all nodes.
 If the archiver stops, the nodes keep their log for it and `moonclave health` warns. To end the archiving for good, stop
 the archiver and then run --unfollow.

@@ -105,7 +105,7 @@ local function setting_text(answer, name, setting)
 end
 
 local function get(options, cluster)
-  local answer, texts = cluster:call "config", {}
+  local answer, texts = cluster:rpc "config", {}
   for i = 2, #options do
     local name = options[i]:gsub("-", "_")
     local setting = answer.settings[name]
@@ -205,7 +205,7 @@ the flags of `start` accept the same.
   run = function(options, cluster)
     if options[1] == "get" then return get(options, cluster) end
     if options[1] == "set" then return set(options, cluster) end
-    local answer = cluster:call "config"
+    local answer = cluster:rpc "config"
     return answer,
       scope_text(answer, "cluster", options.changed) .. "\n" .. scope_text(
         answer,

@@ -90,7 +90,7 @@ local function dry_run(options, cluster, found)
   local _ <close> = reader
   if is_same(found, about.app) then return end
   found.app, found.about = reader:system(), about
-  local log = cluster:call "log/commands"
+  local log = cluster:rpc "log/commands"
   local select = lookups.on_cluster(cluster, { timeout = options.timeout })
   found.trial = trials.run(reader, about, found.bundle, log, options.drop_data, select)
   reports.complete(found)

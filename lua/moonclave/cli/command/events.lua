@@ -84,7 +84,7 @@ divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audi
       -- For --new, the first request does not wait: its answer tells the number of the newest
       -- event.
       cursor.wait_ms = (options.once or not cursor.after) and 0 or WAIT_S * 1000
-      local answer, err = cluster.client:call("events", { cursor }, cluster:where(WAIT_S + 5))
+      local answer, err = cluster.client:rpc("events", { cursor }, cluster:where(WAIT_S + 5))
       if answer then
         print_answer(cursor, answer, options)
         if options.once and #answer.events == 0 then return end

@@ -36,7 +36,7 @@ local function read_cluster(cluster, options, tables, begin, feed)
     node = setmetatable({ wait_text = function() end }, { __index = node })
   end
   local function describe_app()
-    local app = node:call "app"
+    local app = node:rpc "app"
     return {
       names = select_tables((app.sql or {}).tables or {}, options),
       version = app.version,

@@ -6,7 +6,7 @@ local ANSWER_S = 2.0
 local STATUS = { healthy = 0, degraded = 1, unavailable = 3, app_degraded = 4 }
 
 local function ask(cluster, address)
-  return cluster.client:call("health", nil, { address = address, timeout = ANSWER_S })
+  return cluster.client:rpc("health", nil, { address = address, timeout = ANSWER_S })
 end
 
 -- Returns true if this problem is already listed. Without `code`, looks for any problem that
@@ -37,7 +37,7 @@ end
 -- Asks the leader through the connected node, for a user who can reach only that node, for example
 -- through a tunnel.
 local function ask_through_node(cluster)
-  local overview = cluster.client:call("cluster/overview", nil, cluster:where(ANSWER_S))
+  local overview = cluster.client:rpc("cluster/overview", nil, cluster:where(ANSWER_S))
   return overview and type(overview.leader) == "table" and overview.leader.health
 end
 
@@ -137,11 +137,11 @@ restart, it is safe to stop the next node after 0 or 4.
     return { state = "unavailable", text = text }, text, STATUS.unavailable
   end,
   run = function(_, cluster)
-    local first = cluster:call "health"
+    local first = cluster:rpc "health"
     local answers = ask_members(cluster, first)
     -- The leader is asked last: by then it has noticed a member that hangs.
     local report =
-      ask_leader(cluster, cluster.client:call("health", nil, cluster:where(ANSWER_S)) or first)
+      ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(ANSWER_S)) or first)
     add_answers(report, answers)
     health.evaluate(report, channel.null)
     local lines = { report.text }

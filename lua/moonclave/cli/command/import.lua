@@ -103,7 +103,7 @@ local function send(job, batch, first, last)
   end
   local writes = table.concat(batch.writes, "", first, last)
   job.commands = job.commands + 1
-  local _, err = job.client:call("state/import", {
+  local _, err = job.client:rpc("state/import", {
     string.pack(">BI4", 0xdd, 1 + count) .. job.condition .. writes,
     { key = job.tag .. job.commands },
   }, { again = true, timeout = job.timeout })
@@ -126,7 +126,7 @@ end
 -- The lines of an export may contain ids and revisions of another cluster. This makes the cluster
 -- continue above those (src/protocol/import.h). Repeating the request does no harm.
 local function send_fence(client, fence, timeout)
-  local _, err = client:call("state/import", { fence }, { again = true, timeout = timeout })
+  local _, err = client:rpc("state/import", { fence }, { again = true, timeout = timeout })
   if err then fail(err.code, "%s. Nothing was imported", err.message) end
 end
 

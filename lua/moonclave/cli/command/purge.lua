@@ -75,7 +75,7 @@ end
 local function await(cluster, members, index)
   local deadline = channel.clock() + cluster:left()
   while true do
-    local now = cluster.client:call("members", nil, cluster:where(ANSWER_S))
+    local now = cluster.client:rpc("members", nil, cluster:where(ANSWER_S))
     members = now and now[1] and now or members
     local nodes = ask(cluster, members, index)
     local pending = ids_in(nodes, "pending")

@@ -100,7 +100,7 @@ local function send_rows(job, members, offset, bytes)
     member.err = member.err
       or select(
         2,
-        job.client:call(
+        job.client:rpc(
           "admin/tables",
           { { id = job.upload, offset = offset, bytes = bytes }, { timeout = timeout } },
           { address = member.address, timeout = timeout + 2 }
@@ -112,9 +112,9 @@ end
 -- The rows go to each node's disk, and not through the log. A majority of the voters must have
 -- them.
 local function send_tables(job, cluster, path)
-  local reader <close>, members, offset = readers.new(true), cluster:call "members", 0
+  local reader <close>, members, offset = readers.new(true), cluster:rpc "members", 0
   local piece =
-    math.min(PIECE_BYTES * 2, cluster:call "config".settings.entry_bytes_max.value // 2)
+    math.min(PIECE_BYTES * 2, cluster:rpc "config".settings.entry_bytes_max.value // 2)
   job.upload = math.floor(channel.random() * 2 ^ 53) + 1
   backups.each_piece(cluster, "tables", path, function(bytes)
     if not bytes then return true end
@@ -220,7 +220,7 @@ end
 -- the backup's values.
 local function plan_settings(cluster, status, about, from)
   local settings, present =
-    { taken = channel.object {}, dropped = channel.object {} }, cluster:call "config".settings
+    { taken = channel.object {}, dropped = channel.object {} }, cluster:rpc "config".settings
   -- A cluster without an app takes all settings from the backup.
   local has_app = not ((status.app or {}).hash or ""):find "^0*$"
   for _, name in ipairs(printer.sorted_keys(about.settings)) do
@@ -241,7 +241,7 @@ end
 -- Prints the change of the code, and what the restored state will do at once. Returns the same as a
 -- table. A cluster whose app does not load has no version.
 local function print_preview(cluster, options, about, status)
-  local app = (status.app or {}).loaded and cluster:call "app"
+  local app = (status.app or {}).loaded and cluster:rpc "app"
   local preview = previews.make(options.reader, about, status, app, options.without_rows)
   for _, line in ipairs(previews.lines(preview)) do
     cluster:print(line)
@@ -427,7 +427,7 @@ Exit code 70: a file is damaged.
         )
       )
     end
-    local status = cluster:call "status"
+    local status = cluster:rpc "status"
     print_what_is_replaced(cluster, status, about)
     local settings = plan_settings(
       cluster,

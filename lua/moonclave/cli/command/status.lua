@@ -141,8 +141,8 @@ Only the leader knows these three. Each task of api.lua has a line: running, don
   connects = true,
   flags = { { "json", "one JSON object: {status, members}" } },
   run = function(_, cluster)
-    local status = cluster:call "status"
-    local members, leader = cluster:call "members", nil
+    local status = cluster:rpc "status"
+    local members, leader = cluster:rpc "members", nil
     if
       (status.leader or "") ~= ""
       and status.leader ~= status.id
@@ -150,8 +150,8 @@ Only the leader knows these three. Each task of api.lua has a line: running, don
     then
       -- If the leader cannot be reached, the first node's own answer is used, which has less in it.
       local there = { address = status.leader_address, timeout = LEADER_S }
-      local richer = cluster.client:call("members", nil, there)
-      members, leader = richer or members, richer and cluster.client:call("status", nil, there)
+      local richer = cluster.client:rpc("members", nil, there)
+      members, leader = richer or members, richer and cluster.client:rpc("status", nil, there)
     end
     local lines = { about_cluster(status) }
     add_latency(lines, status, leader or status)

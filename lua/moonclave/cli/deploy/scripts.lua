@@ -46,7 +46,7 @@ end
 -- Returns the rules that the cluster enforces. If the node cannot tell, for example because its app
 -- does not load, nothing counts as open, so that the report shows too much rather than too little.
 local function running_rules(cluster)
-  local app = cluster.client:call("app", nil, { again = true })
+  local app = cluster.client:rpc("app", nil, { again = true })
   return app and not app.roles_unknown and app.access
     or { commands = {}, queries = {}, routes = {} }
 end
@@ -56,7 +56,7 @@ end
 -- report's `access` and `opens`. `machine` has loaded the new version.
 function M.check(found, cluster, config, machine, list)
   local function packed(method)
-    return function() return channel.pack(cluster:call(method)) end
+    return function() return channel.pack(cluster:rpc(method)) end
   end
   local function log(line)
     if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end

@@ -56,7 +56,7 @@ end
 
 local function needed_bytes(cluster, tables, timeout)
   local needed = 0
-  for name, old in pairs((cluster:call "app".sql or {}).tables or {}) do
+  for name, old in pairs((cluster:rpc "app".sql or {}).tables or {}) do
     local each = tables[name] and bytes_per_row(old, tables[name])
     if each then
       local statement = ('SELECT coalesce(sum(%s), 0) AS bytes FROM "%s"'):format(each, name)

@@ -14,7 +14,7 @@ local function names_at(address)
     moonclave.connect { addresses = { address }, timeout = ASK_S, session = false }
   local deadline = channel.clock() + ASK_S
   while true do
-    local app = client and client:call "app" or {}
+    local app = client and client:rpc "app" or {}
     if not app.roles_unknown or channel.clock() > deadline then return app end
     sleep(POLL_S)
   end

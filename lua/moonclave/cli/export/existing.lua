@@ -15,7 +15,7 @@ function M.new(cluster) return setmetatable({ cluster = cluster }, M) end
 -- Returns a page of the table at `path` (src/server/browse.c), or nil if there is no such table.
 function M:page(path, options)
   options.path = channel.array(path)
-  local page, err = self.cluster.client:call("state/page", options, { again = true })
+  local page, err = self.cluster.client:rpc("state/page", options, { again = true })
   if err and err.code ~= "not_found" then self.cluster.explain_call(err, "state/page") end
   return page
 end

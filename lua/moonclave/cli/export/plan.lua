@@ -51,7 +51,7 @@ local function new_batch() return { numbers = {}, counts = {}, writes = {} } end
 -- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode and
 -- without_expiries.
 function M.new(cluster, options)
-  local status, app = cluster:call "status", cluster:call "app"
+  local status, app = cluster:rpc "status", cluster:rpc "app"
   local self = setmetatable({
     keys = options.keys,
     from = options.from,
@@ -62,7 +62,7 @@ function M.new(cluster, options)
     module_versions = app.modules or {},
     exported = {}, -- the fields of the export's first line
     sql_tables = (app.sql or {}).tables or {},
-    bytes_max = cluster:call "config".settings.entry_bytes_max.value,
+    bytes_max = cluster:rpc "config".settings.entry_bytes_max.value,
     now_ms = math.max(status.time_ms, status.wall_ms),
     cluster_timers = status.timers.pending,
     root_depth = math.max(#options.keys, 1),

@@ -165,7 +165,7 @@ local function is_ready(node)
   local client <close> =
     moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false }
   local status = client
-    and client:call("status", nil, { address = node.address, timeout = ASK_S })
+    and client:rpc("status", nil, { address = node.address, timeout = ASK_S })
   return status and status.ready
 end
 

@@ -39,7 +39,7 @@ local function size_of(request)
 end
 
 local function runs_redis(cluster)
-  for _, name in ipairs(cluster:call "app".commands or {}) do
+  for _, name in ipairs(cluster:rpc "app".commands or {}) do
     if name == "XSETID" then return true end
   end
 end
@@ -53,7 +53,7 @@ function M.connect(cluster, timeout)
       "this cluster does not have Redis' commands: start one with the app examples/redis"
     )
   end
-  local entry_bytes_max = cluster:call "config".settings.entry_bytes_max.value
+  local entry_bytes_max = cluster:rpc "config".settings.entry_bytes_max.value
   local side =
     { name = "the cluster", bytes_max = entry_bytes_max - HEAD_BYTES, gives_back = true }
   local batch_bytes, database = math.min(BATCH_BYTES, side.bytes_max), 0
@@ -80,7 +80,7 @@ function M.connect(cluster, timeout)
     end
     batches = batches + 1
     local method = kind .. "/" .. BATCH
-    local result, err = cluster.client:call(
+    local result, err = cluster.client:rpc(
       method,
       { batch, keyed and { key = tag .. batches } or nil },
       { again = true, timeout = timeout }

@@ -306,7 +306,7 @@ end
 function M.run(options, cluster, inward)
   local ours, theirs <close> =
     app.connect(cluster, options.timeout), shards.connect(options.redis, options.timeout)
-  if theirs.cluster and theirs.cluster == cluster:call "status".cluster then
+  if theirs.cluster and theirs.cluster == cluster:rpc "status".cluster then
     fail("usage", "%s is this cluster itself: give the URL of the other side", theirs.name)
   end
   local job = {

@@ -156,7 +156,7 @@ end
 -- history stays available after the node has discarded it.
 local function state_at(session, index)
   local node, past = backups.one_node(session), session.past
-  local status = node:call "status"
+  local status = node:rpc "status"
   local origin = status.cluster .. status.id
   if
     not past
@@ -203,7 +203,7 @@ function M.install(session, env)
   end
 
   function env.health()
-    local rows, note, problems = M.health(session, session:call "members")
+    local rows, note, problems = M.health(session, session:rpc "members")
     local remarks = {}
     for _, row in ipairs(rows) do
       if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
@@ -270,7 +270,7 @@ function M.install(session, env)
 
   function env.config(changes)
     if changes == nil then
-      local answer = session:call "config"
+      local answer = session:rpc "config"
       session:hint(answer, { rows = config_rows, columns = CONFIG_COLUMNS })
       return answer
     end
@@ -375,14 +375,14 @@ function M.install(session, env)
 
   function env.all(what)
     local results = {}
-    for _, member in ipairs(session:call "members") do
+    for _, member in ipairs(session:rpc "members") do
       local ok, result = session:try(function() return session:on(member.id, what) end)
       results[member.id] = ok and result or (not ok and { error = tostring(result) }) or nil
     end
     return results
   end
 
-  function env.rpc(method, params) return session:call(method, params) end
+  function env.rpc(method, params) return session:rpc(method, params) end
 
   function env.admin(action, arguments) return session:admin(action, arguments) end
 

@@ -109,7 +109,7 @@ function M.install(session, env, folder)
     ask("start", ids)
     for _, id in ipairs(ids) do
       local address = session.local_addresses[tonumber(id:sub(2))]
-      while not session.client:call("status", nil, { address = address, timeout = ASK_S }) do
+      while not session.client:rpc("status", nil, { address = address, timeout = ASK_S }) do
         local text = news(mailbox)
         show(text)
         if channel.clock() > deadline or text and text:find(id .. " ended ", 1, true) then

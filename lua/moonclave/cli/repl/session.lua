@@ -194,7 +194,7 @@ function session:hint(value, hint) self.table_styles[value] = hint end
 local function raise(err) error(errors.of(err), 0) end
 
 function session:ask_leader(method, always)
-  if self.is_inside then return self:call(method) end
+  if self.is_inside then return self:rpc(method) end
   return cluster.ask_leader(self, method, always)
 end
 
@@ -208,7 +208,7 @@ function session:command(name, arguments, options)
   local result, err
   arguments = state.plain(arguments)
   if self.target then
-    result, err = self.client:call(
+    result, err = self.client:rpc(
       "command/" .. name,
       { arguments or {}, given },
       { node = self.target, again = true, timeout = given.timeout }
@@ -245,7 +245,7 @@ end
 -- are those of the call.
 function session:ask_app(options)
   self.app_at = channel.clock()
-  local app = self.client:call("app", nil, options)
+  local app = self.client:rpc("app", nil, options)
   if app then
     self.app_known = app
     functions.install_app(self, self.environment, app)
@@ -321,10 +321,10 @@ function session:eval_on_node(text, timeout)
   local request = {
     text = text,
     saved = self.saved_globals,
-    status = self.client:call("status", nil, options),
-    members = self.client:call("members", nil, options),
+    status = self.client:rpc("status", nil, options),
+    members = self.client:rpc("members", nil, options),
   }
-  return self.client:call("console/eval", { request }, options)
+  return self.client:rpc("console/eval", { request }, options)
 end
 
 -- Runs Lua on the node whose control socket is attached. Returns its results; raises its errors.

@@ -29,7 +29,7 @@ local function page(about, options)
   local session = about.session
   options.path = about.path
   local answer, err =
-    session.client:call("state/page", options, { node = session.target, again = true })
+    session.client:rpc("state/page", options, { node = session.target, again = true })
   if err and err.code == "not_found" and err.message:find "no table" then
     cluster.fail("not_found", "%s no longer exists: the state has changed", name_of(about))
   end
@@ -192,7 +192,7 @@ function M.names_at(session, text, prefix)
   for key in text:gmatch "%.([^.]+)" do
     path[#path + 1] = key
   end
-  local answer = session.client:call(
+  local answer = session.client:rpc(
     "state/page",
     { path = path, prefix = prefix, limit = 200 },
     { node = session.target, timeout = 0.5 }

@@ -31,7 +31,7 @@ end
 local function wait_for_commit(node, consistency, timeout)
   local deadline = channel.clock() + timeout
   repeat
-    local status = node:call "status"
+    local status = node:rpc "status"
     local last = status.last_index
     if consistency ~= "stale" then last = last_of_majority(node, status) end
     if last and status.commit_index >= last then return status end
@@ -52,7 +52,7 @@ local function fetch_entries(node, past, last)
     entries[#entries + 1] = bytes
   end
   while past.index + #entries < last do
-    local piece = node:call("backup/log", { { from = past.index + #entries + 1 } }, PIECE_S)
+    local piece = node:rpc("backup/log", { { from = past.index + #entries + 1 } }, PIECE_S)
     if piece == "" then clusters.fail("unavailable", "the node has restarted: try again") end
     for bytes in history.split(piece) do
       entries[#entries + 1] = bytes

@@ -84,7 +84,7 @@ local function ask(about, peer)
     moonclave.connect { addresses = { peer.address }, timeout = CONNECT_S, session = false }
   local status
   if client then
-    status, err = client:call("status", nil, { address = peer.address, timeout = ANSWER_S })
+    status, err = client:rpc("status", nil, { address = peer.address, timeout = ANSWER_S })
   end
   if not status then
     peer.rejection = err.code == "unauthorized"

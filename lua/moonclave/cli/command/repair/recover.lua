@@ -105,7 +105,7 @@ local function compare_running(about, others)
         session = false,
       }
     local status = client
-      and client:call("status", nil, { address = server.address, timeout = ANSWER_S })
+      and client:rpc("status", nil, { address = server.address, timeout = ANSWER_S })
     if status and status.cluster == about.cluster then
       check_not_ahead(
         ("%s, which runs at %s,"):format(status.id, server.address),

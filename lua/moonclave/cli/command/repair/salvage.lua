@@ -242,7 +242,7 @@ local function check_running(sources)
         session = false,
       }
     local status = client
-      and client:call("status", nil, { address = server.address, timeout = ANSWER_S })
+      and client:rpc("status", nil, { address = server.address, timeout = ANSWER_S })
     if status and status.cluster == sources.cluster and status.tables == "ok" then
       fail(
         "conflict",

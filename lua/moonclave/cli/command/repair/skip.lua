@@ -6,9 +6,9 @@ local ANSWER_S = 5.0
 -- node, and that member would have to stop after a skip.
 local function ask_members(cluster, index, force)
   local unknown = 0
-  for _, member in ipairs(cluster:call "members") do
+  for _, member in ipairs(cluster:rpc "members") do
     local status, err =
-      cluster.client:call("status", nil, { address = member.address, timeout = ANSWER_S })
+      cluster.client:rpc("status", nil, { address = member.address, timeout = ANSWER_S })
     if not status then
       io.stderr:write(("%s cannot be asked: %s\n"):format(member.id, err.message))
       unknown = unknown + 1
