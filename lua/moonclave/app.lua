@@ -1,7 +1,8 @@
--- An app with modules: `local fsm = require "moonclave.app" { version = 1 }`.
--- guide/reference/modules.md describes them. This file runs in the state machine, and is deployed
--- with the app. When fsm.lua has returned, the host calls __assemble (src/script/fsm/modules.c),
--- which adds the modules' commands, queries and tables to those of the app.
+-- The beginning of every app: `local fsm = require "moonclave.app" { version = 1 }`. This file runs
+-- in the state machine, and is deployed with the app. When fsm.lua has returned, the host calls
+-- __assemble (src/script/fsm/modules.c), which adds the commands, queries and tables of the app's
+-- modules (guide/reference/modules.md) to its own. If the app has no modules, the host calls its
+-- migrate and rollback functions directly, and the state has only the app's own keys.
 local failures = require "moonclave.failures"
 
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept
@@ -234,7 +235,7 @@ end
 local function init_app(app, mounts, state, config, ctx)
   local first = app.init and table_from("fsm.init", app.init(config, ctx)) or {}
   for name, value in pairs(first) do
-    if state[name] ~= nil then
+    if state[name] ~= nil or name == VERSIONS then
       fail(
         "fsm.init returns the key `%s`, which belongs to %s: rename it",
         name,
@@ -283,7 +284,7 @@ end
 -- first, so that the app's init and migrate can call them. A new module whose key the app still
 -- uses must wait until the app's migrate has freed the key.
 local function start(app, mounts, state, from, ctx, config)
-  state[VERSIONS] = state[VERSIONS] or moonclave.object()
+  if mounts[1] and not state[VERSIONS] then state[VERSIONS] = moonclave.object() end
   for _, mount in ipairs(mounts) do
     if state[mount.name] == nil then
       init_module(state, mount)
@@ -308,7 +309,13 @@ local function start(app, mounts, state, from, ctx, config)
       )
     end
   end
-  for name in pairs(state[VERSIONS]) do
+  return state
+end
+
+-- The last step of the first start and of every deploy: forgets the modules that the app no longer
+-- uses, and runs the on_deploy functions.
+local function finish(app, mounts, state, ctx)
+  for name in pairs(state[VERSIONS] or {}) do
     if not mounts[name] and state[name] ~= nil then
       fail(
         "the app no longer uses the module %s, whose data is still there: "
@@ -320,6 +327,7 @@ local function start(app, mounts, state, from, ctx, config)
     end
     if not mounts[name] then state[VERSIONS][name] = nil end
   end
+  if not mounts[1] then state[VERSIONS] = nil end
   for _, mount in ipairs(mounts) do
     run_hook(mount.module.on_deploy, state[mount.name], mount.ctx)
   end
@@ -533,10 +541,14 @@ return function(app)
     end
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.bodies = { command = app.commands, query = app.queries or {} }
+    function assembly.on_deploy(state) return finish(app, mounts, state, ctx) end
+    function assembly.init(config, _, state)
+      finish(app, mounts, start(app, mounts, state, nil, ctx, config), ctx)
+    end
+    if not mounts[1] then return end
     assembly.modules = describe(mounts)
     assembly.health = health_of(mounts)
     assembly.rollback = rollbacks_of(app, mounts)
-    function assembly.init(config, _, state) start(app, mounts, state, nil, ctx, config) end
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end
   end
 

@@ -3,8 +3,9 @@
 --[[
 ## Modules, in fsm.lua
 
-`local fsm = require "moonclave.app" { version = 1 }` begins an app with [modules](modules.md). It
-returns the given table, with empty `commands`, `queries` and `arguments`, and with these functions.
+`local fsm = require "moonclave.app" { version = 1 }` begins every app. It returns the given table,
+with empty `commands`, `queries` and `arguments`, and with these functions for nested calls and
+[modules](modules.md).
 ]]
 
 ---@class moonclave.app: moonclave.fsm

@@ -53,6 +53,39 @@ local function deploy(machine, uses, tally)
   return code == "ok" or text
 end
 
+describe("an app without modules", function()
+  it("has state._modules only from its first module until its last is removed", function()
+    local machine = new "function fsm.init() return { own = 1 } end"
+    assert.same({ own = 1 }, machine:state())
+    assert.is_true(deploy(machine, A))
+    assert.same({ a = 1 }, machine:state()._modules)
+    assert.matches("no longer uses the module a", deploy(machine, ""))
+    assert.is_true(
+      deploy(machine, "fsm.version = 2 function fsm.migrate(s) s.a = nil return s end")
+    )
+    assert.same({ own = 1 }, machine:state())
+  end)
+
+  it("runs on_deploy on the table that migrate or rollback has returned", function()
+    local HOOK = " function fsm.on_deploy(state) state.deploys = (state.deploys or 0) + 1 end"
+    local SECOND = [[fsm.version = 2
+      function fsm.migrate(state) return { old = state } end
+      fsm.rollback = { [2] = function(state) return state.old end }]]
+    local machine = new(HOOK)
+    assert.is_true(deploy(machine, SECOND .. HOOK))
+    assert.same({ old = { deploys = 1 }, deploys = 1 }, machine:state())
+    assert.is_true(deploy(machine, HOOK))
+    assert.same({ deploys = 2 }, machine:state())
+  end)
+
+  it("reports a failed migration and a mistyped field", function()
+    local FAILS = "fsm.version = 2 function fsm.migrate() error('no', 0) end"
+    assert.equal("migrate from version 1: no", deploy(new "", FAILS))
+    assert.matches("nothing reads `querys`", deploy(new "", "fsm.querys = { get = log }"))
+    assert.matches("nothing reads `argument`", deploy(new "", "fsm.argument = { run = {} }"))
+  end)
+end)
+
 describe("a module", function()
   it("gets errors of ctx.sql with its own file and line", function()
     local machine = new(A)

@@ -108,8 +108,9 @@ struct fsm {
     struct fsm *successor;
     struct fsm_postponed postponed;
     struct fsm_rows rows;
-    bool migrating;         /* A step of a deploy is running. */
-    bool is_assembled;      /* The app has modules. Its `migrate` then runs in each upgrade. */
+    int on_deploy;    /* the registry's reference to it; 0 unless moonclave.app has built the app */
+    bool migrating;   /* A step of a deploy is running. */
+    bool has_modules; /* The app has modules. Its `migrate` then runs in each upgrade. */
     bool checks_health;     /* A health function is running. */
     bool is_pure;           /* moonclave.pure is on. */
     struct state *replaced; /* An old state that is being freed piece by piece, or null. */
@@ -331,10 +332,11 @@ void fsm_note_places(lua_State *L, int wrapped);
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
 /* savepoint, limited, as_app, on_rollback, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
-/* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, also adds
- * the modules to the app, and fills the new table with init(config, ctx, state), migrate,
- * rollback, health, the `modules` of fsm_names, and the data for fsm_note_places. `rollback` has
- * the app's functions by version, and modules(state, the next app's fsm_names). */
+/* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, the table
+ * has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they are added
+ * to it, and the table also has their description `modules`, the list `health`, the function that
+ * each wrapper calls, migrate(state, from), and `rollback`: the app's functions by version, and
+ * modules(state, the next app's fsm_names). */
 int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's

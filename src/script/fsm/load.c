@@ -167,6 +167,7 @@ static void reject_mistyped(lua_State *L, int module, const struct field *field)
         const char *key = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : NULL;
         if (!key || lua_type(L, -1) != field->type || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX)
             continue;
+        if (strcmp(key, field->name) == 0) continue;
         if (suggest_distance(key, field->name) > strlen(field->name) / 3) continue;
         if (!first || strcmp(key, first) < 0) first = key;
     }
@@ -185,6 +186,16 @@ static void reject_misplaced(lua_State *L, int module, const char *name, int typ
     lua_pop(L, 1);
 }
 
+/* Returns true if the value on top is nil, or an empty table such as moonclave.app provides. */
+static bool is_unused(lua_State *L)
+{
+    if (!lua_istable(L, -1)) return lua_isnil(L, -1);
+    lua_pushnil(L);
+    if (!lua_next(L, -2)) return true;
+    lua_pop(L, 2);
+    return false;
+}
+
 /* Checks the module's fields, and pushes a private table of them. Returns its index. */
 static int push_fields(lua_State *L, int module)
 {
@@ -193,10 +204,9 @@ static int push_fields(lua_State *L, int module)
     for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields;
          field++) {
         int type = lua_getfield(L, module, field->name);
-        if (type == LUA_TNIL)
-            reject_mistyped(L, module, field);
-        else if (field->wanted &&
-                 (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
+        if (is_unused(L)) reject_mistyped(L, module, field);
+        if (type != LUA_TNIL && field->wanted &&
+            (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
             luaL_error(L, "fsm.lua: `%s` must be %s, it is a %s", field->name, field->wanted,
                        lua_typename(L, type));
         lua_setfield(L, -2, field->name);
@@ -253,8 +263,9 @@ static void list_functions(lua_State *L, int table, const char *kind,
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate, fsm->rollback,
-                         fsm->modules,       fsm->context,     fsm->health,  LUA_RIDX_GLOBALS};
+    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,
+                         fsm->rollback,      fsm->modules,     fsm->context,
+                         fsm->health,        fsm->on_deploy,   LUA_RIDX_GLOBALS};
     fsm_freeze_environment(L);
     frozen_reject_writers(L, fsm->command_table);
     frozen_reject_writers(L, fsm->query_table);
@@ -275,7 +286,7 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     if (lua_getfield(L, module, "init") == LUA_TNIL) return;
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");
     fsm_push_context(L);
-    if (fsm->is_assembled) {
+    if (fsm->on_deploy) {
         fsm_push_table(fsm, state_root(fsm->state));
         lua_call(L, 3, 0);
         fsm_resolve_links(L);
@@ -302,8 +313,10 @@ int fsm_load_app(lua_State *L)
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
     const int assembly = fsm_assemble(L, module), checked = push_fields(L, module);
-    const int hooks = fsm->is_assembled ? assembly : checked; /* init, migrate and rollback */
-    if (!fsm->is_assembled && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
+    fsm->has_modules = lua_getfield(L, assembly, "modules") != LUA_TNIL;
+    lua_pop(L, 1);
+    const int hooks = fsm->has_modules ? assembly : checked; /* migrate and rollback */
+    if (!fsm->on_deploy && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
         return luaL_error(
             L,
             "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
@@ -328,6 +341,6 @@ int fsm_load_app(lua_State *L)
     fsm->rollback = luaL_ref(L, LUA_REGISTRYINDEX);
     fsm_take_health(L, checked, assembly);
     freeze(L, module);
-    if (call->config) make_first_state(L, hooks, *call->config);
+    if (call->config) make_first_state(L, fsm->on_deploy ? assembly : checked, *call->config);
     return 0;
 }

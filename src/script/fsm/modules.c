@@ -187,12 +187,14 @@ int fsm_assemble(lua_State *L, int app)
 {
     lua_newtable(L);
     const int assembly = lua_gettop(L);
-    fsm_of(L)->is_assembled = luaL_getmetafield(L, app, "__assemble") != LUA_TNIL;
-    if (!fsm_of(L)->is_assembled) return assembly;
+    fsm_of(L)->on_deploy = 0;
+    if (luaL_getmetafield(L, app, "__assemble") == LUA_TNIL) return assembly;
     lua_pushvalue(L, assembly);
     fsm_push_context(L);
     lua_pushcfunction(L, prepare);
     lua_pushcfunction(L, read_only);
     lua_call(L, 4, 0);
+    lua_getfield(L, assembly, "on_deploy");
+    fsm_of(L)->on_deploy = luaL_ref(L, LUA_REGISTRYINDEX);
     return assembly;
 }

@@ -153,6 +153,12 @@ static int run_migrate(lua_State *L)
     return replace_state(L, 2);
 }
 
+static int run_on_deploy(lua_State *L)
+{
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->on_deploy);
+    return replace_state(L, 0);
+}
+
 static int run_rollback(lua_State *L)
 {
     const lua_Integer version = ((const struct conversion *)lua_touserdata(L, 1))->from_version;
@@ -214,7 +220,7 @@ static enum error_code roll_back(struct fsm *fsm, const struct fsm *next, struct
     fsm->random = next->random;
     for (; code == ERROR_OK && step.from_version > next->version; step.from_version--)
         code = run_step(step, run_rollback, "rollback", error);
-    if (code == ERROR_OK && fsm->is_assembled)
+    if (code == ERROR_OK && fsm->has_modules)
         code = run_step(step, run_module_rollbacks, NULL, error);
     fsm->entry = last;
     return code;
@@ -250,9 +256,10 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     swap_states(fsm, next);
     /* Declaring the schema also gives the rows of a rollback their marks for keep_ms. */
     if (rows_schema_differs(fsm, next) || rows_are_pending(next)) rows_change_schema(next, fsm);
-    if (code == ERROR_OK && next->migrate && (next->is_assembled || next->version > fsm->version))
-        code = run_step(step, run_migrate, next->is_assembled ? NULL : "migrate", error);
-    if (code == ERROR_OK && fsm->is_assembled && !next->is_assembled)
+    if (code == ERROR_OK && next->migrate && (next->has_modules || next->version > fsm->version))
+        code = run_step(step, run_migrate, next->has_modules ? NULL : "migrate", error);
+    if (code == ERROR_OK && next->on_deploy) code = run_step(step, run_on_deploy, NULL, error);
+    if (code == ERROR_OK && fsm->has_modules && !next->on_deploy)
         code = reject_left_modules(next->state, error);
     if (code == ERROR_OK && state_system_root(next->state) && !accepts_same_calls(fsm, next))
         code = run_step(step, timers_check_pending, NULL, error);

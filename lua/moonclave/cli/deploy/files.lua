@@ -10,6 +10,7 @@ local sorted_keys = require "moonclave.cli.printer".sorted_keys
 local M = {}
 
 local DISTANCE_MAX = 4000
+local SHIPPED = "^lua_modules/share/lua/5%.4/moonclave/"
 
 -- Lines include their newline, so that a missing one at the end is a difference.
 local function lines_of(text)
@@ -55,12 +56,16 @@ function M.lines(before, after)
 end
 
 -- Returns the files with those of each rock's folder joined into one text, under the folder's path.
-local function join_rocks(files)
+-- Moonclave's own files come and go with a `require`, so they count only if the `other` version has
+-- them too. They then differ only after an upgrade of Moonclave.
+local function join_rocks(files, other)
   local joined = {}
   for _, path in ipairs(sorted_keys(files)) do
     local folder = path:match "^lua_modules/share/lua/5%.4/[^/]+/"
-    joined[folder or path] = folder and (joined[folder] or "") .. path .. " " .. files[path]
-      or files[path]
+    if other[path] or not path:find(SHIPPED) then
+      joined[folder or path] = folder and (joined[folder] or "") .. path .. " " .. files[path]
+        or files[path]
+    end
   end
   return joined
 end
@@ -68,7 +73,7 @@ end
 -- Returns { change, path, lines_added, lines_removed } for each file that differs. Both arguments
 -- map paths to contents. A folder of a rock counts as one file.
 function M.compare(before, after)
-  before, after = join_rocks(before), join_rocks(after)
+  before, after = join_rocks(before, after), join_rocks(after, before)
   local all, list = {}, {}
   for _, files in ipairs { before, after } do
     for path in pairs(files) do

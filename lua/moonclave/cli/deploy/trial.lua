@@ -241,7 +241,8 @@ local function run(reader, about, bundle, log, may_drop, remote)
     math.floor((channel.clock() - began - remote.seconds) * 1e6) / 1000, lines_of(new:logged())
   check_outcome(code)
   if code ~= "ok" then
-    local frames = new:traceback() -- It helps only if it has a line of the app.
+    -- A traceback helps only if it has a line of the app, and moonclave.app only calls the app.
+    local frames = (new:traceback() or ""):gsub("\n[^\n]*/moonclave/app%.lua:[^\n]*", "")
     trial.rejected, trial.traceback =
       text, failures.positions(frames, true) and lines_of(frames) or nil
     return trial

@@ -45,6 +45,7 @@ end
 -- Prints the text, then the lines of `bundle` that the text and its traceback name.
 function show:problem(label, text, bundle, traceback)
   local files, seen = bundle and fsm.files(bundle) or {}, {}
+  files["lua_modules/share/lua/5.4/moonclave/app.lua"] = nil -- It only calls the app's functions.
   local lines = {
     (text:gsub(
       POSITION .. ": ",

@@ -45,13 +45,13 @@ local function json_of(entry)
   return printer.json(entry)
 end
 
--- The files of libraries and modules are only counted. The JSON form has them all.
+-- The files of libraries are only counted, and Moonclave's own are left out. The JSON form has all.
 local function text_of_app(app)
   local paths, counted = {}, 0
   for _, path in ipairs(printer.sorted_keys(app.files)) do
     if not path:find "^lua_modules/" then
       paths[#paths + 1] = ("%s (%d bytes)"):format(path, #app.files[path])
-    else
+    elseif not path:find "^lua_modules/share/lua/5%.4/moonclave/" then
       counted = counted + 1
     end
   end
