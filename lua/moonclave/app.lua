@@ -28,24 +28,25 @@ local FIELDS = {
 
 local function fail(format, ...) error(format:format(...), 0) end
 
-local function is_rejection(result, err) return not result and err ~= nil end
+local function is_rejection(err)
+  return type(err) == "table" and (type(err.code) == "string" or type(err.status) == "number")
+end
 
 -- ---- nested calls within a transaction ----
 
 local function rejection_of(err)
-  if type(err) == "string" then return { code = err, message = err } end
-  if type(err) ~= "table" then
-    fail("the error of a rejected command is a string or a table, not a %s", type(err))
-  end
   err = copy(err)
   err.code = err.code or "rejected"
   return err
 end
 
-local function run(body, state, arguments, ctx)
-  local result, err = body(state, arguments, ctx)
-  if is_rejection(result, err) then error(rejection_of(err)) end
-  return result
+-- Calls a function of the app. If it passes on the rejection of a nested call, as nil and a table,
+-- that rejection is raised.
+local function run(name, body, ...)
+  local result, err = body(...)
+  if result or err == nil then return result end
+  if result == nil and is_rejection(err) then error(err) end
+  error(failures.wrong_results(name, result, err), 0)
 end
 
 -- The debugger stops at this function, and finds it by its name.
@@ -56,11 +57,9 @@ end
 -- This handler runs before the call is rolled back, so the error may still refer to values that the
 -- call has changed.
 local function caught(err)
-  local is_table = type(err) == "table"
-  if is_table and (type(err.code) == "string" or type(err.status) == "number") then
-    return rejection_of(err)
-  end
-  return failure_of(tostring(is_table and err.message or err), debug.traceback(nil, 2))
+  if is_rejection(err) then return rejection_of(err) end
+  local message = type(err) == "table" and err.message or err
+  return failure_of(tostring(message), debug.traceback(nil, 2))
 end
 
 local function raise_failure(result, err, has_failed)
@@ -89,7 +88,7 @@ local function calls_of(host)
     local state, checked = host.prepare(kind == "query", name, arguments)
     if not state then return nil, { code = "bad_request", message = checked } end
     local protect = kind == "query" and host.read_only or moonclave.savepoint
-    local fine, result = protect(run, caught, body, state, checked, host.ctx)
+    local fine, result = protect(run, caught, name, body, state, checked, host.ctx)
     if fine then return result end
     -- The error handler itself has raised an error.
     if type(result) ~= "table" then result = { failure = result } end
@@ -274,12 +273,6 @@ local function rollbacks_of(app, mounts)
   return steps
 end
 
-local function run_hook(hook, state, ctx)
-  local result, err = (hook or function() end)(state, ctx)
-  err = is_rejection(result, err) and rejection_of(err)
-  if err then fail("%s", err.message or err.code) end
-end
-
 -- Creates the initial state if `from` is nil, and otherwise migrates to this version. Modules come
 -- first, so that the app's init and migrate can call them. A new module whose key the app still
 -- uses must wait until the app's migrate has freed the key.
@@ -329,9 +322,10 @@ local function finish(app, mounts, state, ctx)
   end
   if not mounts[1] then state[VERSIONS] = nil end
   for _, mount in ipairs(mounts) do
-    run_hook(mount.module.on_deploy, state[mount.name], mount.ctx)
+    local hook = mount.module.on_deploy
+    if hook then run(mount.name .. ".on_deploy", hook, state[mount.name], mount.ctx) end
   end
-  run_hook(app.on_deploy, state, ctx)
+  if app.on_deploy then run("fsm.on_deploy", app.on_deploy, state, ctx) end
   return state
 end
 

@@ -21,6 +21,13 @@ function M.positions(traceback, is_own)
   return positions[1] and table.concat(positions, "\n")
 end
 
+---Returns the message for a function, `name`, that has returned nil or false and a second value
+---instead of raising a rejection.
+function M.wrong_results(name, result, err)
+  local advice = 'to reject, write error { code = "...", message = "..." }'
+  return ("%s returned %s and a %s: %s"):format(name, result, type(err), advice)
+end
+
 ---The text that replaces that of a failure if `are_hidden` is true.
 M.HIDDEN = "the app has failed: an operator can see why"
 

@@ -571,7 +571,7 @@ return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true 
 local fsm = { commands = {}, queries = {}, arguments = { add = { by = "integer" } } }
 function fsm.init() return { n = 0 } end
 function fsm.commands.put(state, command) state.totals.n = command.n end
-function fsm.commands.no() return nil, { code = "no", message = "never", status = 200 } end
+function fsm.commands.no() error { code = "no", message = "never", status = 200 } end
 function fsm.commands.add(state, command) state.n = state.n + (command.by or 1) end
 function fsm.queries.get(state, query) return state.items[query.key] end
 return fsm]]

@@ -10,7 +10,7 @@ local function run(...) return shell.moonclave { ... } end
 local FSM = [[
 local fsm = { version = %s, commands = {}, queries = { get = function(s, q) return s.items[q.key] end } }
 function fsm.init() return { items = {}, flat = { one = 1, two = 2 }, list = { 1, 2, 3 }, gone = "text" } end
-function fsm.commands.put(state, command) if state.items[command.key] then return nil, "taken" end
+function fsm.commands.put(state, command) if state.items[command.key] then error { code = "taken" } end
   state.items[command.key] = { value = command.value } return true end
 %s
 return fsm
@@ -270,7 +270,7 @@ describe("moonclave deploy", function()
         {
           app(
             2,
-            "require 'moonclave.app'(fsm).on_deploy = function() return nil, 'not today' end"
+            "require 'moonclave.app'(fsm).on_deploy = function() error { code = 'not today' } end"
           ),
           "not today",
         },

@@ -45,7 +45,7 @@ function fsm.commands.shake(state)
   end
 end
 function fsm.commands.deep(state) state.moved.inner.n = 2.0 end
-function fsm.commands.reject(state) state.undone = true return nil, "no" end
+function fsm.commands.reject(state) state.undone = true error { code = "no", message = "no" } end
 return fsm
 ]]
 

@@ -89,7 +89,7 @@ describe("the scheduler", function()
       function fsm.commands.work(state, how)
         state.runs = (state.runs or 0) + 1
         while how == "loops" do end
-        if how == "rejects" then return nil, "not today" end
+        if how == "rejects" then error { code = "not today", message = "not today" } end
       end
       return fsm]]):format(options),
     }

@@ -17,8 +17,8 @@ function fsm.commands.add(state, command)
   state.total = state.total + (command.by or 1)
   return state.total
 end
-function fsm.commands.reject(_, command) return nil, { code = command.code, message = "no", more = { 1, 2 } } end
-function fsm.commands.partly() return nil, { code = "partly", rejected = { "b" } } end
+function fsm.commands.reject(_, command) error { code = command.code, message = "no", more = { 1, 2 } } end
+function fsm.commands.partly() error { code = "partly", rejected = { "b" } } end
 function fsm.commands.fail() error "on purpose" end
 function fsm.commands.echo(state, value)
   state.value = value

@@ -322,7 +322,7 @@ describe("the metrics of the app", function()
 local fsm = { commands = {}, queries = {}, arguments = { add = { name = "string" } } }
 function fsm.init() return { items = { a = { 1 }, b = { 2 } }, count = 1 } end
 function fsm.commands.add(state, command) state[command.name] = { "x" } end
-function fsm.commands.reject() return nil, "no" end
+function fsm.commands.reject() error { code = "no" } end
 function fsm.commands.fail() error "wrong" end
 function fsm.commands.crawl() for _ = 1, 5000000 do end end
 function fsm.commands.later(_, _, ctx) ctx.after(0, "crawl") end

@@ -52,7 +52,7 @@ local reads = {
   at = function(t) return (at(t, -1)) end,
   rank = function(t, q) return rank(t, q.k) end,
   expires = function(t, q) return expires(t, q.k) end,
-  reject = function(t, q) if t[q.k] then return 1 end return nil, { code = "absent" } end,
+  reject = function(t, q) if t[q.k] then return 1 end error { code = "absent" } end,
   index = function(_, _, ctx) return ctx.index end,
   random = function() return math.random(1000) end,
 }

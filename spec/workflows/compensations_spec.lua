@@ -138,7 +138,7 @@ describe("flows.get has a warning", function()
       "raised an error",
     },
     ["rejects a placeholder"] = {
-      'if flow:wait "answer" ~= "yes" then return nil, "denied" end' .. REFUND,
+      'if flow:wait "answer" ~= "yes" then error { code = "denied" } end' .. REFUND,
       "raised an error",
     },
     ["cannot compute the input of a compensation"] = {

@@ -511,7 +511,7 @@ describe("compensations", function()
     local payment = flow:call "charge"
     flow:add_compensation("refund", payment)
     flow:add_compensation("note", { text = "last" })
-    if not flow:wait "approved" then return nil, "declined" end
+    if not flow:wait "approved" then error { code = "declined", message = "declined" } end
     flow:command("note", { text = "sold" })]]
 
   local function charged()

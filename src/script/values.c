@@ -123,10 +123,9 @@ static void default_field(lua_State *L, const char *name, const char *text)
 
 void value_push_rejection(lua_State *L, int index, const char *message)
 {
-    const char *text = lua_tostring(L, index);
     lua_newtable(L);
-    if (text == NULL) lua_pushnil(L);
-    while (text == NULL && lua_next(L, index)) {
+    lua_pushnil(L);
+    while (lua_next(L, index)) {
         lua_pushvalue(L, -2);
         lua_insert(L, -2);
         lua_rawset(L, -4);
@@ -140,8 +139,8 @@ void value_push_rejection(lua_State *L, int index, const char *message)
         lua_pushinteger(L, status);
         lua_setfield(L, -2, "status");
     }
-    default_field(L, "code", text != NULL ? text : error_name(ERROR_REJECTED));
-    default_field(L, "message", text != NULL ? text : message);
+    default_field(L, "code", error_name(ERROR_REJECTED));
+    default_field(L, "message", message);
 }
 
 /* ---- metatables ---- */

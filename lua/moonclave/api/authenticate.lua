@@ -97,7 +97,15 @@ end
 local function answer(authenticate, request)
   local proxy, only_headers = watched(request)
   local user, err = authenticate(proxy)
-  if user == nil and err ~= nil then error(err, 0) end
+  -- The function may pass on the results of a call that has failed, such as jwt.verify.
+  if user == nil and type(err) == "table" and err.code then error(err) end
+  if not user and err ~= nil then
+    wrong(
+      '%s and a %s: to reject, write error { code = "unauthorized", message = "..." }',
+      user,
+      type(err)
+    )
+  end
   return {
     user = user ~= nil and packed(user) or nil,
     headers = only_headers() and read_list or nil,

@@ -20,13 +20,12 @@ function commands.take(state, command, ctx)
     ctx.options.limit or command.limit, ctx.options.window_ms or command.window_ms
   local window = state.windows[command.name] or { used = 0, ends = ctx.time + window_ms }
   if window.used >= limit then
-    return nil,
-      {
-        code = "exhausted",
-        status = 429,
-        message = "the quota is used up",
-        retry_after_ms = window.ends - ctx.time,
-      }
+    error {
+      code = "exhausted",
+      status = 429,
+      message = "the quota is used up",
+      retry_after_ms = window.ends - ctx.time,
+    }
   end
   local name, used, ends = command.name, window.used + 1, window.ends
   store(state, name, used, ends)

@@ -68,12 +68,11 @@ function M.commands.acquire(state, command, ctx)
   elseif lease.owner == command.owner then
     ends = math.max(ends, end_of(lease, ctx))
   else
-    return nil,
-      {
-        code = "held",
-        message = lease.owner .. " holds this lock",
-        left_ms = end_of(lease, ctx) - ctx.time,
-      }
+    error {
+      code = "held",
+      message = lease.owner .. " holds this lock",
+      left_ms = end_of(lease, ctx) - ctx.time,
+    }
   end
   extend(state.leases[name], name, ends, ctx)
   return show(state.leases[name], ctx)
@@ -83,7 +82,7 @@ end
 function M.commands.release(state, command, ctx)
   local lease = find(state, command.name, ctx)
   if not lease or lease.owner ~= command.owner then
-    return nil, { code = "not_held", message = "this owner does not hold the lock" }
+    error { code = "not_held", message = "this owner does not hold the lock" }
   end
   remove(state, command.name, ctx)
   return true
@@ -93,8 +92,7 @@ end
 function M.commands.end_lease(state, name, ctx)
   local lease = ctx.timer and state.leases[name]
   if not lease or lease.timer ~= ctx.timer then
-    return nil,
-      { code = "bad_request", message = "only the timer of a lease calls this command" }
+    error { code = "bad_request", message = "only the timer of a lease calls this command" }
   end
   local ends = ctx.due + ctx.downtime - lease.downtime
   if ends > ctx.time then return extend(lease, name, ends, ctx) end

@@ -21,7 +21,7 @@ a node's own rocks.
 ---  an error
 ---@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error? says
 ---  which of [the app's users](users.md) sends an HTTP request that has no token of the cluster;
----  nil: nobody. It may wait
+---  nil: nobody. It may wait, and rejects with `error { code = "unauthorized" }`
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"> says
 ---  [who may call what](security.md#access-rules). A key is a command, a query, a route,
 ---  "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands and queries, or SUBSCRIBE

@@ -32,10 +32,11 @@ The sandbox has these parts of Lua 5.4:
 ---If the new `version` is lower, the running app converts the state instead: `rollback[3]` undoes
 ---version 3, and returns the state of version 2. The deploy is rejected if a step is missing.
 ---
----To reject, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a
----table with a `code`, which is sent to the client as it is, with `message`, `status` (for HTTP,
----from 400 to 599) and any other fields. A returned string is both code and message. The code
----"bad_request" is for wrong arguments. Any other raised error is a failure: `command_failed`.
+---To reject, a command or query calls `error { code = "...", message = "..." }`. The table is sent
+---to the client as it is, with `status` (for HTTP, from 400 to 599) and any other fields. The code
+---"bad_request" is for wrong arguments. Any other raised error is a failure: `command_failed`. A
+---function may also pass on the results of a rejected nested call, as in `return queue.push(job)`.
+---Any other second result after nil or false is a failure.
 ---
 ---`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to =
 ---"integer" } }`. Other names and types are then rejected (bad_request), and text is converted to a
@@ -59,8 +60,8 @@ The sandbox has these parts of Lua 5.4:
 ---  `moonclave help redis`
 ---@field sql? moonclave.sql tables on disk, and the SELECTs that read them:
 ---  `moonclave help guide/sql`
----@field on_deploy? fun(state: table, ctx: moonclave.context): any, any in an app with
----  [modules](modules.md): runs after init and in each deploy, which it may reject
+---@field on_deploy? fun(state: table, ctx: moonclave.context): any, any runs after init and in
+---  each deploy, which it may reject with `error { code = "...", message = "..." }`
 ---@field health? fun(state: table, ctx: moonclave.context): moonclave.problem[]? returns the app's
 ---  [own problems](monitoring.md#the-apps-own-problems). It is read-only, and may take
 ---  100,000 steps

@@ -250,25 +250,27 @@ end
 local function on_deploy(state, ctx)
   for _, command in ipairs(ctx.options.commands or {}) do
     if ctx.has(command) ~= "command" then
-      return nil,
+      reject(
         ("the option `commands` of %s names %s, which is not a command"):format(
           ctx.name,
           command
         )
+      )
     end
   end
   for name, schedule in pairs(state.schedules) do
     if
       not (schedule.url and ctx.options.webhooks or is_allowed(ctx.options, schedule.command))
     then
-      return nil,
+      reject(
         ("the options of %s no longer allow the schedule %s: remove it first"):format(
           ctx.name,
           name
         )
+      )
     end
     local unusable = objection_to_zone(schedule.timezone, ctx)
-    if unusable then return nil, ("the schedule %s would fail: %s"):format(name, unusable) end
+    if unusable then reject(("the schedule %s would fail: %s"):format(name, unusable)) end
     if times.follow_rules(schedule, ctx) then
       ctx.cancel(schedule.timer)
       set_timer(name, schedule, ctx)
@@ -276,7 +278,7 @@ local function on_deploy(state, ctx)
     -- A schedule that has never been valid must not hold up a deploy.
     local objection = objection_to(name, schedule, ctx)
     if objection and not schedule.invalid then
-      return nil, ("the schedule %s would fail: %s: remove it first"):format(name, objection)
+      reject(("the schedule %s would fail: %s: remove it first"):format(name, objection))
     end
     schedule.invalid, state.invalid[name] = objection, objection and true
   end

@@ -12,6 +12,7 @@
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
+local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
 local values = require "moonclave.runner.values"
@@ -65,9 +66,8 @@ local function attempt(pass, body, ...)
   end, body, ...)
   pass.stopped = false
   if not ended or result or err == nil then return ended, result end
-  if type(err) == "string" then err = { code = err, message = err } end
-  if not values.is_rejection(err) then
-    note_bug(pass, "the second result is not an error: give it a `code`")
+  if result == false or not values.is_rejection(err) then
+    note_bug(pass, failures.wrong_results("the function", result, err))
   end
   return false, err
 end

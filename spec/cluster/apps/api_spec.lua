@@ -13,8 +13,8 @@ function fsm.commands.buy(_, command)
   if command.raise then error(err) end
   return nil, err
 end
-function fsm.commands.check() return nil, { code = "bad_request", message = "a count is a number" } end
-function fsm.commands.reject() return nil, "not today" end
+function fsm.commands.check() error { code = "bad_request", message = "a count is a number" } end
+function fsm.commands.reject() error { code = "not today", message = "not today" } end
 function fsm.commands.keep(state, command) state.value = command.value end
 function fsm.commands.fail() error "a secret" end
 function fsm.queries.kept(state) return state.value end

@@ -17,7 +17,7 @@ function fsm.init()
 end
 -- Stores <img src=//evil.test/about>.
 function fsm.commands.put(state, command, ctx)
-  if not (command.key and command.value) then return nil, { code = "empty", message = command.key } end
+  if not (command.key and command.value) then error { code = "empty", message = command.key } end
   state.items[command.key] = command.value
   ctx.sql.put("notes", { text = command.key })
 end

@@ -18,7 +18,7 @@ function api.authenticate(request)
   local name = (request.headers.authorization or ""):match "^Bearer (.+)"
   calls = calls + 1
   if name == "raises" then error "a bug" end
-  if name == "invented" then return nil, { code = "unauthorized" } end
+  if name == "invented" then error { code = "unauthorized" } end
   return name and { id = name }
 end
 local function route(pattern, handler)

@@ -310,7 +310,7 @@ describe("random commands", function()
       local program = require "program"
       return { commands = {
         run = function(state, seed) return program(state, seed, copy) end,
-        fail = function(state, seed) program(state, seed, copy) return nil, "no" end,
+        fail = function(state, seed) program(state, seed, copy) error { code = "no" } end,
         clear = function(state) for key in pairs(state) do state[key] = nil end end,
       } }]],
       }

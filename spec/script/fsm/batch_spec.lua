@@ -45,7 +45,7 @@ describe("a batch", function()
       apply(
         load(),
         command "state.a = 1 return database",
-        command "state.a = 2 return nil, 'no'",
+        command "state.a = 2 error { code = 'no', message = 'no' }",
         query "return state.a"
       )
     )

@@ -13,9 +13,9 @@ end
 function fsm.commands.put(state, command, ctx)
   local item = state.items[command.key]
   if command.revision and command.revision ~= (item and item.revision or 0) then
-    return nil, { code = "conflict", revision = item and item.revision or 0 }
+    error { code = "conflict", revision = item and item.revision or 0 }
   end
-  if not item and count(state.items) >= state.limit then return nil, "full" end
+  if not item and count(state.items) >= state.limit then error { code = "full", message = "full" } end
   state.items[command.key] = { value = command.value, revision = ctx.index }
   return { revision = ctx.index }
 end
@@ -24,7 +24,7 @@ function fsm.commands.half(state, command)
   state.items.a = nil
   state.items.b = { value = 1 }
   state.limit = 99
-  if command.reject then return nil, "no" end
+  if command.reject then error { code = "no", message = "no" } end
   error("boom")
 end
 
@@ -365,7 +365,7 @@ describe("two nodes", function()
         table.sort(state.list, function(a, b) return a:sub(-1) < b:sub(-1) end)
         while #state.list > 20 do table.remove(state.list, math.random(#state.list)) end
         if command.n % 7 == 0 then error({ message = tostring(bag) .. tostring(shuffle) }) end
-        if command.n % 5 == 0 then return nil, { code = "five", keys = shuffle(bag), next = next(bag) } end
+        if command.n % 5 == 0 then error { code = "five", keys = shuffle(bag), next = next(bag) } end
         return { shuffle(bag), bag, state.list, tostring(state), ("%s"):format(bag), select(2, pcall(error,
           bag)) == bag }
       end

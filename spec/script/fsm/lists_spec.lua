@@ -127,7 +127,7 @@ describe("random commands on lists of records", function()
       init = function() return { {}, {}, {}, named = {} } end,
       commands = {
         run = function(state, seed) return program(state, seed, host) end,
-        fail = function(state, seed) program(state, seed, host) return nil, "no" end,
+        fail = function(state, seed) program(state, seed, host) error { code = "no", message = "no" } end,
       },
     }]]
 

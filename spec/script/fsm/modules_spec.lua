@@ -11,7 +11,7 @@ function M.init(options) return { sum = options.from or 0 } end
 function M.commands.add(state, command, ctx)
   state.sum = state.sum + command.n
   ctx.sql.put("log", { n = state.sum })
-  if command.n == 0 then return nil, "nothing" end
+  if command.n == 0 then error { code = "nothing", message = "nothing" } end
   if command.n < 0 then error { code = "negative", sum = state.sum } end
   return command.n == 13 and state.unlucky.field or state.sum
 end
@@ -87,6 +87,24 @@ describe("an app without modules", function()
 end)
 
 describe("a module", function()
+  it(
+    "fails with advice if a nested call or on_deploy returns an error of its own form",
+    function()
+      for _, results in ipairs { "false, { code = 'no' }", "nil, 'no'", "nil, {}" } do
+        local machine, body = new(A), "() return " .. results .. " end"
+        assert.matches(
+          "^a.on_deploy returned .* write error {",
+          deploy(machine, A, "function M.on_deploy" .. body)
+        )
+        assert.is_true(deploy(machine, A, "function M.queries.odd" .. body))
+        assert.matches(
+          "^a.odd returned .* write error {",
+          reply(machine, "run", "a.odd()").message
+        )
+      end
+    end
+  )
+
   it("gets errors of ctx.sql with its own file and line", function()
     local machine = new(A)
     local wrong =
@@ -284,7 +302,7 @@ describe("a deploy of an app with modules", function()
   it("runs on_deploy each time, which may change the state or reject the deploy", function()
     local machine = new(A)
     local HOOK =
-      'function M.on_deploy(s) s.sum = s.sum + 1 if s.sum > 2 then return nil, "enough" end end'
+      'function M.on_deploy(s) s.sum = s.sum + 1 if s.sum > 2 then error { code = "enough", message = "enough" } end end'
     assert.same(
       { true, true, "enough" },
       { deploy(machine, A, HOOK), deploy(machine, A, HOOK), deploy(machine, A, HOOK) }

@@ -229,7 +229,8 @@ describe("ctx.sql.put", function()
   )
 
   it("is rolled back if the command is rejected, and fails in a query", function()
-    local machine, code = new(), "put('entries', { account = 'a', n = 1 }) return nil, 'no'"
+    local machine, code =
+      new(), "put('entries', { account = 'a', n = 1 }) error { code = 'no' }"
     assert.same({ {}, "rejected" }, { table.unpack({ run(machine, code) }, 1, 2) })
     assert.matches("a query cannot write rows", select(2, machine:query("run", code)).message)
   end)

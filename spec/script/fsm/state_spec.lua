@@ -709,9 +709,12 @@ describe("the result of a command", function()
     end
   end)
 
-  it("is a rejection for `false, error`, as it is for `nil, error`", function()
-    local code, reply, machine = support.run "state.x = 1 return false, { code = 'no' }"
-    assert.same({ "rejected", "no", {} }, { code, reply.code, machine:state() })
+  it("is a failure with advice for `false, err`, and for `nil, err` without a code", function()
+    for _, results in ipairs { "false, { code = 'no' }", "nil, 'no'", "nil, {}", "nil, 5" } do
+      local code, reply, machine = support.run("state.x = 1 return " .. results)
+      assert.same({ "command_failed", {} }, { code, machine:state() })
+      assert.matches("returned %l+ and a %l+: to reject, write error { code", reply.message)
+    end
     assert.is_false(value "return false")
   end)
 
@@ -724,10 +727,6 @@ describe("the result of a command", function()
     assert.matches(
       "a table with a metatable",
       (failure "return setmetatable({}, { __index = {} })")
-    )
-    assert.matches(
-      "the error of a rejected command is a string or a plain table, not a number",
-      (failure "return nil, 5")
     )
   end)
 end)

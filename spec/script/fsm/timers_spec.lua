@@ -270,7 +270,7 @@ describe("an expiry", function()
         })
         check(t, ctx, {})
       end
-      if ctx.random(6) == 1 then return nil, "undone" end
+      if ctx.random(6) == 1 then error { code = "undone" } end
     end]]
 
   it(

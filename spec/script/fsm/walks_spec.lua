@@ -215,7 +215,7 @@ describe("a list of the state that moves its elements", function()
             local list, plain = state.list, table.move(state.list, 1, 5, 1, {})
             for _, l in ipairs { list, plain } do table.move(l, %d, %d, %d) end
             for i = 0, 14 do assert(list[i] == plain[i], "differs") end
-            return nil, "same"]]):format(first, last, to)
+            error { code = "same", message = "same" }]]):format(first, last, to)
           )
           assert.same(
             { "same", hash },

@@ -25,7 +25,7 @@ function fsm.commands.add(state, a, ctx)
     { account = a.account, n = state.count, rate = a.n / 3, order = ("\255"):rep(a.n - 1) }
   )
   if a.n == 1 then ctx.after(30, "event") end
-  if a.n == 2 then return nil, "rejected" end
+  if a.n == 2 then error { code = "rejected" } end
   return state.count
 end
 

@@ -38,7 +38,7 @@ function fsm.commands.set(state, command, ctx)
     set(state, ctx, command.ms, command.again)
   end
   note(state, ctx, true)
-  if command.reject then return nil, "rejected" end
+  if command.reject then error { code = "rejected" } end
 end
 
 function fsm.commands.cancel(state, command, ctx)

@@ -270,27 +270,25 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
     budget_charge_bytes(L, out->size - before);
 }
 
-static void encode_rejection(lua_State *L, int at, struct buffer *out)
+/* Makes the value at `at` the reply, if it is a table with a code or an HTTP status. Returns false
+ * for any other value. */
+static bool encode_rejection(lua_State *L, int at, struct fsm_call *call)
 {
     fsm_make_plain(L, at);
-    if (lua_type(L, at) != LUA_TSTRING && !lua_istable(L, at))
-        luaL_error(L, "the error of a rejected command is a string or a plain table, not a %s",
-                   luaL_typename(L, at));
+    if (!value_is_rejection(L, at)) return false;
+    call->code = ERROR_REJECTED;
     value_push_rejection(L, at, error_help(ERROR_REJECTED));
-    fsm_encode_plain(L, lua_gettop(L), out);
+    fsm_encode_plain(L, lua_gettop(L), call->reply);
+    return true;
 }
 
-/* Runs in protected mode, with an error and the call as its arguments. A raised table with a code
- * or an HTTP status becomes a rejection, like `return nil, err`. */
+/* Runs in protected mode, with a raised error and the call as its arguments. Raises the error again
+ * unless it is a rejection. */
 static int reject_raised(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 2);
     lua_settop(L, 1);
-    fsm_make_plain(L, 1);
-    if (!value_is_rejection(L, 1)) return lua_error(L);
-    call->code = ERROR_REJECTED;
-    encode_rejection(L, 1, call->reply);
-    return 0;
+    return encode_rejection(L, 1, call) ? 0 : lua_error(L);
 }
 
 enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call,
@@ -363,12 +361,17 @@ static int run_named(lua_State *L)
     if (call->has_database) lua_pushinteger(L, call->database);
     lua_call(L, 3 + call->has_database, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
-        call->code = ERROR_REJECTED;
-        encode_rejection(L, lua_gettop(L), call->reply);
-    } else {
-        fsm_resolve_links(L);
-        fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
+        /* `return queue.push {...}` passes on the rejection of a nested call as nil and a table. */
+        const int err = lua_gettop(L);
+        if (lua_isnil(L, err - 1) && encode_rejection(L, err, call)) return 0;
+        return luaL_error(L,
+                          "%s returned %s and a %s: to reject, write "
+                          "error { code = \"...\", message = \"...\" }",
+                          value_push_text(L, call->name), lua_isnil(L, err - 1) ? "nil" : "false",
+                          luaL_typename(L, err));
     }
+    fsm_resolve_links(L);
+    fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
     return 0;
 }
 
