@@ -33,7 +33,10 @@ end
 
 api.routes["POST /sign-up"] = function(request)
   local name, password = credentials(request)
-  return cluster.relay("sign_up", { name = name, hash = crypto.hash_password(password) })
+  local hash = crypto.hash_password(password)
+  local _, err = cluster.command("sign_up", { name = name, hash = hash })
+  if err then error(err) end
+  return 200, moonclave.null
 end
 
 api.routes["POST /sign-in"] = function(request)

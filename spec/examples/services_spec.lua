@@ -307,7 +307,7 @@ describe("the rate limiter", function()
   local API = [[
     local cluster = require "moonclave.cluster"
     return { routes = {
-      ["POST /relay"] = function() return cluster.relay("guess", {}) end,
+      ["POST /forward"] = function() return 200, cluster.command("guess", {}) end,
       ["POST /raise"] = function() assert(cluster.command("guess", {})) end,
     } }]]
 
@@ -320,13 +320,13 @@ describe("the rate limiter", function()
     assert.equal(0, (used()))
     for _ = 1, 2 do
       local headers = { ["idempotency-key"] = "0123456789abcdef" }
-      assert.equal(409, c:request { path = "/relay", json = {}, headers = headers }.status)
+      assert.equal(409, c:request { path = "/forward", json = {}, headers = headers }.status)
     end
     assert.equal(1, (used()))
     assert.equal("command_failed", rejection(c:command("guess", { fails = true })))
     c:command("later", {})
     c:run(1)
-    for _, path in ipairs { "/v1/command/guess", "/relay", "/raise" } do
+    for _, path in ipairs { "/v1/command/guess", "/forward", "/raise" } do
       local response = c:request { path = path, json = {} }
       assert.equal(429, response.status)
       assert.equal(

@@ -334,7 +334,7 @@ local cluster = require "moonclave.cluster"
 return { routes = {
   ["GET /status/:code"] = function(request) return tonumber(request.params.code) end,
   ["GET /raise"] = function() error "planted" end,
-  ["GET /relay"] = function() return cluster.relay "reject" end,
+  ["GET /forward"] = function() return 200, cluster.command "reject" end,
 } }]]
   local c, folder
   setup(function()
@@ -372,7 +372,7 @@ return { routes = {
         command("add", '{"name":"item"}'),
         command("add", '{"name":[]}'),
         command "fail",
-        get("/relay").status,
+        get("/forward").status,
       })
       for _, path in ipairs {
         "/v1/query/peek",
@@ -391,9 +391,9 @@ return { routes = {
       assert.same({ 1, 0, 0 }, counts(families, "query", "peek"))
       assert.same({ 3, 1, 1 }, counts(families, "route", "GET /status/:code"))
       assert.same({ 1, 1, 0 }, counts(families, "route", "GET /raise"))
-      assert.same({ 1, 0, 1 }, counts(families, "route", "GET /relay"))
+      assert.same({ 1, 0, 1 }, counts(families, "route", "GET /forward"))
       assert.is_true(
-        value(families, "moonclave_app_seconds_total", { name = "GET /relay" }) > 0
+        value(families, "moonclave_app_seconds_total", { name = "GET /forward" }) > 0
       )
     end
   )

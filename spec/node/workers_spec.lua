@@ -326,7 +326,9 @@ describe("a worker", function()
             ([[print "waits"
         repeat sleep(5); local log <close> = io.open %q until log:read "a":find "told to stop"
         for _ = 1, 20 do sleep(1); cluster.query("get", { key = "a" }) end
-        return cluster.relay("add", { key = "a" })]]):format(c.nodes.n1.process.log)
+        return 200, cluster.command("add", { key = "a" })]]):format(
+              c.nodes.n1.process.log
+            )
           ).status
         )
       end,
@@ -400,32 +402,6 @@ describe("a worker", function()
       ).body
     )
   end)
-
-  cluster.it(
-    "lets the node send the response only after `return cluster.relay(...)`",
-    function()
-      local c <close> =
-        faults.cluster({ nodes = 2, flags = { "--request-timeout-ms=1min" } }, RUN)
-      c:start()
-      local relay = "cluster.relay('add', { key = 'a' })"
-      assert.equal("200!", run(c, "return 200, " .. relay .. " .. '!'").body)
-      assert.equal(
-        "200!",
-        run(c, "return 200, (function() return " .. relay .. " end)() .. '!'").body
-      )
-      c:signal("n2", "sigstop")
-      cluster.all {
-        function()
-          assert.equal("3", run(c, "return cluster.relay('add', {key='a'}, {key='k'})").body)
-        end,
-        function()
-          await_metric(c, "waiting_requests 1")
-          run(c, DIE)
-          c:signal("n2", "sigcont")
-        end,
-      }
-    end
-  )
 end)
 
 describe("workers", function()
@@ -533,7 +509,7 @@ end)
 
 describe("a handler that has sent a command", function()
   local LATER =
-    'cluster.command("add", { key = "bill" }) return cluster.relay("add", { key = "bill" })'
+    'cluster.command("add", { key = "bill" }) return 200, cluster.command("add", { key = "bill" })'
 
   -- Sends the handler's code, and resets the connection when its first command has been applied.
   local function abandon(c, code)

@@ -18,13 +18,12 @@ return fsm]]
 local API = [[
 local cluster, http = require "moonclave.cluster", require "moonclave.http"
 local routes, events = {}, {}
-routes["POST /add/:by"] = function(r) return cluster.relay("add", { by = r.params.by }) end
+routes["POST /add/:by"] = function(r) return 200, cluster.command("add", { by = r.params.by }) end
 routes["POST /twice"] = function()
   assert(cluster.command("add", { by = 1 }))
   sleep(1000)
   return 201, { total = assert(cluster.command("add", { by = 10 })) }, { ["set-cookie"] = { "a=1; Path=/", "b=2" } }
 end
-routes["POST /session"] = function() return 200, assert(cluster.session()):command("add", { by = 2 }) end
 routes["PUT /echo/*rest"] = function(r)
   return 200, { rest = r.params.rest, query = r.query, body = r:json(), x = r.headers.x, address = r.address }
 end
@@ -132,7 +131,7 @@ describe("api.lua in the test kit", function()
     assert.equal("405 bad_request", rejection(c, { path = "/add/3" }))
     assert.equal("404 not_found", rejection(c, { path = "/nothing" }))
     assert.equal("500 internal", rejection(c, { path = "/broken" }))
-    assert.matches("^n%d error: .*GET /broken failed: api.lua:14: ", c:log()[1])
+    assert.matches("^n%d error: .*GET /broken failed: api.lua:13: ", c:log()[1])
     local large = ("x"):rep(900000)
     assert.is_true(
       c:request { method = "PUT", path = "/size", body = large }.body == large .. large
@@ -250,7 +249,6 @@ describe("api.lua in the test kit", function()
         "idempotency_conflict",
         rejection(c, { method = "POST", path = "/add/1", headers = twice.headers })
       )
-      assert.same({ 200, 13 }, answer(c, { method = "POST", path = "/session" }))
     end
   )
 
@@ -337,7 +335,7 @@ describe("api.lua in the test kit", function()
     local api = [[local cluster = require "moonclave.cluster"
       return { routes = { ["POST /:verb"] = function(r) return cluster[r.params.verb]("reset", r:json()) end } }]]
     local c <close> = start(api, { nodes = 1 })
-    for _, path in ipairs { "/relay", "/command", "/query" } do
+    for _, path in ipairs { "/command", "/query" } do
       assert.equal("400 bad_request", rejection(c, { path = path, body = "{" }))
     end
   end)

@@ -107,7 +107,9 @@ int reply_http_status(const struct reply *reply)
 
 /* ---- exactly once ---- */
 
-bool request_is_retry_status(int status)
+/* Returns true if an app's rejection with this HTTP status means "try again". That is true of 408,
+ * 429 and every status above 500. */
+static bool is_retry_status(int status)
 {
     return status == 408 || status == 429 || status > 500;
 }
@@ -119,7 +121,7 @@ bool reply_is_final(const struct reply *reply)
     case ERROR_COMMAND_FAILED:
     case ERROR_NO_SUCH_COMMAND:
     case ERROR_BAD_REQUEST: return true;
-    case ERROR_REJECTED: return !request_is_retry_status(reply_http_status(reply));
+    case ERROR_REJECTED: return !is_retry_status(reply_http_status(reply));
     default: return false;
     }
 }

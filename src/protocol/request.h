@@ -91,9 +91,6 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
 
 #define REQUEST_KEY_MAX 255 /* bytes of an idempotency key */
 
-/* Returns true if an app's rejection with this HTTP status means "try again". That is true of 408,
- * 429 and every status above 500. */
-bool request_is_retry_status(int status);
 /* Returns true if this reply to a command is the answer to every attempt with the same sequence or
  * key. Only such replies are kept. They are the app's results, failures and rejections, except for
  * rejections that mean "try again". */

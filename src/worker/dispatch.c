@@ -339,8 +339,7 @@ static enum error_code check_request(const struct workers *pool, struct job *job
 {
     if (pool->stopped) return error_set(error, ERROR_SHUTTING_DOWN, "the node has stopped");
     if (job == NULL && request->provenance.owner != OWNER_APP)
-        return error_set(error, ERROR_FORBIDDEN,
-                         "a client's key or session can be used only while it waits");
+        return error_set(error, ERROR_FORBIDDEN, "a client's key can be used only while it waits");
     if (request->kind != REQUEST_ADMIN) return ERROR_OK;
     if (job == NULL || job->connection == NULL)
         return error_set(error, ERROR_FORBIDDEN,
@@ -363,16 +362,13 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         return false;
     if (job != NULL) request.client = job->client;
     if (head->type == LINK_RELAY) {
-        bool is_query = request.kind == REQUEST_QUERY;
-        if (!api_is_command(&request) && !is_query) return false;
+        if (request.kind != REQUEST_QUERY) return false;
         if (job == NULL || job_drop_orphan(job)) return true;
         if (job->authenticates || job->write_id != 0) return false;
         if (pool->stopped)
             web_fail(job_end(job), ERROR_SHUTTING_DOWN, NULL);
-        else if (is_query)
-            job_hand_back(job, request.body);
         else
-            web_relay(job_end(job), &request);
+            job_hand_back(job, request.body);
         return true;
     }
     const struct pending pending = {answered, worker, .id = head->number};

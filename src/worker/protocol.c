@@ -65,10 +65,10 @@ bool link_read_submit(struct slice body, struct request *request, struct slice *
         live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0}))
         return false;
     struct mp_reader reader = mp_reader_of(body);
-    return request->kind <= REQUEST_LIVE && request->consistency <= CONSISTENCY_STALE &&
-           mp_check(body, &limits, NULL) == ERROR_OK && mp_read_array(&reader, &count) &&
-           (count == 2 || (count == 3 && request->kind != REQUEST_ADMIN) ||
-            request->kind == REQUEST_SESSION) &&
+    return request->kind <= REQUEST_LIVE && request->kind != REQUEST_SESSION &&
+           request->consistency <= CONSISTENCY_STALE && mp_check(body, &limits, NULL) == ERROR_OK &&
+           mp_read_array(&reader, &count) &&
+           (count == 2 || (count == 3 && request->kind != REQUEST_ADMIN)) &&
            mp_read_string(&reader, name);
 }
 

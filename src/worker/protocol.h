@@ -35,7 +35,7 @@ enum link_type {
     LINK_LOADED,  /* error code   the outline of the api, or the error's text */
     LINK_RESPOND, /*              an HTTP response */
     LINK_SUBMIT,  /* request id   the numbers of the request, then its body */
-    LINK_RELAY,   /*              as for LINK_SUBMIT, but the reply is the HTTP response */
+    LINK_RELAY,   /*              as for LINK_SUBMIT, of a live query that is the response */
     /* request id   text for a stream of events. The reply comes when the client has taken it */
     LINK_WRITE,
     LINK_GET,   /*              "status", "members", "config" or "secret/NAME" */

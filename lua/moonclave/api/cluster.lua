@@ -13,7 +13,6 @@ end
 -- not mean that the command's outcome is unknown.
 local ERROR = define("moonclave.error", { __tostring = error_text })
 local REJECTION = define("moonclave.rejection", { __tostring = error_text })
-define("result of cluster.relay", {})
 
 local cluster = {
   command = native.command,
@@ -22,12 +21,6 @@ local cluster = {
   log = native.log,
   http_status = native.http_status,
 }
-
--- This is a Lua function, so that `return cluster.relay(...)` is a tail call and removes the
--- caller's frame. A C function would keep the frame. The function is compiled with its own chunk
--- name, which appears in error messages.
-local RELAY = "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
-cluster.relay = load(RELAY, "=cluster.relay")(native.relay)
 
 function cluster.sql(statement, arguments, options)
   if type(statement) ~= "string" then
@@ -41,12 +34,6 @@ for _, name in ipairs { "status", "members", "config" } do
 end
 
 local library = native.library
-cluster.session = library "moonclave/api/session.lua"(
-  native.command_in_session,
-  native.manage,
-  native.means_retry,
-  ERROR
-)
 local live_queries = setmetatable({}, { __mode = "k" })
 library "moonclave/api/live.lua"(
   cluster,

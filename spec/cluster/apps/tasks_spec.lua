@@ -96,7 +96,7 @@ describe("a task", function()
         cluster.command("note", { text = "late" })
       end
       api.routes["POST /late"] = function() return 200, { assert(first:command("note", { text = "late" })) } end
-      api.routes["POST /own"] = function() return cluster.relay("note", { text = "handler" }) end
+      api.routes["POST /own"] = function() return 200, cluster.command("note", { text = "handler" }) end
     ]]
     )
     give "chosen"

@@ -19,7 +19,7 @@ return {
   secrets = { "FROM_ENVIRONMENT", "FROM_FILE", %s },
   cors = { origins = { "https://app.example" }, credentials = true, headers = { "x-own" }, expose = { "x-total" } },
   routes = {
-    ["POST /add"] = function() return cluster.relay "add" end,
+    ["POST /add"] = function() return 200, cluster.command "add" end,
     ["GET /cookies"] = function(request) return 200, request.cookies end,
     ["GET /secret/:name"] = function(request)
       return 200, at_load .. " " .. select(2, pcall(moonclave.secret, request.params.name))

@@ -29,11 +29,10 @@ local cluster = require "moonclave.cluster"
 local api = { routes = {}, tasks = {}, access = { ["POST /*"] = "public" } }
 local function add(name, options) return cluster.command("add", { name = name }, options) end
 local function count(name) return assert(cluster.query("count", { name = name })) end
-local shared
 
 api.routes["POST /login"] = function(request)
   local token = ("%016x"):format(math.random(0))
-  return cluster.relay("login", { user = request.headers["x-user"] or request.body, token = token })
+  return 200, cluster.command("login", { user = request.headers["x-user"] or request.body, token = token })
 end
 api.routes["POST /both"] = function() return 200, { assert(add "first"), (assert(add "second")) } end
 api.routes["POST /either"] = function() return 200, { add "cheap" and "cheap" or assert(add "dear") and "dear" } end
@@ -46,13 +45,6 @@ api.routes["POST /next"] = function()
   return 200, assert(add(count "a" == 0 and "a" or "b"))
 end
 api.routes["POST /daily"] = function() return 200, assert(add("daily", { key = "daily" })) end
-api.routes["POST /shared"] = function()
-  shared = shared or assert(cluster.session())
-  return 200, { session = shared.id, sum = assert(shared:command("add", { name = "shared" })) }
-end
-api.routes["POST /in/:session"] = function(request)
-  return 200, assert(add("passed", { session = math.tointeger(tonumber(request.params.session)), sequence = 1 }))
-end
 function api.tasks.daily() assert(add("daily", { key = "daily" })) end
 return api
 ]]
@@ -332,27 +324,6 @@ describe("with tokens and three nodes", function()
       renewed.authorization = "Bearer " .. token("ann", FOREVER + 1)
       assert.equal("1", add("ann", "mine", renewed))
       assert.equal('{"closed":true}', ask("ann", "DELETE /v1/sessions/" .. id))
-    end)
-
-    cluster.it(
-      "opened by api.lua serves all clients of its handlers, but none directly",
-      function()
-        local id = ask("ann", "POST /shared"):match '"session":(%d+)'
-        for sum = 2, 4 do
-          assert.matches('"sum":' .. sum, ask("bob", "POST /shared"))
-        end
-        assert.equal('{"closed":false}', ask("ann", "DELETE /v1/sessions/" .. id))
-        assert.equal("409 session_expired", ask("ann", "POST /in/" .. id))
-      end
-    )
-
-    cluster.it("that a handler passes on still belongs to the client", function()
-      local id = open "ann"
-      assert.same(
-        { "1", "1" },
-        { ask("ann", "POST /in/" .. id), ask("ann", "POST /in/" .. id) }
-      )
-      assert.equal("409 session_expired", ask("bob", "POST /in/" .. id))
     end)
   end)
 end)

@@ -192,16 +192,13 @@ describe("an Idempotency-Key", function()
     end
   )
 
-  cluster.it(
-    "covers all commands of a handler, and cluster.session numbers its own commands",
-    function()
-      local folder = cluster.folder()
-      cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
-      cluster.write_file(
-        folder .. "/api.lua",
-        [[
+  cluster.it("covers all commands of a handler", function()
+    local folder = cluster.folder()
+    cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
+    cluster.write_file(
+      folder .. "/api.lua",
+      [[
       local cluster = require "moonclave.cluster"
-      local session
       local function told(...)
         local result, err = ...
         if err then return cluster.http_status(err), { error = err } end
@@ -216,32 +213,17 @@ describe("an Idempotency-Key", function()
           if not b then return told(nil, err) end
           return 200, { a, b }
         end,
-        ["POST /counted"] = function()
-          if not session then
-            local err
-            session, err = cluster.session()
-            if not session then return told(nil, err) end
-          end
-          return told(session:command("add", { name = "total" }))
-        end,
       } }
     ]]
-      )
-      local c <close> = cluster.started { app = folder, flags = FLAGS }
-      for _ = 1, 4 do
-        local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
-        assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })
-      end
-      assert.are.equal("[2,2]", until_done(c, {}, "POST", "/both", "").body)
-      for i = 1, 5 do
-        local answer = c:http("n1", "POST", "/counted", "")
-        assert.are.same({ 200, tostring(i) }, { answer.status, answer.body })
-      end
-      local sessions = assert(c:status "n1"):match '"sessions":({"bytes".-})'
-      assert.are.equal("1", sessions:match '"open":(%d+)')
-      cluster.remove(folder)
+    )
+    local c <close> = cluster.started { app = folder, flags = FLAGS }
+    for _ = 1, 4 do
+      local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
+      assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })
     end
-  )
+    assert.are.equal("[2,2]", until_done(c, {}, "POST", "/both", "").body)
+    cluster.remove(folder)
+  end)
 end)
 
 describe("sessions over HTTP", function()

@@ -14,7 +14,7 @@ local API = [[
 local cluster = require "moonclave.cluster"
 local api = { routes = {}, access = { add = "user", ["POST /*"] = "public" } }
 function api.authenticate(request) return request.headers.authorization and { id = "ann" } end
-api.routes["POST /relay"] = function(request) return cluster.relay("add", request:json()) end
+api.routes["POST /forward"] = function(request) return 200, cluster.command("add", request:json()) end
 api.routes["POST /command"] = function(request)
   return 200, assert(cluster.command("add", request:json()))
 end
@@ -59,7 +59,7 @@ describe("a command with wrong arguments", function()
     local applied = post(TOKEN, "/v1/command/add", "in the log")
     assert.matches("not one of 10", applied)
     assert.equal(applied, post("ann", "/v1/command/add", "not logged"))
-    assert.equal(applied, post("ann", "/relay", "not logged"))
+    assert.equal(applied, post("ann", "/forward", "not logged"))
     assert.matches("not one of 10", post(TOKEN, "/command", "not logged"))
     assert.matches(
       "not one of 500000",

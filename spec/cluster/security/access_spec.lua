@@ -31,7 +31,7 @@ return {
     ["POST /order/:action"] = function(request)
       return 200, assert(cluster.admin(request.params.action))
     end,
-    ["POST /fail/relay"] = function() return cluster.relay "fail" end,
+    ["POST /fail/forward"] = function() return 200, cluster.command "fail" end,
     ["POST /fail/raise"] = function() return 200, assert(cluster.command "fail") end,
     ["POST /fail/return"] = function() return 502, select(2, cluster.command "fail") end,
     ["GET /next"] = function()
@@ -207,7 +207,7 @@ describe("a client with a low role", function()
       with_app(PUBLIC:format "", function(c, ask)
         ask("write", "POST", "/v1/command/put", '{"value":"private"}')
         for path, wanted in pairs {
-          ["/fail/relay"] = 500,
+          ["/fail/forward"] = 500,
           ["/fail/raise"] = 500,
           ["/fail/return"] = 502,
         } do

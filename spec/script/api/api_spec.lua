@@ -196,7 +196,7 @@ describe("cluster.command and cluster.query", function()
   it("pass the name, the arguments and the options to the cluster", function()
     local node = serving [[
       routes["POST /p"] = function()
-        cluster.command("put", { 1, "\xff", { x = 1.5 } }, { timeout = 1.25, session = 7, sequence = 8 })
+        cluster.command("put", { 1, "\xff", { x = 1.5 } }, { timeout = 1.25 })
         cluster.command("touch")
         cluster.query("get", "key", { consistency = "stale", timeout = 1 })
         cluster.query("get", false, { consistency = "lease" })
@@ -205,13 +205,11 @@ describe("cluster.command and cluster.query", function()
       end]]
     node:request("POST /p")
     local first = node:reply(true)
-    assert.same({ "command", "put", { 1, "\xff", { x = 1.5 } }, 1250, 7, 8 }, {
+    assert.same({ "command", "put", { 1, "\xff", { x = 1.5 } }, 1250 }, {
       first.kind,
       first.name,
       first.arguments,
       first.timeout_ms,
-      first.session,
-      first.sequence,
     })
     assert.same({}, node:reply(true).arguments)
     local stale, lease, plain = node:reply(1), node:reply(1), node:reply(1)
@@ -303,7 +301,6 @@ describe("cluster.command and cluster.query", function()
       'cluster.query("x", nil, { key = "a" })',
       'cluster.query("x", nil, { time = 1 })',
       'cluster.admin("x", nil, { 1 })',
-      "cluster.session { attempt = 1 }",
       "cluster.command()",
       "cluster.command({})",
       'cluster.command("x", nil, 1)',
@@ -311,7 +308,7 @@ describe("cluster.command and cluster.query", function()
       'cluster.command("x", { a = { b = function() end } })',
       'cluster.command("x", nil, { timeout = -1 })',
       'cluster.command("x", nil, { timeout = "soon" })',
-      'cluster.command("x", nil, { session = 1.5 })',
+      'cluster.command("x", nil, { term = 1.5 })',
       'cluster.command("x", { [1.5] = 1 })',
       'local t = {} t.t = t cluster.command("x", t)',
     } do
@@ -394,28 +391,11 @@ describe("cluster.command and cluster.query", function()
   end)
 end)
 
-describe("cluster.relay", function()
-  it("responds with the exact bytes of the result, and does not affect later calls", function()
-    local node = handling(
-      'local status, body = cluster.relay("put", { 1 }) return status, body, '
-        .. 'cluster.query "head"'
-    )
-    -- encoding would sort the keys
-    local exchange, bytes = node:request "POST /x", "\x82\xa1b\1\xa1a\2"
-    local asked = table.remove(node.waiting)
-    assert.same({ "put", { 1 } }, { asked.name, asked.arguments })
-    node.vm:reply(asked.request_id, "ok", bytes)
-    node:reply { etag = "7" }
-    local answer = node.answers[exchange]
-    assert.same(
-      { 200, "value", bytes, "7" },
-      { answer.status, answer.kind, answer.body, answer.headers.etag }
-    )
-  end)
-
+describe("a handler that asserts its command", function()
   it("responds to an error with that error's HTTP status", function()
     local node, err =
-      handling 'return cluster.relay "put"', { code = "timeout", message = "late" }
+      handling 'return 200, assert(cluster.command "put")',
+      { code = "timeout", message = "late" }
     for code, status in pairs { timeout = 504, rejected = 409 } do
       local exchange = node:request "POST /x"
       node:reply(err, code)
@@ -424,7 +404,8 @@ describe("cluster.relay", function()
         { node.answers[exchange].status, node.answers[exchange].value }
       )
     end
-    local answer = handling 'return cluster.relay("put", nil, { key = "" })':answer "POST /x"
+    local answer =
+      handling 'return 200, assert(cluster.command("put", nil, { key = "" }))':answer "POST /x"
     assert.same({ 400, "bad_request" }, { answer.status, answer.value.error.code })
   end)
 end)

@@ -65,9 +65,9 @@ api.routes["GET /who"] = function(request)
       (assert(cluster.command "caller")),
     }
 end
-api.routes["POST /say"] = function(request) return cluster.relay("say", request:json()) end
+api.routes["POST /say"] = function(request) return 200, cluster.command("say", request:json()) end
 api.routes["POST /visit"] = function() return 200, (assert(cluster.command "visit")) end
-api.routes["POST /sweep"] = function() return cluster.relay "sweep" end
+api.routes["POST /sweep"] = function() return 200, cluster.command "sweep" end
 api.routes["POST /snapshot"] = function() return 200, assert(cluster.admin "snapshot") end
 api.routes["GET /live/:name"] = function(request)
   return 200, cluster.live(request.params.name, request.query)

@@ -149,10 +149,7 @@ static void relay(void *context, const struct request *request)
 {
     struct front *front = context;
     struct job *job = job_take(front, front->running);
-    if (job != NULL && request->kind == REQUEST_QUERY)
-        web_relay_live(job->connection, &job->request.http, request->body);
-    else if (job != NULL)
-        web_relay(job->connection, request);
+    if (job != NULL) web_relay_live(job->connection, &job->request.http, request->body);
     job_free(job);
 }
 

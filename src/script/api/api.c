@@ -83,9 +83,8 @@ bool exchange_can_wait(lua_State *L)
     return vm_of(L)->api->running != NULL && lua_isyieldable(L);
 }
 
-uint64_t exchange_wait(struct api *api, bool relays)
+uint64_t exchange_wait(struct api *api)
 {
-    api->running->relays = relays;
     api->running->request_id = ++api->waits << SLOT_BITS | api->running->slot;
     return api->running->request_id;
 }
@@ -233,7 +232,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
         await_callback(exchange);
     } else if (yielded && is_task) { /* Any other yield of a task is treated as sleep(0). */
         lua_pop(L, results);
-        api->ports.sleep(api->ports.context, exchange_wait(api, false), 0);
+        api->ports.sleep(api->ports.context, exchange_wait(api), 0);
     } else {
         api->running = NULL;
         if (yielded) {
@@ -306,9 +305,7 @@ void api_free(struct api *api)
 bool api_is_needed(struct slice bundle, struct slice names)
 {
     struct slice found;
-    return bundle_file(bundle, "api.lua", &found) ||
-           (mp_map_get(names, "modules", &found) &&
-            mp_get_array(found, "list", &(struct mp_reader){0}) > 0);
+    return bundle_file(bundle, "api.lua", &found) || mp_map_get(names, "modules", &found);
 }
 
 enum error_code api_load(struct api *api, struct slice bundle, struct slice config,
@@ -378,7 +375,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);
-    run(api, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
+    run(api, exchange, cluster_push_reply(exchange->thread.L, reply));
 }
 
 /* Searches all slots, since few exchanges are cancelled. */

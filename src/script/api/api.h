@@ -45,8 +45,8 @@ struct api_ports {
 
     /* The other ports may be null. */
 
-    /* Replaces submit and respond for `return cluster.relay(...)`: the host's reply answers the
-     * running exchange. A query is run live, and answers it with a stream. */
+    /* Replaces respond for a handler that returns a live query: the node runs the query, and
+     * answers the running exchange with a stream. */
     void (*relay)(void *context, const struct request *request);
     /* Appends to the running exchange's stream of events, and calls api_reply with the exchange's
      * number when the text has been sent. */

@@ -21,17 +21,11 @@ static const struct verb {
     const char *name;
     enum request_kind kind;
     const char *options;
-    bool relays; /* The function returns an HTTP response. */
-    /* The function's session comes from cluster.session(), and so belongs to the app and not to a
-     * client. */
-    bool app_session;
 } verbs[] = {
-    {"command", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
-    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true, false},
-    {"query", REQUEST_QUERY, "consistency, timeout", false, false},
-    {"sql", REQUEST_QUERY, "consistency, timeout", false, false},
-    {"admin", REQUEST_ADMIN, "timeout", false, false},
-    {"command", REQUEST_COMMAND, "timeout, session, sequence", false, true},
+    {"command", REQUEST_COMMAND, "timeout, key, term"},
+    {"query", REQUEST_QUERY, "consistency, timeout"},
+    {"sql", REQUEST_QUERY, "consistency, timeout"},
+    {"admin", REQUEST_ADMIN, "timeout"},
 };
 
 static void check_waiting(lua_State *L, const char *name)
@@ -43,7 +37,7 @@ static void check_waiting(lua_State *L, const char *name)
 }
 
 /* Raises an error for an unknown option, which would otherwise have no effect. In a call such as
- * relay(name, request:json()), `nil, err` may arrive as the arguments and the options. That error
+ * command(name, request:json()), `nil, err` may arrive as the arguments and the options. That error
  * is raised as it is. */
 static void check_names(lua_State *L, const struct verb *verb)
 {
@@ -89,58 +83,35 @@ static bool read_options(lua_State *L, struct request *request)
         double milliseconds = ceil(seconds * 1000);
         request->timeout_ms = milliseconds < UINT32_MAX ? (uint32_t)milliseconds : UINT32_MAX;
     }
+    if (lua_getfield(L, 3, "term") != LUA_TNIL) {
+        if (!lua_isinteger(L, -1) || lua_tointeger(L, -1) < 1)
+            luaL_error(L, "term is an integer from 1");
+        request->term = (uint64_t)lua_tointeger(L, -1);
+    }
     return consistency_option(L, request);
 }
 
-static uint64_t integer_option(lua_State *L, const char *name)
-{
-    if (lua_getfield(L, 3, name) == LUA_TNIL) return 0;
-    if (!lua_isinteger(L, -1)) luaL_error(L, "%s is an integer", name);
-    return (uint64_t)lua_tointeger(L, -1);
-}
-
 /*
- * Makes the command exactly-once: in a session, under an idempotency key that the app has chosen,
- * or under the key of the HTTP request. With `key = false`, every attempt is applied. The request's
- * body must be set already.
+ * Makes the command exactly-once: under an idempotency key that the app has chosen, or under the
+ * key of the HTTP request. With `key = false`, every attempt is applied. The request's body must be
+ * set already.
  *
- * A key that the app chooses is owned by the app, so it means the same in all handlers and tasks. A
- * session that a handler names by its number is owned by the handler's client, so a handler that
- * passes on a number from its client does not expose the sessions of others.
+ * A key that the app chooses is owned by the app, so it means the same in all handlers and tasks.
  */
-static bool read_idempotency(lua_State *L, const struct verb *verb, struct request *request)
+static bool read_idempotency(lua_State *L, struct request *request)
 {
     struct retries *retries = &vm_of(L)->api->running->retries;
-    int type = LUA_TNIL;
-    if (!lua_isnil(L, 3)) {
-        request->session = integer_option(L, "session");
-        request->sequence = integer_option(L, "sequence");
-        request->term = integer_option(L, "term");
-        if (request->term == 0 && !lua_isnil(L, -1)) luaL_error(L, "term is an integer from 1");
-        type = lua_getfield(L, 3, "key");
-    }
+    const int type = lua_isnil(L, 3) ? LUA_TNIL : lua_getfield(L, 3, "key");
     bool never = type == LUA_TBOOLEAN && !lua_toboolean(L, -1);
     if (type != LUA_TNIL && type != LUA_TSTRING && !never)
         luaL_error(L, "key is a string, or false");
-    bool in_session = request->session != 0 || request->sequence != 0;
-    if (in_session && type == LUA_TSTRING)
-        luaL_error(L, "a command is in a session or under a key, not both");
-    if (in_session && !verb->app_session) request->provenance.owner = retries->owner;
-    if (!in_session && type == LUA_TNIL && retries->key_size > 0)
+    if (type == LUA_TNIL && retries->key_size > 0)
         retries_number(retries, value_text(L, 1), request);
     struct error error;
     if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK)
         return true;
     cluster_push_failure(L, ERROR_BAD_REQUEST, error.text);
     return false;
-}
-
-/* After `return cluster.relay(...)` three frames are left: this function, its wrapper in
- * api/cluster.lua, and the caller of the handler. */
-static bool ends_handler(lua_State *L)
-{
-    lua_Debug frame;
-    return L == vm_of(L)->api->running->thread.L && !lua_getstack(L, 3, &frame);
 }
 
 bool api_is_command(const struct request *request)
@@ -150,36 +121,15 @@ bool api_is_command(const struct request *request)
 
 /* Passes the request to the host and yields. The values of the reply become the results of the
  * function. */
-static int submit(lua_State *L, struct request *request, const char *name, bool relays)
+static int submit(lua_State *L, struct request *request, const char *name)
 {
     struct api *api = vm_of(L)->api;
     check_waiting(L, name);
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
     if (request->term == 0 && !reads) request->term = api->running->term;
-    /* The node may drop a relayed command when the client leaves. */
-    if (relays && !api->running->sent_command && api->ports.relay != NULL && ends_handler(L)) {
-        api->running->relayed = true;
-        api->ports.relay(api->ports.context, request);
-        lua_pushinteger(L, 200);
-        return 1;
-    }
-    if (api_is_command(request)) api->running->sent_command = true;
     retries_await(&api->running->retries, request);
-    api->ports.submit(api->ports.context, exchange_wait(api, relays), request);
+    api->ports.submit(api->ports.context, exchange_wait(api), request);
     return vm_wait(L);
-}
-
-/* Returns nil and the error that is on top of the stack. For relay, returns the error's status and
- * {error = the error} instead. */
-static int failed(lua_State *L, bool relays)
-{
-    if (!relays) return 2;
-    lua_pushinteger(L, cluster_error_status(L, lua_gettop(L)));
-    lua_replace(L, -3);
-    lua_createtable(L, 0, 1);
-    lua_insert(L, -2);
-    lua_setfield(L, -2, "error");
-    return 2;
 }
 
 /* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns
@@ -202,9 +152,9 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     return body;
 }
 
-/* command(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [,
+/* command(name, arguments [, {timeout=, key=, term=}]), query(name, arguments [,
  * {consistency=, timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err.
- * relay, like command -> status, body. The upvalue is the verb. */
+ * The upvalue is the verb. */
 static int call_cluster(lua_State *L)
 {
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
@@ -213,23 +163,16 @@ static int call_cluster(lua_State *L)
     lua_settop(L, 3);
     check_waiting(L, verb->name);
     if (!lua_isnil(L, 3)) check_names(L, verb);
-    if (!read_options(L, &request)) return failed(L, verb->relays);
+    if (!read_options(L, &request)) return 2;
     request.body = buffer_slice(write_call(L, verb->name, request.kind != REQUEST_ADMIN));
-    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, verb, &request))
-        return failed(L, verb->relays);
-    return submit(L, &request, verb->name, verb->relays);
+    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, &request)) return 2;
+    return submit(L, &request, verb->name);
 }
 
 /* ---- replies and errors ---- */
 
-int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays)
+int cluster_push_reply(lua_State *L, const struct reply *reply)
 {
-    if (relays && reply->code == ERROR_OK) {
-        lua_pushinteger(L, 200);
-        memcpy(lua_newuserdatauv(L, reply->body.size, 0), reply->body.data, reply->body.size);
-        luaL_setmetatable(L, RESULT_METATABLE);
-        return 2;
-    }
     int top = lua_gettop(L);
     struct mp_reader reader = mp_reader_of(reply->body);
     if (reply->code == ERROR_OK && value_push_data(L, &reader)) return 1;
@@ -241,7 +184,7 @@ int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays)
         lua_settop(L, top);
         cluster_push_failure(L, code, NULL);
     }
-    return failed(L, relays);
+    return 2;
 }
 
 static bool has_metatable(lua_State *L, int index, const char *name)
@@ -317,32 +260,6 @@ static int write_log(lua_State *L)
     return 0;
 }
 
-/* ---- what cluster.session() needs of the host (lua/moonclave/api/session.lua) ---- */
-
-/* manage(action, session, acknowledged) -> the host's reply; or nil, err */
-static int manage(lua_State *L)
-{
-    static const char *const names[] = {"open", "renew", "close", NULL};
-    struct buffer *body = &vm_of(L)->api->scratch;
-    enum session_action action = (enum session_action)luaL_checkoption(L, 1, NULL, names);
-    struct request request = {
-        .kind = REQUEST_SESSION,
-        .session = (uint64_t)luaL_checkinteger(L, 2),
-        .provenance.owner = OWNER_APP,
-    };
-    buffer_clear(body);
-    session_body_write(body, action, (uint64_t)luaL_checkinteger(L, 3));
-    request.body = buffer_slice(body);
-    return submit(L, &request, "session", false);
-}
-
-/* means_retry(err) -> whether this rejection by the app means "try again" */
-static int means_retry(lua_State *L)
-{
-    lua_pushboolean(L, request_is_retry_status(cluster_error_status(L, 1)));
-    return 1;
-}
-
 /* ---- what cluster.live needs of the host (lua/moonclave/api/live.lua) ---- */
 
 /* poll(name, arguments, tag, wait_ms, prompt) -> the host's reply; or nil, err */
@@ -353,7 +270,7 @@ static int poll_live(lua_State *L)
     struct request request = {
         .kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     request.prompt = lua_toboolean(L, 5);
-    return submit(L, &request, "live", false);
+    return submit(L, &request, "live");
 }
 
 /* ---- what streams need of the node (lua/moonclave/api/stream.lua) ---- */
@@ -382,7 +299,7 @@ static int write_events(lua_State *L)
         (!lua_isnil(L, 2) && (uint64_t)lua_tointeger(L, 2) != api->running->id))
         return luaL_error(
             L, "only the function that a handler has returned can call its `send`, while it runs");
-    api->ports.write(api->ports.context, exchange_wait(api, false), value_text(L, 1));
+    api->ports.write(api->ports.context, exchange_wait(api), value_text(L, 1));
     return vm_wait(L);
 }
 
@@ -391,14 +308,18 @@ static int write_events(lua_State *L)
 void cluster_add_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"http_status", http_status}, {"log", write_log},           {"report", get_report},
-        {"manage", manage},           {"means_retry", means_retry}, {"poll", poll_live},
-        {"relay_live", relay_live},   {"write", write_events},      {NULL, NULL},
+        {"http_status", http_status},
+        {"log", write_log},
+        {"report", get_report},
+        {"poll", poll_live},
+        {"relay_live", relay_live},
+        {"write", write_events},
+        {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
     for (const struct verb *verb = verbs; verb < verbs + sizeof verbs / sizeof *verbs; verb++) {
         lua_pushlightuserdata(L, (void *)(uintptr_t)verb);
         lua_pushcclosure(L, call_cluster, 1);
-        lua_setfield(L, -2, verb->app_session ? "command_in_session" : verb->name);
+        lua_setfield(L, -2, verb->name);
     }
 }

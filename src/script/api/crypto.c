@@ -54,8 +54,7 @@ static int scrypt(lua_State *L)
     value_encode(L, 1, empty_scratch(L));
     value_push_text(L, buffer_slice(&api->scratch));
     if (exchange_can_wait(L) && api->ports.compute != NULL) {
-        api->ports.compute(api->ports.context, exchange_wait(api, false), run_scrypt,
-                           value_text(L, -1));
+        api->ports.compute(api->ports.context, exchange_wait(api), run_scrypt, value_text(L, -1));
         return vm_wait(L);
     }
     run_scrypt(value_text(L, -1), empty_scratch(L));

@@ -29,10 +29,8 @@
 /* sends the function that a handler has returned as its body */
 #define STREAM "moonclave.stream"
 /* handles the messages of api_receive */
-#define RECEIVE           "moonclave.receive"
-#define REQUEST_METATABLE "moonclave.request"
-/* the metatable of a userdata that holds one msgpack value */
-#define RESULT_METATABLE    "result of cluster.relay"
+#define RECEIVE             "moonclave.receive"
+#define REQUEST_METATABLE   "moonclave.request"
 #define ERROR_METATABLE     "moonclave.error"
 #define REJECTION_METATABLE "moonclave.rejection"
 
@@ -121,9 +119,7 @@ struct exchange {
     struct retries retries;
     struct access caller; /* of its commands and queries; zero unless it handles a route */
     struct blob *user;    /* from which caller.user borrows; null: none */
-    bool relays;          /* the handler waits in cluster.relay */
     bool is_head;         /* the request's method is HEAD */
-    bool sent_command;    /* The handler has sent a command, so it must run to its end. */
     bool relayed;         /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback; /* The handler has yielded, and a callback of luv resumes it. */
     uint64_t term;        /* For a task, the fence of its commands. 0 for a handler. */
@@ -159,9 +155,8 @@ uint64_t exchange_spawn(lua_State *L);
 /* Returns true if this thread can wait for a reply. Only a handler or a task can, and only where
  * Lua can yield. */
 bool exchange_can_wait(lua_State *L);
-/* Gives the running exchange a new request id to wait for, and returns it. `relays`: see
- * cluster_push_reply. */
-uint64_t exchange_wait(struct api *api, bool relays);
+/* Gives the running exchange a new request id to wait for, and returns it. */
+uint64_t exchange_wait(struct api *api);
 /* resume_handler(thread, ...) resumes a handler that awaits a callback of luv, like
  * coroutine.resume. */
 int exchange_resume(lua_State *L);
@@ -250,9 +245,8 @@ void response_read(lua_State *L, const struct buffer *body,
 /* ---- cluster.c ---- */
 /* Adds the functions that api/cluster.lua needs to the table on top. */
 void cluster_add_functions(lua_State *L);
-/* Pushes the results of command or query for this reply, or those of relay if `relays` is true.
- * Returns how many. */
-int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
+/* Pushes the results of command or query for this reply. Returns how many. */
+int cluster_push_reply(lua_State *L, const struct reply *reply);
 /* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's
  * help text. */
 int cluster_push_failure(lua_State *L, enum error_code code, const char *message);

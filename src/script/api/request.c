@@ -90,10 +90,7 @@ static int handled(lua_State *L, int status, lua_KContext context)
     /* A failed call in `return 200, cluster.query(...)` puts its error where the headers belong. */
     if (lua_isnil(L, 2) && value_is_rejection(L, 3)) return lua_error(L);
     buffer_clear(scratch);
-    if (luaL_testudata(L, 2, RESULT_METATABLE) != NULL)
-        buffer_append(scratch, lua_touserdata(L, 2), lua_rawlen(L, 2));
-    else if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING)
-        value_encode(L, 2, scratch);
+    if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING) value_encode(L, 2, scratch);
     flatten_headers(L);
     return 3;
 }

@@ -88,7 +88,7 @@ void retries_number(struct retries *retries, struct slice name, struct request *
 
 void retries_await(struct retries *retries, const struct request *request)
 {
-    if (retries->key_size == 0 || request->kind == REQUEST_SESSION) return;
+    if (retries->key_size == 0) return;
     retries->awaits = request->provenance.inputs_hash != 0 ? AWAITS_NUMBERED : AWAITS_INPUT;
 }
 

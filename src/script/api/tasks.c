@@ -38,7 +38,7 @@ static int sleep_ms(lua_State *L)
     luaL_argcheck(L, ms >= 0 && ms < 1e15, 1, "milliseconds, from 0");
     if (!exchange_can_wait(L) || !api->ports.sleep)
         return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
-    api->ports.sleep(api->ports.context, exchange_wait(api, false), (uint64_t)ceil(ms));
+    api->ports.sleep(api->ports.context, exchange_wait(api), (uint64_t)ceil(ms));
     return vm_wait(L);
 }
 
@@ -49,7 +49,7 @@ static int suspend(lua_State *L)
     if (!exchange_can_wait(L))
         return luaL_error(L, "this waits: it can only be called in a handler or a task");
     if (lua_isfunction(L, 2)) exchange_spawn(L);
-    lua_pushinteger(L, (lua_Integer)exchange_wait(vm_of(L)->api, false));
+    lua_pushinteger(L, (lua_Integer)exchange_wait(vm_of(L)->api));
     lua_rawseti(L, 1, (lua_Integer)lua_rawlen(L, 1) + 1);
     return vm_wait(L);
 }
@@ -113,8 +113,7 @@ static int fetch(lua_State *L)
         return lua_error(L);
     }
     struct slice options = encode_argument(L);
-    if (api->ports.fetch(api->ports.context, exchange_wait(api, false), options, &error) ==
-        ERROR_OK)
+    if (api->ports.fetch(api->ports.context, exchange_wait(api), options, &error) == ERROR_OK)
         return vm_wait(L);
     api->running->request_id = 0;
     lua_pushnil(L);

@@ -423,7 +423,7 @@ void web_send_routed(struct web_connection *connection, const struct http_respon
         web_send(connection, response);
 }
 
-static void relay_answered(const struct pending *pending, const struct reply *reply)
+static void submit_answered(const struct pending *pending, const struct reply *reply)
 {
     struct web_connection *connection = pending->owner;
     if (reply->code == ERROR_COMMAND_FAILED &&
@@ -432,9 +432,9 @@ static void relay_answered(const struct pending *pending, const struct reply *re
     web_reply(connection, reply);
 }
 
-void web_relay(struct web_connection *connection, const struct request *request)
+void web_submit(struct web_connection *connection, const struct request *request)
 {
-    const struct pending pending = {relay_answered, .owner = connection};
+    const struct pending pending = {submit_answered, .owner = connection};
     pending_submit(connection->base.server, &connection->base.pending, pending, request);
 }
 

@@ -28,8 +28,8 @@ void web_reject(struct web_connection *connection, const struct http_request *ht
  * of a `command_failed` go to the log instead. If the client's token is no longer valid, the
  * connection is closed, because a rejection would claim that nothing was executed. */
 void web_send_routed(struct web_connection *connection, const struct http_response *response);
-/* Submits the command of cluster.relay, and answers with its reply. */
-void web_relay(struct web_connection *connection, const struct request *request);
+/* Submits a request, and answers with its reply. Only operators see the text of a failure. */
+void web_submit(struct web_connection *connection, const struct request *request);
 /* Answers with the live query that a handler has returned. `query` is its body. */
 void web_relay_live(struct web_connection *connection, const struct http_request *http,
                     struct slice query);

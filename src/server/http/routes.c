@@ -161,7 +161,7 @@ static enum error_code submit(const struct call *call, struct slice as_user, str
     if (code == ERROR_OK && live.asked)
         web_begin_live(call->connection, &request, &live);
     else if (code == ERROR_OK && http->access->role <= ROLE_USER)
-        web_relay(call->connection, &request);
+        web_submit(call->connection, &request);
     else if (code == ERROR_OK)
         pending_pass(call->server, web_wait(call->connection), &request);
     buffer_deinit(&arguments);
