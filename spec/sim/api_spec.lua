@@ -57,7 +57,7 @@ return { tasks = {
   tick = function(task)
     while true do
       sleep(600 * 1000)
-      assert(task:command("tick", cluster.status().id))
+      assert(cluster.command("tick", cluster.status().id))
     end
   end,
   bad = function() error "oops" end,

@@ -53,24 +53,6 @@ local secrets = library "moonclave/api/secrets.lua"(native.report)
 moonclave.cookie, moonclave.secret = cookies.format, secrets.get
 null, sleep = native.null, native.sleep
 
-function moonclave.spawn(body)
-  if type(body) ~= "function" then error("moonclave.spawn takes a function", 2) end
-  local caller = {}
-  native.suspend(caller, function()
-    native.wake(caller[1])
-    local fine, trace = xpcall(
-      body,
-      function(err) return debug.traceback(registry["moonclave.to_text"](err), 2) end
-    )
-    if not fine then
-      native.log(
-        "error",
-        "a function of moonclave.spawn failed: " .. trace:gsub("\n\t?", " | ")
-      )
-    end
-  end)
-end
-
 function print(...) native.log("info", ...) end
 
 os.exit, os.setlocale = nil, nil -- they would affect all handlers

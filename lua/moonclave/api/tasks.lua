@@ -1,4 +1,4 @@
--- Implements api.tasks: the task object, and restarts after an error. The node decides when tasks
+-- Implements api.tasks: starts each task again after an error. The node decides when tasks
 -- run (src/worker/tasks.c). add("tasks", title, run) registers run(term), which is called in its
 -- own coroutine. report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
@@ -8,33 +8,6 @@ local sleep = sleep -- the app may have a global of that name
 
 local PAUSE_MS_MIN, PAUSE_MS_MAX = 100, 30000
 local STEADY_S = 60 -- after a run of this length, the restart delay is reset
-
-local Task = { __name = "moonclave.task" }
-Task.__index = Task
-
-local function check(task, method)
-  if getmetatable(task) ~= Task then
-    error(("write task:%s(...), with a colon"):format(method), 3)
-  end
-end
-
--- The term is passed explicitly, because the task may have handed its object to a handler.
-function Task:command(name, arguments, options)
-  check(self, "command")
-  local fenced = {}
-  for option, value in pairs(options or {}) do
-    fenced[option] = value
-  end
-  fenced.term = self.term
-  return cluster.command(name, arguments, fenced)
-end
-
-for _, method in pairs { "query", "live" } do
-  Task[method] = function(self, ...)
-    check(self, method)
-    return cluster[method](...)
-  end
-end
 
 local function traced(err)
   if type(err) == "table" and err.code then
@@ -54,7 +27,7 @@ local function supervise(position, name, body, term)
   while true do
     become "running"
     local began = os.time()
-    local fine, trace = xpcall(body, traced, setmetatable({ name = name, term = term }, Task))
+    local fine, trace = xpcall(body, traced, { name = name, term = term })
     if fine then return become "done" end
     if os.time() - began >= STEADY_S then
       pause_ms, row.failures_in_row = 0, 0

@@ -78,17 +78,12 @@ a node's own rocks.
 ---after a pause, which doubles from 100 ms to 30 s. A task that returns runs again when the tasks
 ---next start. `moonclave status` and `health` show the tasks.
 ---
----Every command of a task is fenced, also one from cluster.command or in a session: it is done
----before any command of a later leader, or never. HTTP requests are not fenced: send task.term, or
----an id of the job, for the server to check. A task has no role, so it cannot use cluster.admin.
+---Every command that a task sends with cluster.command is fenced: it is applied before any command
+---of a later leader, or never. HTTP requests are not fenced: send task.term, or an id of the job,
+---for the server to check. A task has no role, so it cannot use cluster.admin.
 ---@class moonclave.task
 ---@field name string
 ---@field term integer  in which this node leads, as in ctx.term
----@field command fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?
----  as cluster.command
----@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error? as
----  cluster.query
----@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live
 
 ---An event of this node. `moonclave help monitoring/events` lists the types and their data.
 ---@class moonclave.event
@@ -129,14 +124,6 @@ moonclave = {}
 ---JSON's null, as in fsm.lua. The global `null` is the same value.
 ---@type userdata
 moonclave.null = nil
-
----Runs a function in a coroutine of its own, and returns when that has ended or waits for the first
----time. The function goes on if its caller ends or is cancelled. Its commands have no user, no
----idempotency key and no fence. An error that it raises is logged. Only within a handler, a task,
----or another such function.
----@async
----@param body fun()
-function moonclave.spawn(body) end
 
 ---Returns one of api.secrets: the node's environment variable of that name, or else that file in
 ---the folder of `start --app-secrets`. It can be called while api.lua loads. In `check` and the dry

@@ -261,11 +261,11 @@ function M.task(name, actions, options)
   end
   table.sort(worker.names)
   local function is_busy() return worker.active.exchange or next(worker.running) ~= nil end
-  return function(task)
+  return function()
     local _ <close> = setmetatable({}, { __close = function() worker.is_leading = false end })
     worker.is_leading = true
     attempts.hold(is_busy)
-    for ticket in task:live(name .. ".ready", { actions = worker.names }, { prompt = true }) do
+    for ticket in cluster.live(name .. ".ready", { actions = worker.names }, { prompt = true }) do
       if ticket then worker:notify() end
     end
   end

@@ -60,18 +60,19 @@ describe("a task", function()
       1,
       [[
       function api.tasks.work(task)
+        local spawn = require "moonclave.api.attempts".spawn
         local is_spinning, rounds = true, 0
         local function spin()
           rounds = rounds + 1
-          if is_spinning then moonclave.spawn(spin) end
+          if is_spinning then spawn(spin) end
         end
-        for i = 1, 3 do moonclave.spawn(function() print("<<" .. i .. ">>") end) end
+        for i = 1, 3 do spawn(function() print("<<" .. i .. ">>") end) end
         spin()
         repeat -- With a timer for each spawn, only two or three rounds would fit.
           rounds = 0
           sleep(1)
         until rounds > 5
-        assert(task:command("note", { text = "x" }))
+        assert(cluster.command("note", { text = "x" }))
         is_spinning = false
         print "<<answered>>"
       end
@@ -90,12 +91,14 @@ describe("a task", function()
         local _ <close> = closing(function() print "<<cancelled>>" end)
         repeat sleep(10) until take "chosen"
         first = task
-        assert(task:command("note", { text = "early" }))
+        assert(cluster.command("note", { text = "early" }))
         print "<<blocks>>"
         block_until "go" -- so it does not hear that it is cancelled
         cluster.command("note", { text = "late" })
       end
-      api.routes["POST /late"] = function() return 200, { assert(first:command("note", { text = "late" })) } end
+      api.routes["POST /late"] = function()
+        return 200, { assert(cluster.command("note", { text = "late" }, { term = first.term })) }
+      end
       api.routes["POST /own"] = function() return 200, cluster.command("note", { text = "handler" }) end
     ]]
     )
@@ -158,7 +161,7 @@ describe("a task", function()
         1,
         [[function api.tasks.bad() if not take "mended" then n = 1 end end
       function api.tasks.good(task)
-        local _ <close> = closing(function() task:command "note" end)
+        local _ <close> = closing(function() cluster.command "note" end)
         print "<<once>>"
         sleep(1e9)
       end]]
@@ -210,9 +213,9 @@ describe("a task", function()
     local c <close> = start(
       1,
       [[function api.tasks.work(task)
-      for notes in task:live "notes" do
-        if #notes == 5 then return print("<<" .. task:query "notes" .. ">>") end
-        assert(task:command("note", { text = "x" }))
+      for notes in cluster.live "notes" do
+        if #notes == 5 then return print("<<" .. cluster.query "notes" .. ">>") end
+        assert(cluster.command("note", { text = "x" }))
       end
     end]]
     )

@@ -22,8 +22,9 @@ return fsm
 ]]
 
 local API = [[
+local cluster = require "moonclave.cluster"
 return { tasks = { work = function(task)
-  assert(task:command("task", { term = task.term }))
+  assert(cluster.command("task", { term = task.term }))
 end } }
 ]]
 

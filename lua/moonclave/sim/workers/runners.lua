@@ -46,7 +46,7 @@ local function command(runner, arguments)
   return copy_of(operation.result)
 end
 
--- Stands in for task:live, by polling.
+-- Stands in for cluster.live, by polling.
 local function live(runner, arguments)
   local last
   return function()
@@ -107,6 +107,7 @@ function M.start(shared, now_ms)
   end
   local cluster = {
     command = function(_, arguments) return command(runner, arguments) end,
+    live = function(_, arguments) return live(runner, arguments) end,
     log = function() end,
   }
   local process = processes.new(now_ms, shared.files, { ["moonclave.cluster"] = cluster })
@@ -119,10 +120,7 @@ function M.start(shared, now_ms)
   end
   local worker = process:require "moonclave.runner.worker"
   worker.held_max = HELD_MAX
-  local task = worker.task(shared.name, actions)
-  runner.task = process:spawn(function()
-    task { live = function(_, _, arguments) return live(runner, arguments) end }
-  end)
+  runner.task = process:spawn(worker.task(shared.name, actions))
   return runner
 end
 
