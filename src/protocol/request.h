@@ -44,7 +44,7 @@ struct request {
     struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
     /* The user or address whose share of live results or idempotency keys it uses, or 0 */
     uint64_t client;
-    bool prompt; /* LIVE: its minimum interval applies only after a slow run */
+    bool immediate; /* LIVE: its minimum interval applies only after a slow run */
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
      * or if its state has diverged or is disputed. */
     bool inspects;

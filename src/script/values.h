@@ -94,7 +94,7 @@ void value_add_constructors(lua_State *L);
 /* Returns true for an app's own error: a table whose `code` is a string, or whose `status` is a
  * number. */
 bool value_is_rejection(lua_State *L, int index);
-/* Pushes the app's own error at `index`, a table or a string, as clients get it: a copy of the
+/* Pushes the app's own error at `index` as clients get it: a copy of the
  * table, with a code and a message in any case. `message` is the default. */
 void value_push_rejection(lua_State *L, int index, const char *message);
 

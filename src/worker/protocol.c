@@ -39,7 +39,7 @@ static const struct field request_fields[] = {
     {FIELD_AT(struct request, kind)},       {FIELD_AT(struct request, consistency)},
     {FIELD_AT(struct request, session)},    {FIELD_AT(struct request, sequence)},
     {FIELD_AT(struct request, timeout_ms)}, {FIELD_AT(struct request, term)},
-    {FIELD_AT(struct request, provenance)}, {FIELD_AT(struct request, prompt)},
+    {FIELD_AT(struct request, provenance)}, {FIELD_AT(struct request, immediate)},
 };
 
 void link_write_submit(struct buffer *out, const struct request *request)
@@ -59,7 +59,7 @@ bool link_read_submit(struct slice body, struct request *request, struct slice *
         if (!link_take(&body, (char *)request + request_fields[i].offset, request_fields[i].size))
             return false;
     }
-    request->prompt = *(const unsigned char *)&request->prompt != 0; /* it may be any byte */
+    request->immediate = *(const unsigned char *)&request->immediate != 0; /* it may be any byte */
     request->body = body;
     if (request->kind == REQUEST_LIVE &&
         live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0}))

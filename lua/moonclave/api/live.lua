@@ -12,10 +12,10 @@ function cluster.live(...)
     error("cluster.live: the first argument is the name of a query", 2)
   end
   for option, value in pairs(options or {}) do
-    if option == "prompt" then
-      if type(value) ~= "boolean" then error("prompt is true or false", 2) end
+    if option == "immediate" then
+      if type(value) ~= "boolean" then error("immediate is true or false", 2) end
     elseif option ~= "timeout" then
-      error(("cluster.live has no option %s: it has timeout and prompt"):format(option), 2)
+      error(("cluster.live has no option %s: it has timeout and immediate"):format(option), 2)
     elseif type(value) ~= "number" or value <= 0 then
       error("timeout is a number of seconds", 2)
     end
@@ -27,7 +27,7 @@ function cluster.live(...)
       arguments,
       tag or "",
       math.ceil(seconds * 1000),
-      options and options.prompt
+      options and options.immediate
     )
   end
   local results = iterator(ask, null, typed, options and options.timeout)

@@ -65,14 +65,14 @@ function cluster.sql(statement, arguments, options) end
 ---`null`; a rejection by the query is `null, err`. Other errors are raised, `unavailable` after
 ---three times request_timeout_ms.
 ---
----With `timeout`, the loop ends after so many seconds without a new result. With `prompt`, there is
----no minimum interval after a run of less than 1 ms, so the query may run after every command. That
----suits a task that waits for work, but not a query whose arguments a client chooses. `prompt` has
----no effect on an iterator that a handler returns as a stream.
+---With `timeout`, the loop ends after so many seconds without a new result. With `immediate`, there
+---is no minimum interval after a run of less than 1 ms, so the query may run after every command.
+---That suits a task that waits for work, but not a query whose arguments a client chooses.
+---`immediate` has no effect on an iterator that a handler returns as a stream.
 ---@async
 ---@param query string
 ---@param arguments? any
----@param options? { timeout?: number, prompt?: boolean }
+---@param options? { timeout?: number, immediate?: boolean }
 ---@return fun(): any, moonclave.error?
 function cluster.live(query, arguments, options) end
 

@@ -265,7 +265,9 @@ function M.task(name, actions, options)
     local _ <close> = setmetatable({}, { __close = function() worker.is_leading = false end })
     worker.is_leading = true
     attempts.hold(is_busy)
-    for ticket in cluster.live(name .. ".ready", { actions = worker.names }, { prompt = true }) do
+    for ticket in
+      cluster.live(name .. ".ready", { actions = worker.names }, { immediate = true })
+    do
       if ticket then worker:notify() end
     end
   end

@@ -76,8 +76,8 @@ struct waiter {
     /* a live query, which waits until live_until_us for a result whose hash differs from
      * live_hash */
     bool live;
-    bool prompt;   /* request.prompt */
-    bool inspects; /* request.inspects */
+    bool immediate; /* request.immediate */
+    bool inspects;  /* request.inspects */
     /* LIVE: the SELECT that is running for its live result is recent enough to answer it */
     bool in_select;
     bool client_left;  /* a SELECT whose client has probably left: see host_client_ended */

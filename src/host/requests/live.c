@@ -97,8 +97,8 @@ struct live_result {
     uint64_t took_us;           /* the duration of its last run */
     struct live_select *select; /* null: the query is not a SELECT */
     bool dirty, timed, has_run;
-    /* a request has set `prompt`, so the minimum interval applies only after a slow run */
-    bool prompt;
+    /* a request has set `immediate`, so the minimum interval applies only after a slow run */
+    bool immediate;
     bool personal;   /* its user is part of its key */
     bool reads_user; /* its last run has read ctx.user */
     bool needed; /* a request has waited long for its first result, so the interval is ignored */
@@ -297,7 +297,7 @@ static void begin_interval(struct host *host, struct live_result *result, uint64
     uint64_t interval_us =
         LOAD_FACTOR * (slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us);
     if (result->has_run && interval_us < INTERVAL_US) interval_us = INTERVAL_US;
-    result->interval_ends_us = result->prompt && !slow ? 0 : host->now_us + interval_us;
+    result->interval_ends_us = result->immediate && !slow ? 0 : host->now_us + interval_us;
     result->has_run = true;
     result->needed = false;
     move(host, result, slow ? STAGE_SLOW_INTERVAL : STAGE_INTERVAL);
@@ -633,7 +633,7 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     }
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter->in_select = false;
-    result->prompt |= waiter->prompt;
+    result->immediate |= waiter->immediate;
     waiter_move_to(&host->waiters, waiter, WAITER_LIVE, &result->waiters);
     bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == result->hash &&
                    result->hash != 0;

@@ -121,7 +121,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->session = request->session;
     waiter->sequence = request->sequence;
     waiter->client = request->client;
-    waiter->prompt = request->prompt;
+    waiter->immediate = request->immediate;
     waiter->inspects = request->inspects;
     waiter->provenance = request->provenance;
     if (request->kind == REQUEST_KEYED && request->provenance.owner == OWNER_ANONYMOUS)

@@ -219,7 +219,7 @@ static void submit_wait(struct redis_client *client)
     struct redis_wait *wait = client->wait;
     uint64_t now_ms = wait->asked_ms = net_loop_ms(server->net);
     uint64_t left_ms = wait->until_ms > now_ms ? wait->until_ms - now_ms : 0;
-    struct request request = {.kind = REQUEST_LIVE, .prompt = true};
+    struct request request = {.kind = REQUEST_LIVE, .immediate = true};
     struct slice name;
     buffer_clear(&server->scratch);
     batch_begin(&server->scratch, 0, is_blocked(client));

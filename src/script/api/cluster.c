@@ -262,14 +262,14 @@ static int write_log(lua_State *L)
 
 /* ---- what cluster.live needs of the host (lua/moonclave/api/live.lua) ---- */
 
-/* poll(name, arguments, tag, wait_ms, prompt) -> the host's reply; or nil, err */
+/* poll(name, arguments, tag, wait_ms, immediate) -> the host's reply; or nil, err */
 static int poll_live(lua_State *L)
 {
     struct buffer *body = write_call(L, "live", true);
     live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
     struct request request = {
         .kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
-    request.prompt = lua_toboolean(L, 5);
+    request.immediate = lua_toboolean(L, 5);
     return submit(L, &request, "live");
 }
 
