@@ -63,7 +63,7 @@ describe("the health of a scheduler", function()
     local flows = fsm.use("flows", require "moonclave.workflows")
     function flows.define.report(flow) flow:wait "go" end
     fsm.use("cron", require "moonclave.scheduler",
-      { commands = { "report", "flows.start" }, webhooks = true })
+      { commands = { "report", "flows.start" } })
     fsm.arguments.report = { day = "integer" }
     function fsm.commands.set(state, mode) state.mode = mode.mode end
     function fsm.commands.report(state)
@@ -131,34 +131,6 @@ describe("the health of a scheduler", function()
     local id = first.detail:match "^daily. daily: .* late, waiting for (.*)$"
     assert(c:command("flows.cancel", { id = id }))
     c:run(35)
-    assert.equal("", (problems.of(c)))
-  end)
-
-  it("names a webhook that falls behind its schedule, until it has caught up", function()
-    local seconds = 4
-    local c <close> = problems.start(APP, nil, function() return { seconds = seconds } end)
-    local schedule = { name = "a", cron = "*/2 * * * * *", url = "http://a/", missed = "all" }
-    assert(c:command("cron.set", schedule))
-    c:run(150)
-    local all, first = problems.of(c)
-    assert.equal("cron.schedule_late 1", all)
-    assert.matches("^a. a: %d+ s late, waiting for its webhook$", first.detail)
-    seconds = 0
-    c:run(10)
-    assert.equal("", (problems.of(c)))
-    assert.same({}, c:state(c:leader()).cron.waiting)
-  end)
-
-  it("names a webhook that has used up its attempts, until a call succeeds", function()
-    local status = 503
-    local c <close> = problems.start(APP, nil, function() return { status = status } end)
-    set(c, { url = "http://127.0.0.1/hook" })
-    c:run(90)
-    local all, first = problems.of(c)
-    assert.equal("cron.schedule_failed 1", all)
-    assert.matches("503", first.detail)
-    status = 200
-    c:run(61)
     assert.equal("", (problems.of(c)))
   end)
 end)

@@ -1,6 +1,7 @@
 local bundle = require "native.machine".bundle
 local cluster = require "support.cluster"
 local machines = require "script.fsm.support"
+local shell = require "support.shell"
 local uv = require "luv"
 
 describe("a cron expression of the scheduler", function()
@@ -102,21 +103,16 @@ describe("the scheduler", function()
         app '{ commands = { "work" } }',
         { settings = { command_steps_max = 200000 } }
       )
-      local function set(name, command, url)
+      local function set(name, command)
         local schedule = {
           name = name,
           cron = "* * * * * *",
           command = command,
-          arguments = command and name,
-          url = url,
+          arguments = name,
         }
         return select(2, machine:apply({ index = 2, time = 0 }, "s.set", schedule))
       end
       assert.matches("no schedule may run s.remove", set("a", "s.remove").message)
-      assert.matches(
-        "needs the scheduler's option `webhooks`",
-        set("a", nil, "http://a/").message
-      )
       for _, how in ipairs { "works", "loops", "rejects" } do
         assert.equal(1000, set(how, "work"))
       end
@@ -132,10 +128,10 @@ describe("the scheduler", function()
       )
       assert.same({ loops = 1000, rejects = 1000 }, state.s.failing)
       for options, why in pairs {
-        ["{ webhooks = true }"] = "no longer allow the schedule loops",
+        ["{ commands = {} }"] = "no longer allow the schedule loops",
         ['{ commands = { "wrok" } }'] = "names wrok, which is not a command",
         ["{}"] = "needs the option",
-        ["{ webhooks = true, zone = 1 }"] = "has no option `zone`",
+        ["{ commands = {}, zone = 1 }"] = "has no option `zone`",
       } do
         assert.matches(
           why,
@@ -182,15 +178,11 @@ return fsm]]
   )
 
   it("denies clients its internal commands, although the app has no api.lua", function()
-    local c <close> = require "moonclave.sim".cluster { app = "examples/scheduler" }
-    assert.equal(
-      200,
-      c:request { path = "/v1/command/scheduler.remove", json = { name = "a" } }.status
-    )
-    assert.equal(
-      403,
-      c:request { path = "/v1/command/scheduler.work", json = { take = 1 } }.status
-    )
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", app("{ commands = {} }")["fsm.lua"])
+    local c <close> = require "moonclave.sim".cluster { app = folder.path }
+    assert.equal(200, c:request { path = "/v1/command/s.remove", json = { name = "a" } }.status)
+    assert.equal(403, c:request { path = "/v1/command/s.wake", json = { name = "a" } }.status)
   end)
 
   cluster.it("retries a failed webhook, and continues under the next leader", function()
@@ -215,11 +207,15 @@ return fsm]]
     local body = ('{"name":"tick","cron":"* * * * * *","url":"http://127.0.0.1:%d/hook"}'):format(
       server:getsockname().port
     )
-    local first = tonumber(c:http("n1", "POST", "/v1/command/scheduler.set", body).body)
-    cluster.eventually("two calls", function() return #times >= 2 end)
-    assert.same({ first, first }, { times[1], times[2] })
+    local first = tonumber(c:http("n1", "POST", "/v1/command/schedule", body).body)
+    cluster.eventually("the first call is repeated", function()
+      for i = 2, #times do
+        if times[i] == times[1] then return true end
+      end
+    end)
+    assert.is_true(times[1] >= first)
     c:kill(c:leader())
-    local last = times[#times]
+    local last = math.max(table.unpack(times))
     cluster.eventually("later calls", function() return times[#times] > last + 1000 end)
   end)
 end)

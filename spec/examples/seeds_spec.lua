@@ -57,8 +57,8 @@ local MISTAKES = {
   { "quota", "allows one more", "used >= limit", "used > limit", "limited" },
   {
     "scheduler",
-    "calls a removed schedule",
-    "  webhooks.cancel(state, ctx, schedule)",
+    "still lists a removed schedule",
+    "  state.invalid[command.name] = nil",
     "",
     "alive",
   },

@@ -12,10 +12,10 @@ local function write(folder, source, api)
 end
 
 ---Starts an app with modules. `source` is fsm.lua without its first and last statement, and `api`
----is the text of api.lua, if there is one. `http` is the option of sim.cluster.
-function M.start(source, api, http)
+---is the text of api.lua, if there is one.
+function M.start(source, api)
   local folder <close> = shell.folder()
-  return sim.cluster { app = write(folder, source, api), nodes = 1, http = http }
+  return sim.cluster { app = write(folder, source, api), nodes = 1 }
 end
 
 ---Deploys another fsm.lua, which is given as for `start`.

@@ -1,5 +1,5 @@
--- The runner's worker in simulated clusters, with slow, hanging and failing functions. Workflows,
--- the queue and the scheduler's webhooks share it.
+-- The runner's worker in simulated clusters, with slow, hanging and failing functions. Workflows
+-- and the queue share it.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -213,13 +213,11 @@ describe("a queue with the option `action`", function()
   end)
 end)
 
-describe("a webhook", function()
+describe("a webhook of examples/scheduler", function()
   local function scheduler(names, cron, http)
     local c = sim.cluster { app = "examples/scheduler", http = http }
     for _, name in ipairs(names) do
-      assert(
-        c:command("scheduler.set", { name = name, cron = cron, url = "http://a/" .. name })
-      )
+      assert(c:command("schedule", { name = name, cron = cron, url = "http://a/" .. name }))
     end
     return c
   end
@@ -245,7 +243,7 @@ describe("a webhook", function()
       c:run(1)
     until times[1]
     local changed = { name = "a", cron = "30 * * * * *", url = "http://a/a" }
-    assert.equal(times[1] + 30000, c:command("scheduler.set", changed))
+    assert.equal(times[1] + 30000, c:command("schedule", changed))
     c:run(40)
     assert.same({ times[1], times[1], times[1] + 30000 }, times)
   end)
@@ -266,6 +264,17 @@ describe("a webhook", function()
     assert.equal(5, #runs[1])
     assert.is_true(runs[1][2] - runs[1][1] >= 10)
     assert.is_table(runs[2])
-    assert.equal("status 429", c:query("scheduler.schedules", {}).a.failure)
+    assert.equal("not_delivered: status 429", c:query("deliveries.dead", {})[1].reason)
+  end)
+
+  it("that always fails leaves a limited number of dead letters", function()
+    local c <close> = scheduler(
+      { "a", "b", "c" },
+      "* * * * * *",
+      function() return { status = 404 } end
+    )
+    c:run(70)
+    local counts = c:query("deliveries.counts", {})
+    assert.is_true(counts.done > 20 and counts.dead < 115, counts.dead)
   end)
 end)

@@ -2,8 +2,8 @@
 -- them at their timeout or on request, and drains them before their worker ends.
 --
 -- On a node, an attempt runs in an isolated worker, which isolated.lua chooses. That process has
--- loaded the same api.lua, and so has defined the same functions. An inline attempt, and every
--- attempt in the test kit, runs in a coroutine of this Lua state.
+-- loaded the same api.lua, and so has defined the same functions. In the test kit, an attempt
+-- runs in a coroutine of this Lua state.
 --
 -- `native` has the functions of src/script/api/tasks.c. This chunk returns the module, and the
 -- function that handles the messages of api_receive.
@@ -17,7 +17,7 @@ local KILL_AFTER_MS = 1000 -- how long a stopped attempt may go on blocking its 
 
 local M = {}
 
-local functions = {} -- by name: { run, is_inline }
+local functions = {} -- by name
 local open, started = {}, 0 -- the attempts that have not ended, by their serial numbers
 local holders = {} -- the functions that were passed to M.hold
 local drain_until_ms -- nil: the worker is not draining
@@ -40,7 +40,7 @@ end
 
 -- Returns the outcome of a defined function, and its value.
 local function call(name, argument)
-  local fine, value = pcall(function() return functions[name].run(argument) end)
+  local fine, value = pcall(function() return functions[name](argument) end)
   if fine then return "returned", value end
   return "failed", tostring(value)
 end
@@ -91,14 +91,10 @@ local function watch()
 end
 
 ---Defines a function that attempts can run. Call this while api.lua loads. The argument and the
----result of `run` are plain data. With the option `inline`, it runs in the runner's own process, so
----it must never block.
+---result of `run` are plain data.
 ---@param name string
 ---@param run fun(argument: any): any
----@param options? { inline: boolean }
-function M.define(name, run, options)
-  functions[name] = { run = run, is_inline = not isolated or options and options.inline }
-end
+function M.define(name, run) functions[name] = run end
 
 local Attempt = {}
 Attempt.__index = Attempt
@@ -128,11 +124,10 @@ function M.start(given)
     timeout_ms = given.timeout_ms,
     on_end = given.on_end,
   }, Attempt)
-  local is_inline = functions[attempt.name].is_inline
   open[started] = attempt
   if drain_until_ms then
     halt(attempt, 0, "released")
-  elseif is_inline then
+  elseif not isolated then
     attempt.began_ms = now_ms()
     attempt.exchange = native.spawn(
       function() finish(attempt, call(attempt.name, attempt.argument)) end

@@ -239,9 +239,9 @@ function M.actions_of(app)
   return actions
 end
 
----Returns the task that runs the calls of the module `name`. `actions` has the functions by name,
----and `options` is as for attempts.define. Call this while api.lua loads.
-function M.task(name, actions, options)
+---Returns the task that runs the calls of the module `name`. `actions` has the functions by name.
+---Call this while api.lua loads.
+function M.task(name, actions)
   local worker = setmetatable({
     name = name,
     names = {},
@@ -257,7 +257,7 @@ function M.task(name, actions, options)
     attempts.define(name .. "." .. action, function(call)
       local answer, bytes = run_action(body, call)
       return { answer = answer, bytes = bytes }
-    end, options)
+    end)
   end
   table.sort(worker.names)
   local function is_busy() return worker.active.exchange or next(worker.running) ~= nil end

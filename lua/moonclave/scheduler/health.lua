@@ -63,22 +63,17 @@ local function late(state, ctx)
   local reason = first
     and ("%s late, waiting for %s"):format(
       health.duration(ctx.time - first.time),
-      first.url and "its webhook" or first.workflow.id
+      first.workflow.id
     )
   return {
     code = "schedule_late",
     count = total,
-    message = "a schedule is late, because it waits for its earlier runs: cancel the workflow or "
-      .. "correct the webhook, or give the schedule another `overlap` or `missed`",
+    message = "a schedule is late, because it waits for its earlier runs: cancel the workflow, "
+      .. "or give the schedule another `overlap` or `missed`",
     detail = first and health.detail(names, total, reason),
   }
 end
 
 return function(state, ctx)
-  local problems = { failing(state, ctx), invalid(state, ctx), late(state, ctx) }
-  return health.add_problems(problems, state, ctx, {
-    subject = function() return "calls of webhooks" end,
-    failing = "check the URL, and the service behind it",
-    not_taken = "check that the leader runs api.lua",
-  })
+  return { failing(state, ctx), invalid(state, ctx), late(state, ctx) }
 end

@@ -1,10 +1,8 @@
--- Runs commands of the app, starts workflows, or calls webhooks, by cron lines. The option
--- `commands` lists the commands that a schedule may run. With the option `webhooks`, a schedule may
--- have a URL, which webhooks.lua calls. With the option `timezones`, it may have a zone.
+-- Runs commands of the app, or starts workflows, by cron lines. The option `commands` lists the
+-- commands that a schedule may run. With the option `timezones`, a schedule may have a time zone.
 local failures = require "moonclave.failures"
 local health = require "moonclave.scheduler.health"
 local times = require "moonclave.scheduler.times"
-local webhooks = require "moonclave.scheduler.webhooks"
 local workflows = require "moonclave.scheduler.workflows"
 
 local commands, queries = {}, {}
@@ -16,9 +14,7 @@ local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones
 -- Three indexes let a health check find schedules in trouble without a walk over all. `failing` and
 -- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
 -- run. `invalid` has the names of the schedules whose command does not accept their arguments.
-local function init()
-  return webhooks.init { schedules = {}, failing = {}, waiting = {}, invalid = {} }
-end
+local function init() return { schedules = {}, failing = {}, waiting = {}, invalid = {} } end
 
 local TEXT = { type = "string", required = true }
 local ARGUMENTS = {
@@ -26,8 +22,7 @@ local ARGUMENTS = {
     name = TEXT,
     cron = TEXT,
     timezone = "string",
-    url = "string",
-    command = "string",
+    command = TEXT,
     arguments = "any",
     missed = { type = "string", one_of = { "latest", "all", "skip" } },
     overlap = { type = "string", one_of = { "wait", "allow", "replace" } },
@@ -38,7 +33,7 @@ local ARGUMENTS = {
 local function reject(message) error { code = "bad_request", message = message } end
 
 local function is_allowed(options, command)
-  for _, allowed in ipairs(options.commands or {}) do
+  for _, allowed in ipairs(options.commands) do
     if allowed == command then return true end
   end
   return false
@@ -46,7 +41,6 @@ end
 
 -- Returns why the schedule's command does not accept its arguments, or nil.
 local function objection_to(name, schedule, ctx)
-  if not schedule.command then return nil end
   local arguments = schedule.arguments
   if workflows.module_of(schedule.command, ctx) then
     local objection = workflows.objection_to(arguments)
@@ -68,12 +62,6 @@ end
 
 local function set_timer(name, schedule, ctx)
   schedule.timer = ctx.at(schedule.time, "wake", { name = name })
-end
-
--- Ends a run, and sets the timer for the next one.
-local function plan(name, schedule, ctx)
-  times.advance(schedule, ctx)
-  set_timer(name, schedule, ctx)
 end
 
 local function record(state, name, failure, ctx)
@@ -100,7 +88,6 @@ function commands.remove(state, command, ctx)
   local schedule = state.schedules[command.name]
   if not schedule then return false end
   ctx.cancel(schedule.timer)
-  webhooks.cancel(state, ctx, schedule)
   state.schedules[command.name] = nil
   state.failing[command.name], state.waiting[command.name] = nil, nil
   state.invalid[command.name] = nil
@@ -108,7 +95,7 @@ function commands.remove(state, command, ctx)
 end
 
 -- Stores and returns a new schedule with the line and the zone of `command`. It takes over the
--- workflow or the webhook that an older schedule of that name has begun.
+-- workflow that an older schedule of that name has begun.
 local function replace(state, command, ctx)
   local name = command.name
   local old = state.schedules[name] or {}
@@ -119,38 +106,22 @@ local function replace(state, command, ctx)
     workflow = copy(old.workflow),
   }
   times.set_after(schedule, ctx.time, ctx)
-  if command.url and old.call then
-    schedule.call, old.call = old.call, nil
-  else
-    if old.time and old.time <= ctx.time then note_skipped(name, schedule, old.time) end
-    set_timer(name, schedule, ctx)
-  end
+  if old.time and old.time <= ctx.time then note_skipped(name, schedule, old.time) end
+  set_timer(name, schedule, ctx)
   commands.remove(state, command, ctx)
   state.schedules[name] = schedule
   return schedule
 end
 
--- Adds or replaces a schedule, which has either a command with its arguments, or a url. Returns the
--- time of its next call. If the cron line and the time zone stay the same, so does that time.
+-- Adds or replaces a schedule, which runs a command with its arguments. Returns the
+-- time of its next run. If the cron line and the time zone stay the same, so does that time.
 function commands.set(state, command, ctx)
-  if (command.url == nil) == (command.command == nil) then
-    reject "a schedule has either a command or a url"
-  end
-  if command.command and not is_allowed(ctx.options, command.command) then
+  if not is_allowed(ctx.options, command.command) then
     reject(
       ("no schedule may run %s: list it in the scheduler's option `commands`"):format(
         command.command
       )
     )
-  end
-  if command.url and not ctx.options.webhooks then
-    reject "a url needs the scheduler's option `webhooks`"
-  end
-  if command.url and not command.url:find "^https?://" then
-    reject "the url must begin with http:// or https://"
-  end
-  if command.url and command.arguments ~= nil then
-    reject "only a command has arguments, a url has none"
   end
   local starts_workflow = workflows.module_of(command.command, ctx)
   if command.overlap and not starts_workflow then
@@ -160,16 +131,10 @@ function commands.set(state, command, ctx)
     or starts_workflow and workflows.objection_to(command.arguments)
   if objection then reject(objection) end
   local schedule = state.schedules[command.name]
-  if
-    not schedule
-    or schedule.cron ~= command.cron
-    or schedule.timezone ~= command.timezone
-    or (schedule.url == nil) ~= (command.url == nil)
-  then
+  if not schedule or schedule.cron ~= command.cron or schedule.timezone ~= command.timezone then
     schedule = replace(state, command, ctx)
   end
-  schedule.url, schedule.command, schedule.arguments =
-    command.url, command.command, command.arguments
+  schedule.command, schedule.arguments = command.command, command.arguments
   schedule.missed, schedule.overlap = command.missed, command.overlap
   schedule.invalid = objection_to(command.name, schedule, ctx)
   state.invalid[command.name] = schedule.invalid and true
@@ -199,23 +164,17 @@ function commands.wake(state, command, ctx)
     reject "only the timer of a schedule calls this command"
   end
   if not runs_now(state, command.name, schedule, ctx) then return end
-  if schedule.url then
-    schedule.timer = nil
-    -- With the other rules, a slow webhook skips times, and does not fall behind.
-    if schedule.missed == "all" then state.waiting[command.name] = schedule.time end
-    webhooks.start(state, ctx, command.name, schedule)
-  else
-    record(state, command.name, "the command has not ended", ctx)
-    ctx.at(schedule.time, "run", command)
-    plan(command.name, schedule, ctx)
-  end
+  record(state, command.name, "the command has not ended", ctx)
+  ctx.at(schedule.time, "run", command)
+  times.advance(schedule, ctx)
+  set_timer(command.name, schedule, ctx)
 end
 
 -- The second timer, which runs the schedule's command. Its ctx.due is the time of the run.
 function commands.run(state, command, ctx)
   if not ctx.timer then reject "only the timer of a schedule calls this command" end
   local schedule = state.schedules[command.name]
-  if not schedule or not schedule.command then return end
+  if not schedule then return end
   local _, err
   if workflows.module_of(schedule.command, ctx) then
     _, err = workflows.start(command.name, schedule, ctx)
@@ -224,15 +183,6 @@ function commands.run(state, command, ctx)
   end
   record(state, command.name, err and tostring(err.message), ctx)
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
-end
-
--- If the schedule was replaced during the call, it has its next time already.
-local function on_webhook_end(state, run, failure, ctx)
-  local schedule = state.schedules[run.name]
-  record(state, run.name, failure, ctx)
-  if schedule.time == run.time then times.advance(schedule, ctx) end
-  set_timer(run.name, schedule, ctx)
-  if schedule.time > ctx.time then state.waiting[run.name] = nil end
 end
 
 -- All schedules, by name.
@@ -248,7 +198,7 @@ end
 -- Rejects a version of the app under which a schedule could no longer run, and moves the schedules
 -- whose zones have new rules.
 local function on_deploy(state, ctx)
-  for _, command in ipairs(ctx.options.commands or {}) do
+  for _, command in ipairs(ctx.options.commands) do
     if ctx.has(command) ~= "command" then
       reject(
         ("the option `commands` of %s names %s, which is not a command"):format(
@@ -259,9 +209,7 @@ local function on_deploy(state, ctx)
     end
   end
   for name, schedule in pairs(state.schedules) do
-    if
-      not (schedule.url and ctx.options.webhooks or is_allowed(ctx.options, schedule.command))
-    then
+    if not is_allowed(ctx.options, schedule.command) then
       reject(
         ("the options of %s no longer allow the schedule %s: remove it first"):format(
           ctx.name,
@@ -282,39 +230,25 @@ local function on_deploy(state, ctx)
     end
     schedule.invalid, state.invalid[name] = objection, objection and true
   end
-  webhooks.on_deploy(state, ctx)
 end
 
 return function(name, options)
-  if
-    options.commands ~= nil and type(options.commands) ~= "table"
-    or not (options.commands or options.webhooks)
-  then
-    error(
-      ('the module %s needs the option commands = { "NAME" }, or webhooks = true'):format(name),
-      3
-    )
+  if type(options.commands) ~= "table" then
+    error(('the module %s needs the option commands = { "NAME" }'):format(name), 3)
   end
   if options.timezones ~= nil and type(options.timezones) ~= "table" then
     error(("the module %s needs its option in the form %s"):format(name, TIMEZONES_OPTION), 3)
   end
-  local module = {
+  return {
     version = 1,
     init = init,
     health = health,
     on_deploy = on_deploy,
-    commands = copy(commands),
-    queries = copy(queries),
-    arguments = copy(ARGUMENTS),
-    options = { "commands", "timezones", "webhooks" },
+    commands = commands,
+    queries = queries,
+    arguments = ARGUMENTS,
+    options = { "commands", "timezones" },
     sim = "moonclave.scheduler.sim",
-    api = options.webhooks and "moonclave.scheduler.api" or nil,
-    access = {
-      run = "internal",
-      wake = "internal",
-      work = options.webhooks and "internal" or nil,
-    },
+    access = { run = "internal", wake = "internal" },
   }
-  webhooks.mount(module, name, options, on_webhook_end)
-  return module
 end

@@ -39,7 +39,7 @@ end
 ---passed. Returns true if the time has changed.
 function M.follow_rules(schedule, ctx)
   local before = schedule.time
-  if not schedule.timezone or not schedule.timer or before <= ctx.time then return false end
+  if not schedule.timezone or before <= ctx.time then return false end
   if schedule.local_time then
     schedule.time = current_time(schedule, ctx)
   else

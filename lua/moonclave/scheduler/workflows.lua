@@ -6,7 +6,7 @@ local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
 ---Returns the name of the workflows module if `command` is the `start` of one, or nil.
 function M.module_of(command, ctx)
-  local module = command and command:match "^(.*)%.start$"
+  local module = command:match "^(.*)%.start$"
   local is_workflows = module
     and ctx.has(module .. ".signal") == "command"
     and ctx.has(module .. ".cancel") == "command"

@@ -1,6 +1,6 @@
 -- Opens a backup, or a moment of an archive, for the commands that take --backup. No node is
 -- involved, and none of the app's commands runs after that moment. So its time stands still: no
--- timer fires, nothing expires, and no task, action or webhook reaches the outside world.
+-- timer fires, nothing expires, and no task or action reaches the outside world.
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"

@@ -88,7 +88,12 @@ end
 local MODULES = {
   { { "runs", "lanes" }, "calls", "call", "of workflows will be made, even if made since" },
   { { "lanes", "dead" }, "calls", "job", "will be given to workers, even if done since" },
-  { { "lanes" }, "schedules", "schedule", "will go on, and each that is overdue runs at once" },
+  {
+    { "failing", "waiting", "invalid" },
+    "schedules",
+    "schedule",
+    "will go on, and each that is overdue runs at once",
+  },
 }
 local OPEN_WORKFLOWS = { "running", "compensating" }
 
