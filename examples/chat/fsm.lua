@@ -1,6 +1,7 @@
 -- A chat with private rooms. Only the members of a room can read it, write to it, and invite
 -- others.
-local fsm = { version = 1, commands = {}, queries = {}, sql = { tables = {}, queries = {} } }
+local fsm = require "moonclave.app" { version = 1 }
+fsm.sql = { tables = {}, queries = {} }
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
 local INVITED_MAX = 200 -- the people whom one person may invite in a week
 local ONLINE_MS, WEEK_MS, YEAR_MS = 90 * 1000, 7 * 86400 * 1000, 365 * 86400 * 1000

@@ -1,6 +1,6 @@
 -- A key-value store: the replicated state machine. Every node runs these functions with the same
 -- log, and so has the same state.
-local fsm = { version = 1, commands = {}, queries = {} }
+local fsm = require "moonclave.app" { version = 1 }
 
 local KEY_BYTES_MAX = 4096
 local PAGE_BYTES = 4 * 1024 * 1024 -- a list ends after this many bytes, whatever its limit
@@ -25,23 +25,20 @@ fsm.arguments = {
   delete = { key = { type = "string", required = true } },
 }
 
-local function reject(code, message) return nil, { code = code, message = message } end
+local function reject(code, message) error { code = code, message = message } end
 
 -- The item's revision is ctx.index, which grows with each command.
 local function write(state, key, value, ctx)
   if type(key) ~= "string" or key == "" then
-    return reject("bad_request", "a key is a string that is not empty")
+    reject("bad_request", "a key is a string that is not empty")
   end
   if #key > KEY_BYTES_MAX then
-    return reject(
-      "too_large",
-      ("a key has at most %d bytes, not %d"):format(KEY_BYTES_MAX, #key)
-    )
+    reject("too_large", ("a key has at most %d bytes, not %d"):format(KEY_BYTES_MAX, #key))
   end
-  if type(value) ~= "string" then return reject("bad_request", "a value is a string") end
+  if type(value) ~= "string" then reject("bad_request", "a value is a string") end
   local max = state.value_bytes_max
   if #value > max then
-    return reject(
+    reject(
       "too_large",
       ("a value has at most %d bytes (value_bytes_max), not %d"):format(max, #value)
     )
@@ -66,14 +63,13 @@ function fsm.commands.cas(state, command, ctx)
   local value = item and item.value
   if value ~= command.expected then
     local revision = item and item.revision
-    return nil,
-      { code = "conflict", message = "the value differs", value = value, revision = revision }
+    error { code = "conflict", message = "the value differs", value = value, revision = revision }
   end
   return write(state, command.key, command.value, ctx)
 end
 
 function fsm.commands.delete(state, command, ctx)
-  if not state.items[command.key] then return reject("not_found", "there is no such key") end
+  if not state.items[command.key] then reject("not_found", "there is no such key") end
   state.items[command.key] = nil
   return { revision = ctx.index }
 end

@@ -18,7 +18,8 @@ require "commands.strings"
 require "commands.transactions"
 require "commands.scripting" -- last, because it reads the table of commands while it loads
 
-local fsm = { version = 1, init = keyspace.init, redis = {} }
+local fsm = require "moonclave.app" { version = 1 }
+fsm.init, fsm.redis = keyspace.init, {}
 fsm.commands = { overdue = blocking.overdue }
 fsm.queries = { ready = blocking.ready, served = blocking.served }
 

@@ -37,13 +37,16 @@ local SHAPES =
     { "a list of pairs of small integers", "t[i] = { 1, 2 }" },
   }
 local APP = [[
-return { init = function() return { t = {} } end, commands = { fill = function(state, command)
+local fsm = require "moonclave.app" { version = 1 }
+function fsm.init() return { t = {} } end
+function fsm.commands.fill(state, command)
   local t = state.t
   for i = command.first, command.first + 99 do
     local key = ("key/%%08d"):format(i * 7919 %% 100000007)
     %s
   end
-end } }]]
+end
+return fsm]]
 
 local items, shape = tonumber(arg[1] or "300000"), SHAPES[tonumber(arg[2] or "0")]
 if not shape then

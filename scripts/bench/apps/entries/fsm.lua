@@ -1,5 +1,5 @@
 -- Accounts in the state, and their entries in an SQL table, for tables.lua.
-local fsm = { commands = {}, queries = {} }
+local fsm = require "moonclave.app" { version = 1 }
 
 local ACCOUNTS = 10000
 
