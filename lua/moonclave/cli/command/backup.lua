@@ -54,15 +54,17 @@ return {
   summary = "write the cluster's state to a file, or archive every moment",
   usage = "FILE | --follow DIR [--addr HOST:PORT] [flags]",
   help = [[
-Copies the state, the SQL tables, the app with its config, the settings and the sessions from any node, as of one log
-index. The node keeps serving. Everything is checked as it arrives. The file is called FILE.partial until it is complete
-and on disk. `-` writes to stdout. `moonclave restore` restores it.
+Writes a backup of a running cluster, which `moonclave restore` can restore. The backup has the
+state, the SQL tables, the app with its config, the settings and the sessions, all as of one log
+index. Any node can supply it, and keeps serving meanwhile. The data is verified as it arrives, and
+the file is named FILE.partial until it is complete and on disk. If FILE is `-`, the backup goes to
+standard output.
 
---follow runs until it is stopped. It keeps snapshots and every committed entry in an archive, so
---that
-`moonclave restore DIR --to TIME` can bring back any moment. Give it the addresses of all nodes.
-If the archiver stops, the nodes keep their log for it and `moonclave health` warns. To end the archiving for good, stop
-the archiver and then run --unfollow.
+With --follow, the command keeps running, and copies snapshots and every committed entry to an
+archive. `moonclave restore DIR --to TIME` can then restore any moment. Give the archiver the
+addresses of all nodes. While the archiver is stopped, the nodes keep their log for it and
+`moonclave health` warns. To end the archiving permanently, stop the archiver and run this command
+with --unfollow.
 
   moonclave backup kv.backup --addr 127.0.0.1:5002
   moonclave backup - | ssh store 'cat > kv.backup'
@@ -71,7 +73,7 @@ the archiver and then run --unfollow.
   moonclave backup --follow /mnt/archive/kv --keep 30d
   moonclave backup --follow s3:bucket/kv --via rclone
 
-Exit code 70: the file is damaged.
+The exit code is 70 if the file is damaged.
 ]],
   connects = function(options) return not options.follow end,
   arguments = { "FILE" },

@@ -274,9 +274,10 @@ return {
   usage = "[--addr A,B,C] [--clients N] [--pipeline N] [--size BYTES] [--reads PERCENT] "
     .. "[--seconds N] [--http]",
   help = [[
-Puts and gets keys in a cluster that runs examples/kv. Each client sends its next request when the answer to the last
-one has arrived. Exits with 1 if any request failed, or none succeeded. On the same machine it competes with the nodes
-for processor time: --json shows how much it used.
+Measures a cluster that runs examples/kv, by writing and reading keys. Each client sends its next
+request when it has received the previous response. The exit code is 1 if any request failed, or if
+none succeeded. If you run this command on the same machine as the nodes, it competes with them for
+CPU time; --json shows how much it used.
 
   moonclave bench --addr 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003 --clients 256
   moonclave bench --http --reads 50

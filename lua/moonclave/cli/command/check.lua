@@ -2,8 +2,9 @@ return {
   summary = "find mistakes in an app",
   usage = "APP [flags]",
   help = [[
-Reads the app's files, loads them as a node does, and replays commands. Prints who may call each command, query and
-route. Then prints each finding with its file and line, and what to do about it:
+Looks for mistakes in an app by reading its files, loading them as a node does, and running its
+commands. The output first lists who may call each command, query and route. It then lists each
+finding with its file, its line and advice. These are the kinds of findings:
 
   not there     a global that state machines do not have: os, io, print ...
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
@@ -18,10 +19,14 @@ route. Then prints each finding with its file and line, and what to do about it:
   undeclared    a command that is open to the public or to users, and has no entry in fsm.arguments
   diverges      machines that disagree
 
-The replay draws commands as `moonclave sim` does (from APP/sim.lua, or with made-up arguments) and applies them to
-three machines: one is left alone, one also answers queries, one is restored from its snapshot every few entries. A
-line that ends in `-- check: ignore` is not reported; `-- check: ignore file` leaves out the whole file, for example a
-bundled library. Exits with 1 if there are findings. A note is not a finding: the app may be right.
+To test that the app is deterministic, the check generates commands as `moonclave sim` does, and
+applies them to three copies of the state machine. The first copy only applies the commands, the
+second also runs queries, and the third is restored from its snapshot every few entries. All three
+must agree.
+
+To suppress a finding, end its line with `-- check: ignore`. To skip a whole file, such as a bundled
+library, use `-- check: ignore file`. The exit code is 1 if there are findings. Notes point to code
+that may well be correct, so they do not affect the exit code.
 
   moonclave check examples/kv
   moonclave check counter.lua --entries 100000 --seed 7

@@ -162,10 +162,13 @@ return {
   summary = "show and change the settings of a running cluster",
   usage = "[list | get NAME ... | set NAME=VALUE ...] [flags]",
   help = [[
-A setting belongs to the cluster or to one node; `list` shows them separately, with the source of each value. Changes
-of cluster settings go through the log: ask any node, every node applies the change at the same index, and it is
-permanent. A node's own setting changes at once on the node at --addr, until it restarts: to keep it, also put it into
-the config file or command line. Some settings need a restart, and say why. Unsafe combinations are rejected.
+Shows or changes the settings of a running cluster. A setting belongs either to the whole cluster or
+to one node, and `list` shows the two kinds separately, with the source of each value.
+
+You can change a cluster setting through any node. The change is permanent, and takes effect on all
+nodes at the same log index. A node setting changes only on the node at --addr, and only until that
+node restarts, so also put it into the node's config file or command line. If a change needs a
+restart, or is unsafe in combination with other settings, it is rejected with an explanation.
 
   moonclave config list --changed
   moonclave config get command_steps_max
@@ -173,8 +176,8 @@ the config file or command line. Some settings need a restart, and say why. Unsa
   moonclave config set request_timeout_ms=2s --addr 127.0.0.1:5002
   moonclave config set snapshot_log_bytes=default
 
-Values are whole numbers in the setting's unit, or have a unit: B KiB MiB GiB TiB, ms s min h d. The config file and
-the flags of `start` accept the same.
+Values are whole numbers in the setting's unit, or have a unit: B KiB MiB GiB TiB, ms s min h d. The
+config file and the flags of `start` accept the same.
 ]],
   connects = true,
   arguments = { "list|get|set", "NAME..." },

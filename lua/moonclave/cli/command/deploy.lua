@@ -248,34 +248,36 @@ return {
   summary = "deploy a new version of the app",
   usage = "APP [--dry-run] [-y] [flags]",
   help = [[
-Replaces the app of a running cluster. All nodes switch to the new files at the same log index, and migrate(state,
-from_version) in fsm.lua converts the state there. If that fails, it fails on all nodes alike and nothing changes.
-Commands and queries wait meanwhile; none is lost. The command ends when every node that answers has the new version.
+Replaces the app of a running cluster. All nodes switch to the new files at the same log index. If
+the new `version` is higher, fsm.migrate(state, from_version) converts the state at that point. If
+the migration fails, it fails on every node and nothing changes. Commands and queries wait during
+the switch, and none is lost. This command returns when every reachable node runs the new version.
 
-A dry run comes first. It fetches the state and tries the new version on it in this process, with the cluster's own
-budgets. It shows what would change: versions, files, commands and queries, items of the state, and how long the switch
-takes. If the cluster would reject the app, nothing is sent: exit code 1, with the reason. Findings of `moonclave check`
-are shown as warnings. `access` lists who may call what in the new version, and `opens` lists each command, query and
-route that more callers may call than before. Then it asks.
+Every deploy begins with a dry run, which fetches a copy of the state and tests the new version on
+it, within the cluster's limits. The dry run shows what would change, how long the switch would
+take, and the findings of `moonclave check`. In its output, `access` lists who may call what in the
+new version, and `opens` lists everything that becomes available to more callers. You are then asked
+to confirm. If the cluster would reject the app, nothing is sent and the exit code is 1.
 
-The dry run also repeats the last commands of the log, with the new version and with the running one. If a command
-worked before and now always fails, nothing is sent unless you give --force. The same holds for a pending timer that
-fails only with the new version; the ten earliest timers of each command are tried. Open workflows that do not fit the
-new version are named, and the deploy suspends them; that needs --force too, unless the new `version` is lower.
+The deploy needs --force in these cases:
 
-  migrate is called if `version` (an integer, 0 if absent) is higher. Without a migrate, the state stays as it is.
-  To roll back, deploy the older files. If their `version` is lower, the running app's fsm.rollback converts the state,
-  and without one the deploy is rejected: `moonclave help roll-back`.
-  api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
-  rejected unless you give --force: the file may need what only the nodes have.
-  SQL tables, indexes, and columns that are optional or have a default may be added. A version that drops a table or a
-  column, or keeps rows for a shorter time, is rejected unless you give --drop-data.
-  So is a version that lacks the command of a pending timer, or rejects its arguments. --drop-data deletes those timers.
-  If a node lacks the disk space to add an index or to drop a column, nothing is sent unless you give --force.
-  Every node is asked whether it has the secrets of api.secrets. If one is missing, nothing is sent.
+  - A command from the recent log works with the running version, but always fails with the new one.
+  - A pending timer fails only with the new version. The ten earliest of each command are tested.
+  - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
+  - api.lua does not load here, perhaps because it needs something that only the nodes have.
+  - A node lacks the disk space to add an index or to drop a column.
 
-If somebody else has deployed in the meantime, you are told of the conflict: check again before retrying. After a
-timeout you can safely repeat the command: nothing is done twice.
+A new version may add SQL tables, indexes, and columns that are optional or have a default. It needs
+--drop-data if it drops a table or a column, or keeps rows for a shorter time. It also needs
+--drop-data if it lacks the command of a pending timer or rejects the timer's arguments, and those
+timers are then deleted. If a node lacks one of the secrets in api.secrets, nothing is sent.
+
+To roll back, deploy the older files. If their `version` is lower, the running app must have an
+fsm.rollback that converts the state. See `moonclave help roll-back`.
+
+If somebody else deploys at the same time, the command reports a conflict, and you should review
+their change before you retry. After a timeout you can safely repeat the command, because a deploy
+is never applied twice.
 
   moonclave deploy examples/kv --dry-run
   moonclave deploy examples/kv --addr 127.0.0.1:5002 -y

@@ -28,9 +28,10 @@ return {
   summary = "print the variables that let other Lua programs find the library",
   usage = "",
   help = [[
-Prints assignments of PATH, LUA_PATH_5_4 and LUA_CPATH_5_4 for a POSIX shell. After this line, `moonclave` is this
-program, and `require "moonclave.sim"` works in lua5.4 and busted. Other versions of Lua are not affected. You need it
-if Moonclave is not installed where Lua looks: in a source tree, or a tree of luarocks.
+Prints shell commands that set PATH, LUA_PATH_5_4 and LUA_CPATH_5_4. You need them if Moonclave is
+not installed where Lua looks for modules, for example in a source tree. After you run the line
+below, `moonclave` refers to this program, and `require "moonclave.sim"` works in lua5.4 and busted.
+Other versions of Lua are not affected.
 
   eval "$(moonclave env)"
 ]],

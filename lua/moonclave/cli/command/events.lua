@@ -47,10 +47,11 @@ return {
   summary = "show what happens on a node, as it happens",
   usage = "[--addr HOST:PORT] [--type A,B,C] [--json] [--once | --new]",
   help = [[
-Prints the newest events that the node has kept (1024 at most), then new ones, until you interrupt it. If the node goes
-away, it keeps trying, and reports missed events. Types: started, ready, stopping, role, term, leader, configuration,
-transfer, snapshot_taken, snapshot_installing, snapshot_installed, peer_lost, peer_regained, slow_disk, slow_apply,
-divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audit.
+Prints a node's recent events, of which it keeps up to 1024, and then new events until you press
+Ctrl-C. If the connection is lost, the command reconnects and reports whether it missed any events.
+The types of events are started, ready, stopping, role, term, leader, configuration, transfer,
+snapshot_taken, snapshot_installing, snapshot_installed, peer_lost, peer_regained, slow_disk,
+slow_apply, divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied and audit.
 
   moonclave events --type leader,configuration --json
 ]],

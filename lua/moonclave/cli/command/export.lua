@@ -79,21 +79,23 @@ return {
   summary = "write the state as JSON lines, or its keys into a Redis",
   usage = "[FILE|redis://HOST:PORT] [--table PATH] [--addr HOST:PORT] [flags]",
   help = [[
-Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry and row. Without
-FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import` reads the lines back exactly. Timers,
-the app and the settings are only in a backup. `moonclave help backup/export-and-import` describes the lines.
+Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry
+and row. Without FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import`
+reads the lines back exactly. Timers, the app and the settings are only in a backup.
+`moonclave help backup/export-and-import` describes the lines.
 
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'
 
-This needs the role `operate`. With --backup, the command reads a backup or a moment of an archive instead, and asks no
-node. No time passes in that state, so it still has what a timer, an expiry or keep_ms has removed since.
-`moonclave help recover-data` shows how to put that back.
+Exporting from a cluster needs the role `operate`. With --backup, the command reads a backup or an
+archive instead, and needs no running node. No time passes in a backup, so the export includes data
+that timers, expiries or keep_ms have removed since. `moonclave help recover-data` shows how to put
+such data back.
 
   moonclave export lost.jsonl --backup /mnt/archive/kv --to 81233 --table items
 
-With a redis:// URL, this copies the keys of a cluster that runs examples/redis into that Redis, and then compares the
-two. That needs the role `admin`. `moonclave help migrating` describes the move.
+With a redis:// URL, this copies the keys of a cluster that runs examples/redis into that Redis, and
+then compares the two. That needs the role `admin`. `moonclave help migrating` describes the move.
 
   moonclave export redis://10.0.0.7:6379
 ]],

@@ -120,13 +120,19 @@ return {
   summary = "check whether the cluster would survive losing a node",
   usage = "[--addr HOST:PORT,HOST:PORT] [--json]",
   help = [[
-Asks a node, every member and then the leader. Prints one line; if there are several problems, a line for each. If
-the cluster keeps idempotency keys, a last line says how far back they reach.
+Checks the health of every member, and prints a one-line summary, or a line for each problem if
+there are several. If the cluster has idempotency keys, a last line shows how far back they are
+remembered.
 
-Exit codes: 0 healthy, 1 degraded (it serves requests, but needs attention), 3 unavailable (no leader, the leader's
-state is wrong or disputed, the leader has stopped applying, no voter is healthy, or no node answers), 4 app degraded
-(the cluster is healthy, but the app reports a problem, such as suspended workflows), 2 wrong usage. During a rolling
-restart, it is safe to stop the next node after 0 or 4.
+The exit code describes the result. During a rolling restart, it is safe to stop the next node after
+0 or 4.
+
+  0  The cluster is healthy.
+  1  The cluster is degraded: it serves requests, but needs attention.
+  2  The command line is invalid.
+  3  The cluster is unavailable: no node responds, there is no leader or no healthy voter, or the
+     leader has stopped applying entries or has a wrong or disputed state.
+  4  The cluster is healthy, but the app reports a problem, such as suspended workflows.
 
   moonclave health --addr 10.0.0.1:5001,10.0.0.2:5001 || page-somebody
 ]],

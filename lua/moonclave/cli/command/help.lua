@@ -43,9 +43,10 @@ return {
   usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh] "
     .. "[--commands] [--topics]",
   help = [[
-Explains a command and its flags, or shows a topic of the guide. TOPIC/SECTION is one section. guide/TOPIC is the topic
-even if a command has the same name. Other words are searched for in the guide, its reference and the help of the
-commands. In a terminal, long pages go to $PAGER (less). Each node also serves the guide at /docs.
+Explains a command and its flags, or shows a page of the guide. Write TOPIC/SECTION to see only one
+section, and guide/TOPIC if a command has the same name as the page. For any other words, the guide
+and the commands' help are searched. At a terminal, long pages are shown with $PAGER, or else with
+less. Every node also serves the guide at /docs.
 
   moonclave help start
   moonclave help member add
@@ -55,7 +56,7 @@ commands. In a terminal, long pages go to $PAGER (less). Each node also serves t
   moonclave help http/errors
   moonclave help 503
 
-Also prints manual pages and completion scripts, for systems where they are not installed:
+This command can also print manual pages and completion scripts, in case they are not installed:
 
   moonclave help --man start | man -l -
   eval "$(moonclave help --completion bash)"

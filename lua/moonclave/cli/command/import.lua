@@ -134,25 +134,28 @@ return {
   summary = "write JSON lines, or the keys of a Redis, into the state",
   usage = "FILE|redis://HOST:PORT [--table PATH] [--addr HOST:PORT] [--yes] [flags]",
   help = [[
-Reads what `moonclave export` writes, or lines of your own; `-` is stdin. Each line assigns a value to a key of the
-state, as in {"path": ["items", "a"], "value": {"n": 1}}, or puts a row into an SQL table. No code of the app runs.
-`moonclave help backup/export-and-import` describes the lines.
+Reads what `moonclave export` writes, or lines of your own; `-` is stdin. Each line assigns a value
+to a key of the state, as in {"path": ["items", "a"], "value": {"n": 1}}, or puts a row into an SQL
+table. No code of the app runs. `moonclave help backup/export-and-import` describes the lines.
 
-An export replaces the tables that it has. If that would delete rows, repeat a module's work, or leave newer data or
-timers beside the imported state, you must choose. `--mode replace` sets the state and the SQL tables back to the
-export. `--mode missing` adds only the keys and rows that the cluster lacks, and changes nothing else.
+Importing an export replaces the tables that the file contains. If that would delete rows, repeat a
+module's work, or mix the imported state with newer data or timers, you must choose a mode.
+`--mode replace` resets the state and the SQL tables to the export. `--mode missing` adds only the
+keys and rows that the cluster lacks.
 
-FILE is checked first: a bad line is named, and nothing changes. Then this prints what it will do, and asks. The
-lines are applied in order, many in each command, while the cluster keeps serving. So clients see a table fill up. If
-the import stops, it says which lines are imported, and how to go on.
+The whole file is checked first, and nothing changes if a line is invalid. The command then prints
+what it will do, and asks for confirmation. The lines are applied in batches while the cluster keeps
+serving, so clients can see a partly imported table. If the import is interrupted, it reports which
+lines were imported and how to continue.
 
   moonclave import state.jsonl
   moonclave import lost.jsonl --mode missing --without-expiries
   moonclave export --table items | moonclave import - --addr other:5001 --yes
 
-With a redis:// URL, this copies a running Redis into a cluster that runs examples/redis, and then compares the two. It
-names each key that was not copied or differs, and then exits with 1. REDISCLI_AUTH has the password of that Redis.
-`moonclave help migrating` describes the move.
+With a redis:// URL, the command copies a running Redis into a cluster that runs examples/redis, and
+then compares the two. If any keys were not copied or differ, it lists them and exits with 1. Put
+the password of the Redis into REDISCLI_AUTH. `moonclave help migrating` describes the whole
+procedure.
 
   moonclave import redis://10.0.0.7:6379
 

@@ -202,8 +202,9 @@ return {
   summary = "print alert rules for Prometheus, or a board for Grafana",
   usage = "alerts | board [--job NAME]",
   help = [[
-`alerts` prints a rule file for Prometheus. `board` prints a dashboard to import into Grafana: an overview, and a graph
-of every metric. Both expect one Prometheus job for each cluster. Neither needs a running node.
+`alerts` prints a rule file for Prometheus. `board` prints a dashboard to import into Grafana: an
+overview, and a graph of every metric. Both expect one Prometheus job for each cluster. Neither
+needs a running node.
 
   moonclave monitor alerts > moonclave.rules.yml
   moonclave monitor board > moonclave.json

@@ -110,11 +110,13 @@ return {
   summary = "create a new app",
   usage = "NAME",
   help = [[
-Creates the folder NAME with a small, working app: fsm.lua (the replicated state machine), api.lua (its HTTP routes),
-sim.lua (what simulated clients ask, and which answers are right), a spec, and a README.md that explains how to run
-everything. NAME may be a path; its last part names the app: 1 to 64 letters, digits, - and _, starting with a letter.
-Existing files are never overwritten. With .luarc.json and .types, an editor that uses lua-language-server completes
-and checks Moonclave's functions.
+Creates the folder NAME with a small, working app. It has a state machine (fsm.lua), HTTP routes
+(api.lua), a workload for the simulator (sim.lua), tests, and a README.md that explains how to run
+them. The files in .types let an editor with lua-language-server complete and check Moonclave's
+functions. Existing files are never overwritten.
+
+NAME may be a path. Its last part is the app's name, which starts with a letter and has up to 64
+letters, digits, hyphens and underscores.
 
   moonclave new shop
   moonclave dev shop

@@ -92,15 +92,17 @@ return {
   summary = "remove deleted data from the disks of all nodes",
   usage = "[flags]",
   help = [[
-Data that a command has deleted stays in the nodes' data folders for some time: in the log, in older snapshots, in
-stored replies, and in unused parts of files. This command removes all of that from every member, while the cluster
-keeps serving. Delete the data with your app's commands first. It needs the role `operate`.
+Data that a command has deleted stays in the nodes' data folders for some time: in the log, in older
+snapshots, in stored replies, and in unused parts of files. This command removes all of that from
+every member, while the cluster keeps serving. Delete the data with your app's commands first. It
+needs the role `operate`.
 
-It waits for the nodes, and prints a line for each. The exit code is 1 unless all have finished. A node that is down or
-slow finishes by itself later; run the command again to confirm that.
+It waits for the nodes, and prints a line for each. The exit code is 1 unless all have finished. A
+node that is down or slow finishes by itself later; run the command again to confirm that.
 
-A purge also erases the stored replies of all sessions and idempotency keys. A retry of an earlier command is then
-rejected with sequence_too_old, and is never executed twice. `inspect replay` cannot go back before a purge.
+A purge also erases the stored replies of all sessions and idempotency keys. A retry of an earlier
+command is then rejected with sequence_too_old, and is never executed twice. `inspect replay` cannot
+go back before a purge.
 
 Backups and archives that were made earlier are not changed. See `moonclave help guide/erasure`.
 

@@ -325,28 +325,32 @@ return {
   summary = "replace the cluster's state with a backup, or a moment of an archive",
   usage = "FILE | DIR --to MOMENT [--addr HOST:PORT] [--yes] [flags]",
   help = [[
-The cluster must be running. It may be new, and have any app. All nodes switch at the same log index. The state, the SQL
-tables, the app with its config, and the idempotency keys come from the backup. A backup of another cluster also brings
-its settings, but does not raise state_bytes_max. The members and the log stay the cluster's own. Sessions end: a
-command that is sent again in one is rejected (session_expired), not done twice. ctx.index and ctx.term go on far above
-the backup's.
+Replaces the data of a running cluster with a backup. The cluster may be new, and may run any app.
+All nodes switch at the same log index to the backup's state, SQL tables, app, app config and
+idempotency keys. A backup of another cluster also restores its settings, but never raises
+state_bytes_max. The cluster keeps its own members and log, and ctx.index and ctx.term continue far
+above the backup's values. All sessions end, so a command that is retried in a session is rejected
+with session_expired rather than applied twice.
 
-FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.
-If anything fails before it, nothing changes. If a node lacks a secret that api.secrets spells out, nothing is sent.
+The command first verifies FILE, shows what will be replaced, and asks for confirmation. The cluster
+keeps working until the switch, and nothing changes if the restore fails before then. If a node
+lacks a secret that api.secrets lists literally, nothing is sent.
 
-The time does not go back. So timers, expiries and keep_ms that are overdue take effect at once, and workflows, jobs and
-schedules act on the outside world again, in any cluster. The command lists them before it asks. To look at a backup or
-to get a part of it back, use `export --backup` and `sql --backup`: see `moonclave help recover-data`.
+A restore does not set the time back. Overdue timers, expiries and keep_ms therefore take effect at
+once, and workflows, jobs and schedules call outside services again, even in a test cluster. The
+command lists these effects before you confirm. If you only want to look at a backup or recover a
+part of it, see `moonclave help recover-data`.
 
-DIR is an archive of `moonclave backup --follow`. --to INDEX is the state after that entry, and --to TIME the state just
-before that time. A time is in UTC, unless it has an offset. `moonclave inspect log DIR` finds an entry.
+To restore from an archive of `moonclave backup --follow`, give its folder DIR and a moment. --to
+INDEX restores the state after that log entry, and --to TIME restores the state just before that
+time, which is in UTC unless it has an offset. Use `moonclave inspect log DIR` to find an entry.
 
   moonclave restore kv.backup --addr 127.0.0.1:5001
   moonclave restore --verify kv.backup
   moonclave restore /mnt/archive/kv --to 2026-12-26T14:30:05Z
   moonclave restore s3:bucket/kv --via rclone --to 81233 --output before.backup
 
-Exit code 70: a file is damaged.
+The exit code is 70 if a file is damaged.
 ]],
   connects = function(options) return options.abort or not (options.verify or options.output) end,
   arguments = { "FILE" },

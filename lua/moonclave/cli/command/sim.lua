@@ -2,21 +2,24 @@ return {
   summary = "test an app in simulated clusters with faults",
   usage = "APP [flags]",
   help = [[
-Runs the app in whole clusters on a virtual clock, network and disk. Nodes crash and lose unsynced writes; the network
-drops, duplicates and delays messages and splits; disks fill up and fail; clocks jump. Everything is drawn
-from the seed: the same seed always gives the same run. Each run checks that acknowledged writes are never lost, that
-replicas agree, that answers are linearizable, and that a healed majority makes progress.
-The members never change, and the app's policy.lua does not run.
+Tests the app in simulated clusters with a virtual clock, network and disk. The simulator crashes
+nodes, loses and delays messages, partitions the network, fills and breaks disks, and makes clocks
+jump. A seed determines all of these faults, so the same seed always produces the same run. Each run
+checks that no acknowledged write is lost, that the nodes agree, that responses are linearizable,
+and that the cluster recovers once the faults end. The members never change, so the app's policy.lua
+does not run.
 
-APP/sim.lua defines what clients ask, a model that judges the answers, and invariants of the state (copy
-examples/kv/sim.lua to start). Without it, every command and query is called with made-up arguments.
+APP/sim.lua defines the clients' requests, a model that checks the responses, and invariants of the
+state. `moonclave new` writes an example. Without that file, every command and query is called with
+generated arguments.
 
---deploy NEXT tests an upgrade: each seed deploys NEXT at some moment. A rejected deploy (its
-migrate fails on some state) counts as a violation, and so does an invariant that no longer holds
+With --deploy NEXT, each run also deploys the app NEXT at a random moment. The run fails if the
+deploy is rejected, for example because fsm.migrate fails, or if an invariant no longer holds
 afterwards.
 
-A failing seed is shrunk to a short schedule and printed, with a command that repeats it. Exit codes: 0 no violation, 1
-a violation (or an app or sim.lua that does not load), 2 wrong usage.
+A failing run is reduced to a short sequence of events, and printed with a command that repeats it.
+The exit code is 0 if all runs pass, 1 if there is a violation or the app does not load, and 2 for
+an invalid command line.
 
   moonclave sim examples/kv                       100 seeds
   moonclave sim examples/kv --seeds 1000 --nodes 5

@@ -43,17 +43,20 @@ return {
   summary = "run a SELECT on the app's SQL tables",
   usage = "[STATEMENT [VALUE...]] [flags]",
   help = [[
-Runs one SELECT, in SQLite's dialect, on the tables that the app declares in fsm.sql. Each VALUE is bound to the next
-`?`. It is a number, true, false, or else text. A value in single quotes is always text, as in "'007'". Write `--`
-before a negative number. Without a statement, the command lists the tables. Other requests do not wait for a SELECT,
-which may run for a minute at most.
+Runs one SELECT, in SQLite's dialect, on the tables that the app declares in fsm.sql. Without a
+statement, the command lists the tables. A SELECT may run for up to a minute, and does not delay
+other requests.
+
+Each VALUE is bound to the next `?` in the statement. It is read as a number, true or false if
+possible, and otherwise as text. To force text, put it in single quotes, as in "'007'". Write `--`
+before a negative number.
 
   moonclave sql
   moonclave sql "SELECT account, sum(cents) FROM entries GROUP BY account ORDER BY account"
   moonclave sql "SELECT * FROM entries WHERE account = ? ORDER BY n" ann --json
 
-This needs the role `operate`. With --backup, the command reads a backup or a moment of an archive instead, and asks no
-node. That needs space in TMPDIR for a copy of the tables.
+Querying a cluster needs the role `operate`. With --backup, the command reads a backup or an archive
+instead. It then needs no running node, but enough free space in TMPDIR for a copy of the tables.
 
   moonclave sql --backup /mnt/archive/bank --to 2026-12-26T14:30:05Z "SELECT count(*) FROM entries"
 ]],

@@ -177,22 +177,26 @@ local start = {
   summary = "run one node",
   usage = "[APP] --id ID --addr HOST:PORT (--peers A,B,C | --join A,B,C) [flags]",
   help = [[
-Runs one node of a cluster until SIGTERM or Ctrl-C. APP is a folder with fsm.lua, or a .lua file;
-without one it is the key-value example. A new cluster begins when every node of --peers has
-answered with the same list. Later starts need only --id and --addr: the rest is in the data folder.
-When most nodes have new addresses, --peers tells each of them where to find the others.
-With --join an empty node joins a running cluster. It gets the app from the log.
-With --peers and --auto-join all nodes have the same flags: an empty node joins if the cluster exists,
-and a removed node sets its data folder aside and joins again. --join may then name later members,
-which are asked before a new cluster is started.
+Runs one node of a cluster until SIGTERM or Ctrl-C. APP is a folder with fsm.lua, or a single .lua
+file. The default app is the key-value example.
+
+To create a cluster, start every node with the same --peers. Later starts need only --id and --addr,
+because the members are stored in the data folder. However, if most nodes have new addresses, give
+--peers again so that they can find each other. To add an empty node to a running cluster, start it
+with --join. It receives the app from the cluster.
+
+With --peers and --auto-join, all nodes can use the same flags. An empty node then joins if the
+cluster already exists, and a removed node moves its data folder aside and joins again. In this
+mode, --join can list members that were added later, which are asked before a new cluster is
+created.
 
   moonclave start examples/kv --id n1 --addr 127.0.0.1:5001 --http-port 9091 --data data/n1 \
       --peers n1=127.0.0.1:5001,n2=127.0.0.1:5002,n3=127.0.0.1:5003
   moonclave start --config node.lua
   moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004 --http-port 9094 --data data/n4
 
-A config file has the same names, with _ for -. `peers` may be a list, `app` names the app, and
-`app_config` is passed to its init:
+You can also put the flags into a config file, with underscores instead of hyphens. There, `peers`
+may be a list, `app` is the path of the app, and `app_config` is passed to fsm.init:
 
   return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }
 ]],

@@ -130,10 +130,12 @@ return {
   summary = "show the leader, the members and their progress",
   usage = "[--addr HOST:PORT] [--json]",
   help = [[
-Asks one node about its cluster. Prints the leader, term and commit index; how long commits took in the last seconds
-(p50: half of them were faster); the node's snapshot; and a row for each member. match: the index up to which the
-member's log is on disk. lag: how many entries it is behind. contact: the time since the leader last heard from it.
-Only the leader knows these three. Each task of api.lua has a line: running, done, or failed and about to start again.
+Shows the cluster as one node sees it: the leader, the term, the commit index, the recent commit
+latency (p50 is the median), the node's snapshot, and the status of each task of api.lua.
+
+In the table of members, `match` is the last log index that a member has stored, `lag` is the number
+of entries that it is behind, and `contact` is the time since the leader last heard from it. Only
+the leader knows these three values.
 
   moonclave status --addr 127.0.0.1:5002
   moonclave status --json

@@ -5,19 +5,21 @@ return {
   summary = "make an access token for a client",
   usage = "--name NAME [--role ROLE] [--days N] | --revoke NAME [flags]",
   help = [[
-Prints a token that grants a role on any node of the cluster. Clients send it in the header `Authorization: Bearer
-TOKEN`. Commands and the Lua client take it from MOONCLAVE_TOKEN. Nothing is stored: anyone with the secret file can
-make tokens, even while no node is running.
+Prints a token that grants a role on every node of the cluster. HTTP clients send it in the header
+`Authorization: Bearer TOKEN`, while this program and the Lua client read it from MOONCLAVE_TOKEN.
+Tokens are not stored in the cluster, so anyone with the secret file can create one, even while no
+node is running.
 
   moonclave token --name grafana --role read --days 90 --secret-file cluster.secret
   moonclave token --revoke grafana --secret-file cluster.secret
   curl -H "Authorization: Bearer $TOKEN" http://10.0.0.1:9091/v1/status
 
-Roles, each with the rights of those before it: read (queries, status, metrics), write (commands), operate (members,
-leadership, snapshots, backups, settings), admin (deploy, restore, skip).
+There are four roles, and each includes the previous ones. `read` allows queries, status and
+metrics, and `write` adds commands. `operate` adds managing members, leadership, snapshots, backups
+and settings, and `admin` adds deploy, restore and skip.
 
---revoke waits until every member rejects the name. If one does not confirm that within 5 s, the
-exit code is 1.
+With --revoke, the command waits until every member rejects the tokens of that name. If a member
+does not confirm this within 5 seconds, the exit code is 1.
 ]],
   connects = true,
   flags = {

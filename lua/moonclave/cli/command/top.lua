@@ -131,17 +131,20 @@ return {
   summary = "watch the cluster in a live, full-screen view",
   usage = "[--addr HOST:PORT] [--interval MS]",
   help = [[
-Asks every member once a second and shows the leader, the term and the elections since `top` started; commits per
-second, and how long commits took in the last seconds (p50: half of them were faster; p99: 99 of 100); and for each
-member its log as a bar (# committed, + not yet committed, . missing), how many entries it is behind, what it writes to
-disk, and its response time. For the selected member it also shows snapshot, memory and processor use.
+Shows a full-screen view of the cluster, which is updated every second. The top of the screen has
+the leader, the term, the number of elections since `top` started, and the rate and latency of
+commits. Each member's log is drawn as a bar, in which # is committed, + is not yet committed, and .
+is missing. Next to the bar are the member's lag, disk writes and response time. For the selected
+member, the view also shows its snapshot, memory and CPU use.
 
-Below are the state's largest tables, and the commands, queries and routes of all members, the busiest first. `busy` is
-the share of the last interval that their calls took. For a route that includes waiting, so it can exceed 100%.
+The lower part lists the state's largest tables, and the busiest commands, queries and routes.
+`busy` is the share of the last interval that was spent in each. For a route this includes waiting,
+so it can exceed 100%.
 
-Keys: arrows (or j, k) select a member; t makes it the leader, p a voter, d a learner; x removes it; a adds a node; q
-quits. Each action asks first, and tells you how many voters would be left and how many respond. If the output
-is not a terminal, use `moonclave status`. NO_COLOR is respected.
+Select a member with the arrow keys, or with j and k. Then press t to make it the leader, p to
+promote it, d to demote it, or x to remove it. Press a to add a node, and q to quit. Each change
+shows its effect on the voters, and asks for confirmation. Set NO_COLOR to turn colours off. In
+scripts, use `moonclave status` instead.
 
   moonclave top --addr 127.0.0.1:5002
 ]],

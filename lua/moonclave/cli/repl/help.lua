@@ -241,7 +241,7 @@ M.functions = {
     "admin",
     'admin("ACTION", { ... })',
     "send any administrative request",
-    'help "http" lists the requests.',
+    'help "http/admin-actions" lists them.',
     { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' },
   },
   {

@@ -160,13 +160,13 @@ return {
   summary = "print the log of a stopped node, or of an archive",
   usage = "DATA [--last N] [--type command] [--term T] [--grep TEXT] [flags]",
   help = [[
-Prints one line for each log entry of a stopped node: index, term, the leader's clock (UTC), type, and
-content. DATA is the node's data folder; nothing in it is changed. Entries that a snapshot covers may be
-gone. The folder of one node does not tell whether its newest entries are committed. DATA may also be
-an archive of `moonclave backup --follow`, which has only committed entries.
+Prints the log of a stopped node. Each line has an entry's index, term, time (UTC, by the leader's
+clock), type and content. DATA is the node's data folder, which is not changed. Entries that are
+older than the node's snapshot may have been deleted, and the newest entries may not be committed.
+DATA can also be an archive of `moonclave backup --follow`, which has only committed entries.
 
-A command is followed by its user, after `as`, and by the role and name of its token, after `by`.
-An admin without a name, such as any client of a cluster without a secret, is shown only by --json.
+After a command, `as` shows the user who sent it, and `by` shows the role and name of the token. An
+unnamed administrator, such as any client of a cluster without a secret, appears only with --json.
 
   moonclave inspect log data/n1 --last 20
   moonclave inspect log data/n1 --type command --grep '"greeting"' --json

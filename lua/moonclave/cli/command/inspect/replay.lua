@@ -766,16 +766,19 @@ return {
   summary = "run the log again: show its changes, profile it, or debug a command",
   usage = "[DATA] [--from INDEX] [--to INDEX] [--key PATH] [--profile] [--debug INDEX] [flags]",
   help = [[
-Applies a node's log again, in this process. Prints each command with its answer, the old and new values of
-what it changed, and the processor time that it takes here. Without DATA it fetches the history of a running
-node, which keeps serving. DATA is the data folder of a stopped node, an archive, or a file from
-`moonclave backup --history`; nothing in it is changed. The replay starts at the oldest state that the
-node has kept, or at an archive's newest snapshot. --key searches the whole archive, unless --from or --to limits
-it; if it passes a gap, the exit code is 1. The first line tells which entries there are, and the last which were
-replayed.
+Replays a node's log in this process, and prints each command with its result, the values that it
+changed, and its CPU time. Without DATA, the history is fetched from a running node, which keeps
+serving. Otherwise DATA is the data folder of a stopped node, an archive, or a file from
+`moonclave backup --history`, and is not changed.
 
---profile counts steps by command, function and line. --debug opens a prompt inside one command,
-with breakpoints. `moonclave help debugging` shows both at work. --query also takes a backup without a history.
+The replay starts at the oldest state that the node has kept, or at an archive's newest snapshot.
+However, --key searches the whole archive unless you limit it with --from or --to, and exits with 1
+if there is a gap in that range. The first line of output shows which entries are available, and the
+last shows which were replayed.
+
+--profile counts the Lua steps of each command, function and line. --debug opens a debugger with
+breakpoints inside one command. See `moonclave help profiling` and `moonclave help debugging` for
+examples. --query also works on a backup that has no history.
 
   moonclave inspect replay data/n1 --key prices.7
   moonclave inspect replay data/n1 --app shop-v2 --from 5000

@@ -5,12 +5,13 @@ return {
   summary = "add a node to the cluster",
   usage = "ID HOST:PORT [--learner] [--label zone=a] [--force] [flags]",
   help = [[
-Run this command first, then start the node with --join and an empty data folder. The node gets the log as a learner
-and votes once it has caught up; this command waits until then. If the membership policy rejects the node, its reason
-is printed.
+Adds a node to the cluster. Run this command first, and then start the node with --join and an empty
+data folder. The node receives the log as a learner, and the command waits until it has caught up
+and is a voter. If the membership policy rejects the node, the reason is printed.
 
-You need this command only to add a learner, or to make a node vote at once: a node that is started with --join asks to
-be added by itself. Once it is a member, use `member promote` or `member demote` instead.
+You need this command only to add a learner, or to make a node vote at once: a node that is started
+with --join asks to be added by itself. Once it is a member, use `member promote` or `member demote`
+instead.
 
   moonclave member add n4 127.0.0.1:5004 --label zone=b
 ]],

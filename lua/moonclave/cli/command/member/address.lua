@@ -4,8 +4,8 @@ return {
   summary = "set the address of a node that is down",
   usage = "ID HOST:PORT [flags]",
   help = [[
-Use it for a node that will come back at another address. A node that is already running there announces its new
-address itself.
+Changes the address of a node that is down and will come back at another address. You do not need
+this command for a running node, because it announces its new address itself.
 
   moonclave member address n2 127.0.0.1:5012
 ]],

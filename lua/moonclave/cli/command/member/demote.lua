@@ -2,8 +2,8 @@ return {
   summary = "make a voter a learner",
   usage = "ID [--yes] [--force] [flags]",
   help = [[
-A learner still gets the log and answers requests, but does not vote. Prints how many failures the cluster can survive
-afterwards, and asks first.
+Makes a voter a learner, which still receives the log and serves requests, but does not vote. The
+command shows how many failures the cluster could survive afterwards, and asks for confirmation.
 
   moonclave member demote n4 --yes
 ]],

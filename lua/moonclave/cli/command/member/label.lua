@@ -4,8 +4,9 @@ return {
   summary = "set labels of a node, as in zone=a",
   usage = "ID NAME=TEXT ... [flags]",
   help = [[
-Labels are for people and for the membership policy, for example the zone a node is in. `member list` shows them. An
-empty value (zone=) removes a label. Other labels stay as they are.
+Sets labels that describe a node, such as its zone. The membership policy can read them, and
+`member list` shows them. To remove a label, give it an empty value, as in zone=. Labels that you do
+not name are unchanged.
 
   moonclave member label n4 zone=b rack=
 ]],

@@ -4,8 +4,9 @@ return {
   summary = "set which node should lead",
   usage = "ID NUMBER [flags]",
   help = [[
-Leadership goes to the voter with the highest priority that has caught up, and stays there. All nodes start with
-priority 0: then leadership stays where it is.
+Sets a node's priority for becoming the leader. The cluster transfers leadership to the voter with
+the highest priority, once that voter has caught up. All nodes start with priority 0, so by default
+no node is preferred.
 
   moonclave member priority n2 10
 ]],

@@ -2,7 +2,7 @@ return {
   summary = "make a learner a voter",
   usage = "ID [--force] [flags]",
   help = [[
-Waits until the node has caught up and votes.
+Makes a learner a voter. The command waits until the node has caught up with the log and can vote.
 
   moonclave member promote n4
 ]],

@@ -2,8 +2,9 @@ return {
   summary = "remove a node from the cluster",
   usage = "ID [--yes] [--force] [flags]",
   help = [[
-The node stops once it learns of this. It can come back only with --join and an empty data folder. You can remove the
-leader: another node takes over. Prints how many failures the cluster can survive afterwards, and asks first.
+Removes a node from the cluster. The command shows how many failures the cluster could survive
+afterwards, and asks for confirmation. If you remove the leader, another node takes over. A removed
+node stops by itself, and can only come back with --join and an empty data folder.
 
   moonclave member remove n1 --addr 127.0.0.1:5002
 ]],

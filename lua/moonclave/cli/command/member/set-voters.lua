@@ -4,8 +4,9 @@ return {
   summary = "replace several voters in one step",
   usage = "ID ID ... [--yes] [--force] [flags]",
   help = [[
-Makes exactly the named nodes the voters, in one step (joint consensus). Learners among them are promoted. Voters that
-are not named are removed. Asks for confirmation first, and prints the members afterwards.
+Makes exactly the named nodes the voters, in one step (joint consensus). Learners among them are
+promoted. Voters that are not named are removed. Asks for confirmation first, and prints the members
+afterwards.
 
   moonclave member set-voters n1 n4 n5
 ]],

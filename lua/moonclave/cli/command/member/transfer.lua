@@ -2,8 +2,9 @@ return {
   summary = "transfer leadership to another node",
   usage = "[ID] [flags]",
   help = [[
-Makes the named node the leader; without ID, the voter that is most up to date. Commands that arrive in the meantime
-wait for the new leader. If the node does not take over within an election timeout, the old leader stays.
+Makes the node ID the leader. Without an ID, the most up-to-date voter is chosen. Commands that
+arrive during the transfer wait for the new leader. If the node does not take over within an
+election timeout, the leader stays the same.
 
   moonclave member transfer n2
 ]],

@@ -2,14 +2,17 @@ return {
   summary = "pick the right state when nodes disagree",
   usage = "ID [flags]",
   help = [[
-Nodes compare their states all the time, and a node that differs from a majority repairs itself. If states differ and no
-majority agrees, the nodes reject commands and queries. First start the voters that are down: they may settle it.
-Otherwise look at each state, with `state` in `moonclave repl DATA` on each machine, and name the node that is right.
-Every node with another state saves it in its data folder and takes the chosen one. No entry of the log is lost.
+Nodes compare their states continuously, and a node that differs from the majority repairs itself.
+If no majority has the same state, however, the nodes reject commands and queries. First start any
+voters that are down, because they may complete a majority. If that does not help, inspect `state`
+with `moonclave repl DATA` on each machine, and give this command the node whose state is correct.
+Each node that differs saves its own state in its data folder, and then copies the chosen one. No
+log entry is lost.
 
-If `moonclave health` says that every voter has diverged, there is no state to choose. Restart a node whose memory was
-damaged: it rebuilds its state from its disk. A node that was outvoted has the file `diverged` in its data folder. As a
-last resort, stop that node, delete the file and start the node: it then trusts its state again.
+If `moonclave health` says that every voter has diverged, there is no state to choose. Restart a
+node whose memory was damaged: it rebuilds its state from its disk. A node that was outvoted has the
+file `diverged` in its data folder. As a last resort, stop that node, delete the file and start the
+node: it then trusts its state again.
 
   moonclave repair choose n2
 ]],

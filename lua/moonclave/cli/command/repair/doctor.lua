@@ -488,19 +488,20 @@ return {
   summary = "check the data of a stopped node, and explain how to repair it",
   usage = "DATA [--peers ADDR,...] [--json] | --rows [--addr HOST:PORT]",
   help = [[
-Checks the data folder of a stopped node: every checksum, how the log's entries are chained, the WAL, who
-the node is and what it has promised, the snapshot down to its trees' hashes, and the SQL tables. Nothing
-is changed.
+Checks the data folder of a stopped node, without changing it. The check covers all checksums, the
+sequence of log entries, the write-ahead log, the node's identity and vote, the snapshot, and the
+SQL tables.
 
-For each damaged part it says where the damage is, what is lost, which member has an intact copy (they are
-asked by RPC), and which commands bring the node back. If the folder is sound, it asks the leader whether
-it has all entries that are committed here: a cluster whose data folders were replaced by older copies has
-lost some of them.
+For each damaged part, the command reports where the damage is, what is lost, which running member
+has an intact copy, and how to repair the node. If the folder is intact, the command checks that the
+leader has every entry that this node knows to be committed. This detects a cluster whose data
+folders were replaced by older copies.
 
-With --rows it checks no folder. It compares all rows of the SQL tables between the running members, and names
-the first row of each table that differs.
+With --rows, the command instead compares the SQL tables of the running members, and reports the
+first row of each table that differs.
 
-Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usage.
+The exit code is 0 if the data is intact, 70 if it is damaged, 1 if it could not be checked, and 2
+for an invalid command line.
 
   moonclave repair doctor data/n2
   moonclave repair doctor --rows --addr 127.0.0.1:5001

@@ -223,15 +223,18 @@ return {
   summary = "restart the cluster from one node after a majority is lost",
   usage = "DATA [--compare OTHER_DATA,...] [--id ID] [--yes]",
   help = [[
-Use this only if so many nodes are lost for good that no majority is left. DATA is the data folder of a
-survivor, which must be stopped. It becomes the only member of a new cluster that continues from its log. All
-of that log counts as committed from then on; what only the lost nodes had acknowledged is gone.
+Use this command only if a majority of the nodes is permanently lost. DATA is the data folder of a
+surviving node, which must be stopped. That node becomes the only member of a new cluster, and its
+whole log counts as committed. Commands that only the lost nodes had stored are gone, even if they
+were acknowledged.
 
-If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave repair
-doctor` shows it. The others join again with an empty folder; keep their old ones. A copy of the original folder is kept beside it.
+If several nodes have survived, choose the one whose last entry has the highest term, and then the
+highest index, as shown by `moonclave repair doctor`. The command keeps a copy of the original
+folder next to it. The other survivors must join again with empty data folders, but keep their old
+folders too.
 
-The lost nodes must not come back. They are rejected from then on, but a majority of the old cluster, if it
-came back, would continue without this node.
+Make sure that the lost nodes never start again. The new cluster rejects them, but a majority of the
+old nodes could continue as a separate cluster.
 
   moonclave repair recover data/n1 --compare /mnt/n4/data
 ]],

@@ -362,13 +362,16 @@ return {
   summary = "save what is left when no node has intact data",
   usage = "DATA [--from DATA|BACKUP,...] [--output FILE] [flags]",
   help = [[
-Use this if the SQL tables are damaged on every node. DATA is the data folder of a stopped node. It gets new tables with
-every row that is still on an intact page, in the log, or in one of the folders and backups of --from. The state stays as
-it is, unless a command must run again without a lost row. Before anything changes, the command names what is lost, and
-asks. The old files are kept. Run it on one node only: the others then fetch a copy.
+Use this command if the SQL tables are damaged on every node. It rebuilds the tables in DATA, the
+data folder of a stopped node, from every row that it finds in intact pages, in the log, or in the
+folders and backups given with --from. The state is unchanged, unless a command has to be replayed
+without a lost row. Before changing anything, the command lists what is lost and asks for
+confirmation. The old files are kept. Run it on one node only, because the other nodes then fetch a
+copy.
 
-With --output, no folder is changed. The command writes a backup of the newest state that the intact snapshots and
-entries lead to. That also works if the log is damaged, so that no node starts on DATA.
+With --output, no folder is changed. Instead, the command writes a backup of the newest state that
+it can rebuild from intact snapshots and log entries. This works even if the log is too damaged for
+a node to start.
 
 For an archive, make a backup first: `moonclave restore DIR --to latest --output FILE`.
 

@@ -37,12 +37,15 @@ return {
   summary = "skip an entry that crashes every node",
   usage = "INDEX [--addr HOST:PORT] [--force] [flags]",
   help = [[
-A node that has crashed twice in a row while applying the same entry keeps running, but stops applying entries.
-`moonclave status` and its log name the entry. If the node lacks memory, give it more and restart it: it tries once
-more. If the entry crashes every node, use this command: the entry then counts as a failed command (command_failed) on
-all nodes, and the state stays as it was. Only a leader that has itself stopped at the entry accepts this. If a member
-has applied the entry, nothing is skipped: transfer leadership to that member. Timers that are due at the
-entry end without running, periodic ones too; the log names them.
+If a node crashes twice in a row while applying the same entry, it keeps running but stops applying
+entries. `moonclave status` and the node's log show which entry it is. If the node ran out of
+memory, give it more and restart it, so that it tries again.
+
+Use this command if the entry crashes every node. The entry then fails with command_failed on all
+nodes, and does not change the state. Timers that are due at that entry are cancelled and logged,
+including periodic ones. The leader accepts the request only if it has itself stopped at the entry.
+If any member has applied the entry, nothing is skipped, and you should transfer leadership to that
+member instead.
 
   moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],

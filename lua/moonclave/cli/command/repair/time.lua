@@ -18,12 +18,13 @@ return {
   summary = "set back a replicated time that is ahead",
   usage = "[flags]",
   help = [[
-The replicated time, ctx.time, never goes back by itself. So it stays ahead after the clocks of a majority were ahead,
-and `moonclave health` says so. Correct those clocks first. This command then sets the time back to them, on all nodes
-at the same log index. It does nothing if the time is not ahead.
+The replicated time, ctx.time, never moves backwards by itself. If the clocks of a majority were
+ever ahead, the time therefore stays ahead, and `moonclave health` reports it. Correct the clocks
+first, and then run this command to set the time back on all nodes. It does nothing if the time is
+not ahead.
 
-Timers, expiries, sessions and idempotency keys keep the time that they have left. Times that the app has stored in its
-state do not change, so they may lie in the future afterwards.
+Timers, expiries, sessions and idempotency keys keep the time that they have left. Times that the
+app has stored in its state do not change, so they may lie in the future afterwards.
 
   moonclave repair time
 ]],
