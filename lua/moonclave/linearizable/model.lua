@@ -16,41 +16,50 @@ local values = require "moonclave.linearizable.values"
 
 local M = {}
 
----A sequential specification of a service.
+---A simplified implementation of a service that executes one operation at a time. The
+---linearizability checker uses it to decide whether the results of the real service are correct.
 ---
----`step` returns whether an operation's answer is correct. It may change the state in place, or
----return the next state as a second result, which replaces the state even if it is nil. For
----queries, and for commands that the service answered with an error, only the first result is used.
----An operation with `unknown` has neither result nor error: return true and the state after it, or
----false if it could not have had an effect.
+---A model's `step` function can modify the state in place, or return the next state as a second
+---result, which replaces the state even if it is nil. For queries and rejected commands, only the
+---first result is used. If an operation is marked `unknown`, it has no result to check: return true
+---and the state after the operation, or false if it could not have taken effect.
 ---@class moonclave.model
----@field init? fun(): any  the first state: plain data; default nil
----@field step fun(state: any, operation: moonclave.model.operation): boolean, any
----@field partition? fun(operation: moonclave.model.operation): any returns the operation's key, or
----  false to leave it unchecked; each key is checked independently
----@field equal? fun(a: any, b: any): boolean compares states; default: deep equality
----@field hash? fun(state: any): string|number must be the same for equal states; default: the whole
----  state as text
----@field describe? fun(operation: moonclave.model.operation): string
+---@field init? fun(): any Returns the initial state of the model, as plain data. By default, the
+---  state is nil.
+---@field step fun(state: any, operation: moonclave.model.operation): boolean, any Applies an
+---  operation to the model, and returns true if the operation's result is correct.
+---@field partition? fun(operation: moonclave.model.operation): any Returns the key that an
+---  operation affects, so that each key can be checked independently. Return false to leave the
+---  operation unchecked.
+---@field equal? fun(a: any, b: any): boolean Returns true if two states of the model are equal. By
+---  default, their contents are compared recursively.
+---@field hash? fun(state: any): string|number Returns a hash that is the same for equal states. By
+---  default, the whole state is converted to text.
+---@field describe? fun(operation: moonclave.model.operation): string Returns the text that
+---  represents an operation in failure reports.
 
+---One request in a recorded history, together with its outcome.
 ---@class moonclave.model.operation
----@field kind? "command"|"query"   default "command"; a query changes nothing
----@field name? string
----@field arguments? any
----@field user? table  its ctx.user
----@field result? any
----@field error? any the service rejected the operation, and changed nothing
----@field outcome? "ok"|"failed"|"unknown" "failed" means not executed; the default is "ok" if
----  `returned` is set, and otherwise "unknown"
----@field unknown? true             set by the checker
----@field invoked number            when it was sent, on one clock for all clients
----@field returned? number          when the answer came
----@field index? integer the log index at which a command took effect, or of the last command that a
----  query saw
----@field time? integer ctx.time at that index, from the simulator; for models of timers and expiry
----@field consistency? string for a query; a "stale" query need not be linearizable, and is only
----  checked by `index`
----@field client? any
+---@field kind? "command"|"query" Whether the request is a command, which is the default, or a
+---  query.
+---@field name? string The name of the command or query.
+---@field arguments? any The arguments that the client sent.
+---@field user? table The user who sent the request, as in `ctx.user`.
+---@field result? any The result that the client received.
+---@field error? any The error, if the service rejected the request without changing anything.
+---@field outcome? "ok"|"failed"|"unknown" Whether the request was executed ("ok"), was not executed
+---  ("failed"), or may have been ("unknown"). The default is "ok" if `returned` is set, and
+---  "unknown" otherwise.
+---@field unknown? true Set by the checker if the request may or may not have been executed.
+---@field invoked number The time at which the request was sent, on a clock that all clients share.
+---@field returned? number The time at which the response arrived, on the same clock as `invoked`.
+---@field index? integer The log index at which a command was applied. For a query, it is the index
+---  of the last command that the query saw.
+---@field time? integer The value of `ctx.time` at the operation's log index. The simulator provides
+---  it for models of timers and expiry.
+---@field consistency? string The consistency of a query. A "stale" query does not have to be
+---  linearizable, and is checked only against its `index`.
+---@field client? any The id of the client that sent the request.
 
 local FALLBACK_STEPS = 200000 -- the step limit of the search after the index order has failed
 local LISTED = 8 -- operations shown before the one that does not fit

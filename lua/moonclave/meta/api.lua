@@ -3,171 +3,208 @@
 --[[
 ## In api.lua
 
-Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `require` also finds
-a node's own rocks.
+The code in [`api.lua`](routes.md) is ordinary Lua 5.4, except that `os.exit` and `os.setlocale` are
+not available. Besides the app's files, `require` finds the rocks that are installed on the node.
 ]]
 
----What api.lua returns. The names of routes are "METHOD /path/:parameter/*rest". If several match,
----the most literal one is used. GET routes also serve HEAD. "GET /*rest" does not hide the node's
----own paths (/v1/status, /metrics ...); a route replaces one of them only if it names the path.
+---The table that `api.lua` returns, which defines an app's [routes](routes.md) and access rules.
+---
+---A route is named by a method and a path, as in "GET /path/:parameter/*rest". If several routes
+---match a request, the most specific one is used. GET routes also serve HEAD requests. A wildcard
+---route does not hide built-in paths such as `/v1/status` and `/metrics`; to replace one of those,
+---name its exact path.
 ---@class moonclave.api
----@field routes? table<string, moonclave.handler>
----@field start? fun(config: table)  called in each worker after loading, before the first request
----@field tasks? table<string, fun(task: moonclave.task)>  run on the leader only
----@field stop? fun()                called when a newer version takes over, or the node stops
----@field on_event? fun(event: moonclave.event) called for events of this node, after loading. It
----  cannot wait
----@field globals? string[] the globals that handlers and tasks may set. Setting another one raises
----  an error
----@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error? says
----  which of [the app's users](users.md) sends an HTTP request that has no token of the cluster;
----  nil: nobody. It may wait, and rejects with `error { code = "unauthorized" }`
----@field access? table<string, moonclave.role|"public"|"user"|"internal"> says
----  [who may call what](security.md#access-rules). A key is a command, a query, a route,
----  "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands and queries, or SUBSCRIBE
----  for subscriptions on the Redis port. A key that covers nothing is an error. The rules apply to
----  clients, not to the app's own handlers, tasks and timers
+---@field routes? table<string, moonclave.handler> The handler for each route, by the route's method
+---  and path.
+---@field start? fun(config: table) Runs in each worker process after `api.lua` has loaded, before
+---  the first request.
+---@field tasks? table<string, fun(task: moonclave.task)> Long-running
+---  [background functions](routes.md#tasks) that run only on the leader, by name.
+---@field stop? fun() Runs when a newer version of the app takes over, and when the node shuts down.
+---@field on_event? fun(event: moonclave.event) Receives each event that occurs on this node after
+---  `api.lua` has loaded. It must not call functions that wait.
+---@field globals? string[] The names of the global variables that handlers and tasks may assign.
+---  Assigning any other global raises an error.
+---@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error?
+---  Identifies the [user](users.md) behind an HTTP request that has no cluster token. It returns
+---  the user, returns nil for an anonymous request, or rejects the request with
+---  `error { code = "unauthorized" }`. It can wait for queries and HTTP requests.
+---@field access? table<string, moonclave.role|"public"|"user"|"internal"> The
+---  [access rules](security.md#access-rules), which determine who may call what. Each key is a
+---  command, a query, a route, "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands
+---  and queries, or "SUBSCRIBE" for Redis subscriptions. A key that matches nothing is an error.
+---  The rules do not apply to the app's own handlers, tasks and timers.
 ---@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }
----  lets pages of these origins use the app, with cookies if `credentials`. They may also send
----  `headers`, and read the headers of `expose`
----@field require_key? true|string[] the commands and routes that HTTP clients must call with an
----  Idempotency-Key, as in { "pay", "POST /orders" }. true: all commands, and all routes except for
----  GET, HEAD and OPTIONS. A command may have a session instead. Like `access`, it does not apply
----  to the commands that the app's own handlers send
----@field secrets? string[] the names that moonclave.secret may be given. Each node must have all of
----  them
+---  Allows web pages from [other origins](routes.md#cross-origin-requests-cors) to use the app.
+---@field require_key? true|string[] The commands and routes for which HTTP clients must send an
+---  `Idempotency-Key`, as in `{ "pay", "POST /orders" }`. The value true selects all commands, and
+---  all routes except GET, HEAD and OPTIONS. Commands that are sent in a session or by the app's
+---  own handlers are exempt.
+---@field secrets? string[] The names of the [secrets](routes.md#secrets) that the app reads with
+---  `moonclave.secret`. Every node must have all of them.
 
+---The [role](security.md#roles) of a token. Each role includes the permissions of the roles before
+---it.
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
----[Who has made a call](security.md#identifying-the-caller). The role "internal" stands for the app itself,
----as in timers and tasks. On a node without a secret, clients are admins with an empty name, except
----for the users and visitors of an app with api.authenticate.
+---The identity of the sender of a request, which is available as `ctx.caller` and `request.caller`.
+---On a node without a secret, every client has the role "admin" and an empty name, except for the
+---users and anonymous visitors of an app that defines `api.authenticate`.
 ---@class moonclave.caller
----@field role moonclave.role|"user"|"anonymous"|"internal"
----@field name string the name of the token, the id of the user, "operator" for the secret, or ""
+---@field role moonclave.role|"user"|"anonymous"|"internal" The role of the caller's token, or the
+---  kind of caller. The role "internal" means the app itself, as in a timer or task.
+---@field name string The name of the caller's token, the id of the user, or "operator" for a client
+---  that has the cluster's secret. For other callers, it is empty.
 
----A user of the app: plain data of at most 4 KiB, with any fields besides these. Each of its
----commands logs a copy.
+---A signed-in user, as returned by `api.authenticate`. You can add fields of your own, up to a
+---total of 4 KiB of plain data. Keep the table small, because it is written to the log with each of
+---the user's commands.
 ---@class moonclave.user
----@field id string         1 to 255 bytes
----@field expires? integer in milliseconds since 1970: the user's requests and streams are rejected
----  from then on
+---@field id string The unique id of the user, from 1 to 255 bytes long.
+---@field expires? integer The time at which the sign-in expires, in milliseconds since 1970. From
+---  then on, the user's requests and streams are rejected.
 
----Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait
----while it computes or blocks. After api_stall_ms (5 s) without a wait, the worker is replaced, and
----all requests that it has begun fail. A handler waits in cluster.command, cluster.query and sleep;
----or in coroutine.yield(), until a callback of luv resumes it.
+---A function that handles the HTTP requests for a [route](routes.md). It returns the status, the
+---body, and optionally a table of headers, whose values are strings, numbers or lists of strings.
 ---
----It returns the status, the body and headers. A table is sent as JSON. A string is sent as
----text/plain or as bytes, depending on its content, unless the headers have a content-type. So a
----page needs `["content-type"] = "text/html"`.
+---If a handler returns a table as the body, it is sent as JSON. A string is sent as plain text or
+---as binary data, depending on its content, so an HTML page needs the header
+---`["content-type"] = "text/html"`. With status 200 and no headers, the body can also be
+---[a stream](routes.md#streaming-responses).
 ---
----With the status 200 and no headers, the body may be [a stream](users.md#streams-from-a-handler):
----the iterator of cluster.live, or a function that gets `send(data, { event = ..., id = ... })`.
+---To respond with an error, a handler raises a table such as
+---`{ code = "sold_out", status = 410, message = "none left" }`. Without a `status`,
+---`cluster.http_status` chooses one. Any other error is logged, and results in status 500. The
+---message and traceback of a `command_failed` error are also logged, and a client needs the
+---`operate` role to see them.
 ---
----error{ code = "sold_out", status = 410, message = "none left" } is sent to the client; without a
----status, the status is that of cluster.http_status. So assert(cluster.command(...)) passes errors
----on. Any other error is 500, and is logged. Below the role operate, a client gets no text or
----traceback of a command_failed: they are logged, too.
----@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string,
----  string|number|string[]>?
+---Each request runs in its own coroutine. Other handlers can run while it waits in a function such
+---as `cluster.command` or `sleep`, or in `coroutine.yield()` for a luv callback. If a handler
+---computes or blocks for `api_stall_ms` (5 seconds by default), its
+---[worker process is replaced](routes.md#when-a-worker-crashes-or-hangs).
+---@alias moonclave.handler fun(request: moonclave.request): integer, any, table?
 
----A task starts when its node leads and is ready, in one worker. It is cancelled where it waits:
----when the node no longer leads, at a deploy, when its worker is replaced and when the node stops.
----Its to-be-closed variables are closed then, and cannot wait. A task that raises starts again
----after a pause, which doubles from 100 ms to 30 s. A task that returns runs again when the tasks
----next start. `moonclave status` and `health` show the tasks.
+---The argument of a function in `api.tasks`. A [task](routes.md#tasks) starts in one worker process
+---when its node has become the leader and is ready.
 ---
----Every command that a task sends with cluster.command is fenced: it is applied before any command
----of a later leader, or never. HTTP requests are not fenced: send task.term, or an id of the job,
----for the server to check. A task has no role, so it cannot use cluster.admin.
+---A task is cancelled when its node loses leadership or stops, when you deploy, and when its worker
+---is replaced. Cancellation happens while the task is waiting, and closes its to-be-closed
+---variables, whose handlers cannot wait. A task that raises an error is restarted after a delay
+---that doubles from 100 ms to 30 seconds. A task that returns does not run again until all tasks
+---are restarted.
+---
+---The commands of a task are fenced: each is applied before any command of a later leader, or not
+---at all. Its HTTP requests have no such protection, so include `task.term` or a job id for the
+---other service to check. A task has no role, and therefore cannot use `cluster.admin`.
 ---@class moonclave.task
----@field name string
----@field term integer  in which this node leads, as in ctx.term
+---@field name string The name of the task in `api.tasks`.
+---@field term integer The election term in which this node is the leader. It is comparable with
+---  `ctx.term`.
 
----An event of this node. `moonclave help monitoring/events` lists the types and their data.
+---An event on this node, as passed to `api.on_event`.
+---[The monitoring reference](monitoring.md#events) lists all types of events.
 ---@class moonclave.event
----@field id integer       increases by one; starts again when the node restarts
----@field type string      "leader", "configuration", "disk_full" ...
----@field node string      this node's id
----@field time_ms integer  the node's wall clock
----@field data table
+---@field id integer The sequence number of the event. The numbering starts over when the node
+---  restarts.
+---@field type string The type of the event, such as "leader", "configuration" or "disk_full".
+---@field node string The id of the node on which the event occurred.
+---@field time_ms integer The time of the event by the node's system clock, in milliseconds since
+---  1970.
+---@field data table The details of the event, which depend on its type.
 
+---An HTTP request, as passed to a route's handler and to `api.authenticate`.
 ---@class moonclave.request
----@field method string                  "GET"; "HEAD" if a GET route serves one
----@field path string                    as sent, not decoded
----@field params table<string, string>   percent-decoded: any bytes
----@field query table<string, string>    decoded; the last of equal names
----@field headers table<string, string>  names in lower case; equal names as one list
----@field cookies table<string, string>  percent-decoded; the first of equal names
----@field body string                    any bytes; gzip is unpacked
----@field address string the client's address without a port: "127.0.0.1"; see --trusted-proxies
----@field caller moonclave.caller who sends the request. The handler's commands and queries get it
----  as ctx.caller
----@field user? moonclave.user from api.authenticate. The handler's commands and queries get it as
----  ctx.user
+---@field method string The HTTP method, such as "GET". It is "HEAD" when a GET route serves a HEAD
+---  request.
+---@field path string The path exactly as the client sent it, without percent-decoding.
+---@field params table<string, string> The values of the route's `:name` and `*name` parameters.
+---  They are percent-decoded, and can contain arbitrary bytes.
+---@field query table<string, string> The decoded parameters of the query string. If a name is
+---  repeated, the last value is used.
+---@field headers table<string, string> The request headers, by lowercase name. The values of a
+---  repeated header are joined into one string.
+---@field cookies table<string, string> The percent-decoded cookies, by name. If a name is repeated,
+---  the first value is used.
+---@field body string The request body. A body that was sent with gzip has already been
+---  decompressed.
+---@field address string The IP address of the client, without a port. Behind a proxy, set
+---  `--trusted-proxies` to get the original address.
+---@field caller moonclave.caller The role and name of the client. The handler's commands and
+---  queries receive them as `ctx.caller`.
+---@field user? moonclave.user The user that `api.authenticate` returned. The handler's commands and
+---  queries receive it as `ctx.user`.
 local request = {}
 
----The body as JSON. An absent or null value is nil, bytes are {"$bytes": base64}. nil and an error
----if it is not JSON.
----@return any value
----@return moonclave.error? err
+---Parses the request body as JSON. An object of the form `{"$bytes": BASE64}` is decoded to a
+---binary string.
+---@return any value The decoded body, or nil if it is absent, null or invalid.
+---@return moonclave.error? err An error if the body is not valid JSON. Raising it responds with
+---  status 400.
 function request:json() end
 
----Waits for at least this many milliseconds. Other handlers run meanwhile.
----@param ms number
+---Pauses the current handler, action or task. Other handlers keep running in the meantime.
+---@param ms number The minimum time to wait, in milliseconds.
 function sleep(ms) end
 
 ---@class moonclave.global
 moonclave = {}
 
----JSON's null, as in fsm.lua. The global `null` is the same value.
+---The value that represents JSON's null. The global `null` is the same value.
 ---@type userdata
 moonclave.null = nil
 
----Returns one of api.secrets: the node's environment variable of that name, or else that file in
----the folder of `start --app-secrets`. It can be called while api.lua loads. In `check` and the dry
----run of `deploy` it is a stand-in.
----@param name string  capitals, digits and _
+---Returns the value of a [secret](routes.md#secrets). The value comes from the node's environment
+---variable of that name, or otherwise from a file in the `--app-secrets` directory. You can call
+---this function while `api.lua` loads. In `moonclave check` and the dry run of a deploy, it returns
+---a placeholder.
+---@param name string A name that is listed in `api.secrets`, in uppercase letters, digits and
+---  underscores.
 ---@return string
 function moonclave.secret(name) end
 
+---The options of `moonclave.cookie`.
 ---@class moonclave.cookie.options
----@field max_age_s? integer  without it, the cookie ends with the browser's session
----@field path? string  ("/")
----@field domain? string  also send it to the subdomains of this domain
----@field same_site? "Strict"|"Lax"|"None"  ("Lax")
----@field secure? boolean  false: also send it over plain HTTP
----@field http_only? boolean  false: scripts of the page may read it
+---@field max_age_s? integer The lifetime of the cookie in seconds. By default, it lasts until the
+---  browser session ends.
+---@field path? string The path under which the browser sends the cookie. The default is "/".
+---@field domain? string If set, the browser sends the cookie to this domain and all of its
+---  subdomains.
+---@field same_site? "Strict"|"Lax"|"None" The cookie's SameSite attribute, which restricts
+---  cross-site requests. The default is "Lax".
+---@field secure? boolean Set this to false to let the browser send the cookie over plain HTTP.
+---@field http_only? boolean Set this to false to let JavaScript read the cookie.
 
----Returns the value for a header Set-Cookie: `return 204, nil, { ["set-cookie"] =
----moonclave.cookie("a", "1") }`. Bytes that a cookie cannot hold are percent-encoded. It raises an
----error for a cookie that browsers would drop.
----@param name string
----@param value? string  nil removes the cookie
----@param options? moonclave.cookie.options
+---Builds the value of a `Set-Cookie` header. It raises an error for a cookie that browsers would
+---ignore.
+---
+---    return 204, nil, { ["set-cookie"] = moonclave.cookie("theme", "dark") }
+---@param name string The name of the cookie.
+---@param value? string The value of the cookie, or nil to delete it. Characters that are not
+---  allowed in cookies are percent-encoded.
+---@param options? moonclave.cookie.options The lifetime and other attributes of the cookie.
 ---@return string
 function moonclave.cookie(name, value, options) end
 
----The same as `key` in fsm.lua.
----@param ... string|number
+---Combines several values into a compound key, exactly as [`key`](#key) does in `fsm.lua`.
+---@param ... string|number The parts of the key, with the most significant part first.
 ---@return string
 function moonclave.key(...) end
 
----The same as `unkey` in fsm.lua.
----@param key string
+---Splits a compound key into its parts, exactly as [`unkey`](#unkey) does in `fsm.lua`.
+---@param key string A string that `key` or `moonclave.key` has returned.
 ---@return string|number ...
 function moonclave.unkey(key) end
 
----Marks a table as a JSON object. Without the mark, a table that is empty or has the keys 1..n is
----sent as an array.
+---Marks a table as a JSON object. Without this mark, a table is sent as an array if it is empty or
+---its keys are 1 to n.
 ---@generic T: table
----@param table? T
----@return T
+---@param table? T The table to mark. The default is a new, empty table.
+---@return T table The marked table.
 function moonclave.object(table) end
 
----Marks a table as a JSON array, so that a module can serve both fsm.lua and api.lua.
+---Marks a table as a JSON array. Lists do not need this mark in `api.lua`, but the function lets
+---you share code with `fsm.lua`.
 ---@generic T: table
----@param table? T
----@return T
+---@param table? T The table to mark. The default is a new, empty table.
+---@return T table The marked table.
 function moonclave.array(table) end

@@ -3,59 +3,70 @@
 --[[
 ## Modules, in fsm.lua
 
-`local fsm = require "moonclave.app" { version = 1 }` begins every app. It returns the given table,
-with empty `commands`, `queries` and `arguments`, and with these functions for nested calls and
-[modules](modules.md).
+Every app begins with `local fsm = require "moonclave.app" { version = 1 }`. The resulting table has
+empty `commands`, `queries` and `arguments` tables for you to fill. It also has the following
+functions, which add [modules](modules.md) and call one command from another.
 ]]
 
 ---@class moonclave.app: moonclave.fsm
 local fsm = {}
 
----Adds a module while fsm.lua loads. Its state is state[name], and its commands and queries are
----"name.take" and so on.
----@param name string  lower-case letters, digits and _
----@param module table|fun(name: string, options: table): table
----@param options? table  for the module
----@return table calls a function for each command and query, which works like fsm.command; and the
----  module's exports
+---Adds a [module](modules.md) to the app. Call it at the top level of `fsm.lua`. The module keeps
+---its data in `state[name]`, and its commands and queries get the name as a prefix, as in
+---`tickets.push`.
+---@param name string The name of this instance of the module, in lowercase letters, digits and
+---  underscores.
+---@param module table|fun(name: string, options: table): table The module, such as the result of
+---  `require "moonclave.queue"`.
+---@param options? table The options to pass to the module.
+---@return table calls A table with the module's exports, and a function for each of its commands
+---  and queries. These functions return the same results as `fsm.command`.
 function fsm.use(name, module, options) end
 
----Runs a command of the app or of a module, in the current transaction. If it rejects, only its own
----changes are undone. If it fails, the error is raised again.
----@param name string
----@param arguments? any  copied, and checked like those of a client
----@return any result
----@return table? err  the rejection, with its `code`; also bad_request and no_such_command
+---Runs a command of the app or a module within the current transaction. If that command rejects the
+---call, only its own changes are rolled back, and the rejection is returned. Any other error is
+---raised in the caller.
+---@param name string The full name of the command, such as "tickets.push".
+---@param arguments? any The command's arguments, which are copied and validated like those of a
+---  client.
+---@return any result The command's result, or nil if it was rejected.
+---@return table? err The rejection, if any. Its `code` is the command's own, `bad_request` or
+---  `no_such_command`.
 function fsm.command(name, arguments) end
 
----Works like fsm.command, but a failure is returned too, as a command_failed. Its `traceback` has
----one "FILE:LINE" in each line. If the caller is a user or anonymous, the error has a fixed message
----and no traceback, and its text goes to the log.
----@param name string
----@param arguments? any
----@return any result
----@return table? err
----@return true? has_failed  the command has raised an error that is not a rejection
+---Runs a command as `fsm.command` does, but also catches unexpected Lua errors. Such an error is
+---returned with the code `command_failed` and a `traceback` that has one "FILE:LINE" per line. If
+---the client is a user or is anonymous, the real message is logged, and the returned error has a
+---generic message and no traceback.
+---@param name string The full name of the command, such as "tickets.push".
+---@param arguments? any The command's arguments, which are copied and validated like those of a
+---  client.
+---@return any result The command's result, or nil if it was rejected or failed.
+---@return table? err The rejection or failure, if any.
+---@return true? has_failed True if the command raised an error other than a rejection.
 function fsm.try(name, arguments) end
 
----Works like fsm.command, for a query that is not a SELECT.
----@param name string
----@param arguments? any
----@return any result
----@return table? err
+---Runs a query of the app or a module from within a command or another query. It cannot run queries
+---that are SQL SELECT statements.
+---@param name string The full name of the query, such as "tickets.counts".
+---@param arguments? any The query's arguments, which are copied and validated like those of a
+---  client.
+---@return any result The query's result, or nil if it was rejected.
+---@return table? err The rejection, if any.
 function fsm.query(name, arguments) end
 
----Says whether fsm.command or fsm.query knows a name.
----@param name string
----@return "command"|"query"|nil
+---Checks whether a name can be called with `fsm.command` or `fsm.query`.
+---@param name string The full name of a command or query.
+---@return "command"|"query"|nil kind The kind of function that has this name, or nil if there is
+---  none.
 function fsm.has(name) end
 
----Says whether a command exists and accepts these arguments, without running it. `on_deploy` can
----use this for calls that are stored for later.
----@param name string
----@param arguments? any
----@return true? accepted
----@return string? why  if it is not accepted
+---Checks that a command exists and accepts the given arguments, without running it. Use it in
+---`on_deploy` to verify that calls which you have stored for later still work with the new version.
+---@param name string The full name of the command.
+---@param arguments? any The arguments to validate.
+---@return true? accepted True if the call is valid, and nil otherwise.
+---@return string? why The reason why the call is invalid.
 function fsm.check(name, arguments) end
 
 ---@type fun(fields: moonclave.fsm): moonclave.app

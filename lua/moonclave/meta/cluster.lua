@@ -3,131 +3,161 @@
 --[[
 ## The cluster, from api.lua
 
-`local cluster = require "moonclave.cluster"` lets handlers and tasks send commands and queries. A
-function that fails returns nil and an [error](http.md#errors).
+The module `moonclave.cluster` sends commands and queries from handlers, actions and tasks. When one
+of its functions fails, it returns nil and an [error](#moonclaveerror). Functions that wait for the
+cluster cannot be called while `api.lua` is loading.
+
+    local cluster = require "moonclave.cluster"
 ]]
 
----An error. tostring(err) is for people, err.code for programs. An app's errors have the app's own
----code and fields.
+---An error that a function in `api.lua` returns. Test its `code` in programs, and use
+---`tostring(err)` for messages. If the app has rejected a request, the error has the code and
+---fields that the app chose.
 ---@class moonclave.error
----@field code string "not_leader", "timeout" (the outcome is unknown), "unavailable", "overloaded"
----  ...
----@field message string
----@field status? integer  the HTTP status, from 400 to 599, if the app's error has one
+---@field code string The app's own code, or a [built-in code](http.md#errors) such as "unavailable"
+---  or "overloaded". After "timeout", a command may or may not have been applied.
+---@field message string A description of the error for people to read.
+---@field status? integer The HTTP status between 400 and 599, if the app set one in its rejection.
 
+---The options of `cluster.command`.
 ---@class moonclave.command_options
----@field timeout? number    seconds; default: the setting request_timeout_ms
----@field term? integer a fence: "not_leader" unless this node leads in that ctx.term. In a task:
----  task.term
----@field key? string|false an idempotency key of the app, the same for all clients: the command is
----  done once. Default: the request's Idempotency-Key, which belongs to its client; false: no key
+---@field timeout? number How long to wait for the result, in seconds. The default comes from the
+---  setting `request_timeout_ms`.
+---@field term? integer If set, the command is rejected with "not_leader" unless this node is the
+---  leader in the given election term. A task uses `task.term` automatically.
+---@field key? string|false An
+---  [idempotency key](routes.md#choosing-the-idempotency-key-of-a-command) that is shared by all
+---  clients, or false for no key. By default, the command uses the request's `Idempotency-Key`,
+---  which is private to its client.
 
+---The options of `cluster.query` and `cluster.sql`.
 ---@class moonclave.query_options
----@field consistency? "linearizable"|"lease"|"stale"  default "linearizable"
----@field timeout? number                              seconds
+---@field consistency? "linearizable"|"lease"|"stale" How current the result must be. The default,
+---  "linearizable", sees every completed command. "lease" is faster if the setting `leases` is on,
+---  but relies on the nodes' clocks, and "stale" reads this node's data even if it is behind.
+---@field timeout? number How long to wait for the result, in seconds.
 
 ---@class moonclave.cluster
 local cluster = {}
 
----Sends a command, and waits until it is committed and applied. Only within a handler. If the
----client retries under an Idempotency-Key, the result is that of the first attempt, even if the
----arguments differ: see
----[retried handlers](apps.md#retried-handlers).
+---Sends a command to the state machine, and waits until it has been committed and applied. If a
+---client [retries its request](routes.md#retried-handlers) with the same `Idempotency-Key`, this
+---function returns the result of the first attempt, even if the arguments differ.
 ---@async
----@param command string     a name in fsm.commands
----@param arguments? any     plain data; nil is an empty table
----@param options? moonclave.command_options
----@return any result        what the command returned
----@return moonclave.error? err
+---@param command string The name of the command.
+---@param arguments? any The command's arguments, as plain data. The default is an empty table.
+---@param options? moonclave.command_options The timeout, idempotency key and fencing term.
+---@return any result The value that the command returned, or nil after an error.
+---@return moonclave.error? err The command's rejection, or an error from the cluster.
 function cluster.command(command, arguments, options) end
 
----Sends a query, and waits for its answer, which may be nil without an error. Only within a
----handler.
+---Runs a query of the state machine, and waits for its result.
 ---@async
----@param query string       a name in fsm.queries
----@param arguments? any     plain data; nil is an empty table
----@param options? moonclave.query_options
----@return any result
----@return moonclave.error? err
+---@param query string The name of the query.
+---@param arguments? any The query's arguments, as plain data. The default is an empty table.
+---@param options? moonclave.query_options The consistency and timeout of the query.
+---@return any result The value that the query returned. It can be nil even if there is no error.
+---@return moonclave.error? err The query's rejection, or an error from the cluster.
 function cluster.query(query, arguments, options) end
 
----Runs a SELECT on the tables of fsm.sql, and waits for its rows. Only within a handler or a task.
----Never build the statement from what a client has sent: pass that in `arguments`.
+---Runs a SELECT statement on the app's [SQL tables](sql.md), and waits for the rows. To prevent SQL
+---injection, pass values from clients in `arguments`, and never build the statement from them.
 ---@async
----@param statement string
----@param arguments? table   the values of its parameters: by name for `:name`, or a list for `?`
----@param options? moonclave.query_options
----@return table<string, any>[]? rows  a column that is NULL is left out
----@return moonclave.error? err
+---@param statement string The SELECT statement to run.
+---@param arguments? table The values of the statement's parameters: a table by name for `:name`, or
+---  a list for `?`.
+---@param options? moonclave.query_options The consistency and timeout of the query.
+---@return table<string, any>[]? rows The list of rows, each a table by column name. Columns that
+---  are NULL are omitted.
+---@return moonclave.error? err The error, if the statement could not be run.
 function cluster.sql(statement, arguments, options) end
 
----Iterates over the results of a query: the first at once, then each that differs. A nil result is
----`null`; a rejection by the query is `null, err`. Other errors are raised, `unavailable` after
----three times request_timeout_ms.
+---Follows a [live query](apps.md#live-queries). The iterator returns the current result first, and
+---then waits for each change. A handler can also return the iterator to
+---[stream the results](routes.md#streaming-responses) to its client.
 ---
----With `timeout`, the loop ends after so many seconds without a new result. With `immediate`, there
----is no minimum interval after a run of less than 1 ms, so the query may run after every command.
----That suits a task that waits for work, but not a query whose arguments a client chooses.
----`immediate` has no effect on an iterator that a handler returns as a stream.
+---So that a `for` loop does not end early, the iterator returns `null` for a nil result, and
+---`null, err` if the query rejects. It raises all other errors. If the cluster is unavailable, it
+---keeps trying for three times `request_timeout_ms` before it raises `unavailable`.
+---
+---A live query normally waits for a minimum interval between runs. The option `immediate` removes
+---this interval for a query that takes less than 1 ms, so it can run after every command. Use it in
+---a task that waits for work, but not if a client chooses the arguments. It has no effect on an
+---iterator that is returned as a stream.
 ---@async
----@param query string
----@param arguments? any
----@param options? { timeout?: number, immediate?: boolean }
----@return fun(): any, moonclave.error?
+---@param query string The name of the query.
+---@param arguments? any The query's arguments, as plain data.
+---@param options? { timeout?: number, immediate?: boolean } With `timeout`, the loop ends after
+---  that many seconds without a new result. With `immediate`, fast queries run again without a
+---  delay.
+---@return fun(): any, moonclave.error? iterator An iterator over the query's results.
 function cluster.live(query, arguments, options) end
 
----Changes the cluster itself, through the leader, and waits until that is done: "add" {id, address,
----learner?, labels?, force?}, "remove" {id, force?}, "promote" {id, force?}, "demote" {id, force?},
----"address" {id, address}, "priority" {id, priority}, "labels" {id, labels}, "set" {voters,
----force?}, "transfer" {id?}. "snapshot" takes a snapshot on this node. "config" {name = value}
----changes settings: the cluster's, or this node's own until it restarts; a value is a number or a
----text ("64MiB"). Only within a handler, whose client needs the role for the action
----(guide/reference/security.md).
+---Performs an administrative operation on the cluster, and waits until it is complete. Only a
+---handler can call this function, and the handler's client must have the [role](security.md#roles)
+---that the operation requires.
+---
+---The membership operations take the `id` of a node. "add" also takes an `address`, and optionally
+---`learner` and `labels`. "remove", "promote" and "demote" need nothing else, while "address",
+---"priority" and "labels" take the new value in a field of the same name. "set" takes a list of
+---`voters` instead of an id. The operations that add or remove nodes or votes also accept `force`.
+---
+---The operation "transfer" hands leadership to another node, which you can choose with `id`.
+---"snapshot" takes a snapshot on this node. "config" takes new values by setting name, as numbers
+---or as text such as "64MiB". A change to a per-node setting applies only to this node, until it
+---restarts.
 ---@async
----@param action string
----@param arguments? table<string, any>
----@param options? { timeout?: number }
----@return any result { index = of the configuration }, { leader = }, { index =, size = of the
----  snapshot }, { index = at which the cluster's settings changed } or { id = of this node }
----@return moonclave.error? err
+---@param action string The name of the operation, such as "add" or "transfer".
+---@param arguments? table<string, any> The arguments of the operation, by name.
+---@param options? { timeout?: number } The `timeout` is how long to wait, in seconds.
+---@return any result A table with the log `index` of a change to the members or the cluster's
+---  settings, the new `leader` after a transfer, the `index` and `size` of a snapshot, or the `id`
+---  of the node whose own settings changed.
+---@return moonclave.error? err The error, if the operation was rejected or timed out.
 function cluster.admin(action, arguments, options) end
 
----The HTTP status for an error. 503 and 429: certainly not done; 504: unknown. An error of the app
----gives its `status` (from 400 to 599); without one 409, except for codes like "not_found", which
----is 404.
----@param err moonclave.error|string
+---Returns the HTTP status that corresponds to an error. For an app's rejection, this is the error's
+---own `status` if it has one. Otherwise it is 409, except for well-known codes such as "not_found"
+---(404). For errors from the cluster, 429 and 503 mean that the command was not applied, and 504
+---means that its outcome is unknown.
+---@param err moonclave.error|string An error, or only its code.
 ---@return integer status
 function cluster.http_status(err) end
 
----What GET /v1/status shows: role, term, leader, indexes.
+---Returns the status of this node, including its role, term, leader and log indexes. The table has
+---the same fields as the response to `GET /v1/status`.
 ---@return table<string, any>
 function cluster.status() end
 
----What GET /v1/members shows.
+---Returns the list of the cluster's members, with the same fields as the response to
+---`GET /v1/members`.
 ---@return table[]
 function cluster.members() end
 
+---The description of one setting in the result of `cluster.config`.
 ---@class moonclave.setting
----@field value integer
----@field default integer
----@field min integer
----@field max integer
----@field unit string           "ms", "bytes", "0 or 1" ...
----@field scope "cluster"|"node"
----@field source "default"|"file"|"flag"|"cluster"|"changed"
----@field index? integer        of the entry that changed it
----@field restart? string       why it cannot change while running
----@field started_with? integer the value of this node's flag, if the cluster's value differs
----@field help string
+---@field value integer The current value of the setting.
+---@field default integer The value that the setting has unless it is configured.
+---@field min integer The lowest value that the setting accepts.
+---@field max integer The highest value that the setting accepts.
+---@field unit string The unit of the value, such as "ms", "bytes" or "0 or 1".
+---@field scope "cluster"|"node" Whether the setting applies to the whole cluster or to one node.
+---@field source "default"|"file"|"flag"|"cluster"|"changed" Where the current value comes from.
+---@field index? integer The index of the log entry that changed the setting.
+---@field restart? string If a change to the setting requires a restart, the reason for that.
+---@field started_with? integer The value from this node's command line, if the cluster uses a
+---  different one.
+---@field help string A short explanation of the setting.
 
----What GET /v1/config shows: all settings, as this node has them.
+---Returns all settings as this node sees them, with the same fields as the response to
+---`GET /v1/config`.
 ---@return { applied_index: integer, id: string, settings: table<string, moonclave.setting> }
 function cluster.config() end
 
----Writes a line to the node's log, with the values separated by spaces, and tables as `log` in
----fsm.lua writes them. `print` does the same at the level info.
----@param level "debug"|"info"|"warn"|"error"
----@param ... any
+---Writes a line to the node's log output. `print` does the same at the level "info".
+---@param level "debug"|"info"|"warn"|"error" The log level of the line.
+---@param ... any The values to write, separated by spaces. Tables are written in Lua syntax, and
+---  truncated if they are large.
 function cluster.log(level, ...) end
 
 return cluster

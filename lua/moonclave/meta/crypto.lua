@@ -3,57 +3,67 @@
 --[[
 ## Cryptography, in api.lua
 
-`local crypto = require "moonclave.crypto"` uses OpenSSL. Strings may hold any bytes.
+The module `moonclave.crypto` provides secure random values, hashes and password hashing, based on
+OpenSSL. All of its functions accept binary strings.
+
+    local crypto = require "moonclave.crypto"
 ]]
 local crypto = {}
 
----Returns bytes that nobody can guess. In the test kit they follow from the seed.
----@param size integer  at most 65536
+---Returns cryptographically secure random bytes. In the test kit, the bytes are derived from the
+---seed instead, so that tests are repeatable.
+---@param size integer The number of bytes, at most 65,536.
 ---@return string
 function crypto.random(size) end
 
----Returns 32 random bytes as text that fits into a URL or a cookie: for a session, or a link that
----resets a password.
+---Returns an unguessable token, for example for a session or a password reset link. It consists of
+---32 random bytes, encoded as text that is safe in URLs and cookies.
 ---@return string
 function crypto.token() end
 
----Returns the SHA-256 of the text, as 32 bytes. It is too fast for passwords: use
----crypto.hash_password for those.
----@param text string
+---Returns the SHA-256 hash of a string as 32 raw bytes. SHA-256 is too fast to protect passwords,
+---so use `crypto.hash_password` for those.
+---@param text string The data to hash.
 ---@return string
 function crypto.sha256(text) end
 
----Returns the HMAC of the text with SHA-256, as 32 bytes.
----@param key string
----@param text string
+---Returns the HMAC-SHA256 of a message as 32 raw bytes, for example to verify the signature of a
+---webhook.
+---@param key string The secret key.
+---@param text string The message to authenticate.
 ---@return string
 function crypto.hmac(key, text) end
 
----Returns two lowercase hexadecimal digits for each byte.
----@param bytes string
+---Encodes a string in hexadecimal, with two lowercase digits for each byte.
+---@param bytes string The data to encode.
 ---@return string
 function crypto.hex(bytes) end
 
----Compares in a time that depends only on the sizes. Use it for signatures and tokens, in place of
----==.
----@param a string
----@param b string
+---Returns true if two strings are equal. Use it instead of `==` for signatures and tokens: its
+---running time depends only on the lengths, so it reveals nothing about the contents.
+---@param a string The first string to compare.
+---@param b string The second string to compare.
 ---@return boolean
 function crypto.equal(a, b) end
 
----Returns a salted hash to store in place of the password: "$scrypt$ln=14,r=8,p=5$...". It takes
----about a quarter of a second and 16 MiB, on another thread, so other handlers run meanwhile. Users
----and anonymous addresses take turns. If 64 hashes wait in the worker, the one whose turn is last
----raises an error that the client gets as 503. A password of more than 4096 bytes gets 400.
----@param password string
----@return string
+---Computes a salted scrypt hash that you can store instead of a password. This takes about a
+---quarter of a second and 16 MiB of memory. It runs on another thread, so other handlers are not
+---delayed.
+---
+---When several password hashes are waiting, they are scheduled fairly among users and anonymous
+---addresses. If 64 are waiting in one worker, the last in line raises an error, which its client
+---receives as status 503.
+---@param password string The password to hash. More than 4,096 bytes raise an error with status
+---  400.
+---@return string hash The hash with its salt and parameters, in the form
+---  "$scrypt$ln=14,r=8,p=5$...".
 function crypto.hash_password(password) end
 
----Is this the password of a hash from crypto.hash_password? It waits like that function. For a user
----who does not exist, pass nil: the answer is false and takes as long, so its time does not tell
----who has an account.
----@param password string
----@param hash string?
+---Returns true if a password matches a hash from `crypto.hash_password`. It takes as long as
+---hashing, and has the same limits.
+---@param password string The password that the user has entered.
+---@param hash string? The stored hash, or nil if the user does not exist. With nil, the function
+---  takes just as long to return false, so the response time does not reveal who has an account.
 ---@return boolean
 function crypto.verify_password(password, hash) end
 

@@ -3,9 +3,9 @@
 --[[
 ## In fsm.lua
 
-The state machine runs in a sandbox, so that every node computes the same result. It has no files,
-network, wall clock or coroutines. `require` loads the app's files and [its rocks](libraries.md).
-The sandbox has these parts of Lua 5.4:
+The [state machine](apps.md) runs in a sandbox, so that every node computes the same result. It has
+no access to files, the network, the system clock or coroutines. `require` loads the app's own files
+and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 
 - globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall print rawequal rawget
   rawlen rawset require select setmetatable tonumber tostring type xpcall`
@@ -20,375 +20,414 @@ The sandbox has these parts of Lua 5.4:
 - package: `config`
 ]]
 
----What fsm.lua returns. Commands change the state, through the log, in the same way on every node;
----queries read it.
+---The definition of an app's [state machine](apps.md), which `fsm.lua` returns.
 ---
----`moonclave deploy` replaces the running version. If the new `version` is higher, `migrate` is
----called once on every node, in one transaction, with the state and its version. It returns the
----state, or a table to replace the state. If migrate raises an error, every node rejects the new
----version, and nothing changes. Without a migrate, the state stays as it is. migrate has its own
----budget (migrate_steps_max); commands and queries wait meanwhile. `init` is not called.
----
----If the new `version` is lower, the running app converts the state instead: `rollback[3]` undoes
----version 3, and returns the state of version 2. The deploy is rejected if a step is missing.
----
----To reject, a command or query calls `error { code = "...", message = "..." }`. The table is sent
----to the client as it is, with `status` (for HTTP, from 400 to 599) and any other fields. The code
----"bad_request" is for wrong arguments. Any other raised error is a failure: `command_failed`. A
----function may also pass on the results of a rejected nested call, as in `return queue.push(job)`.
----Any other second result after nil or false is a failure.
----
----`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to =
----"integer" } }`. Other names and types are then rejected (bad_request), and text is converted to a
----number or boolean: `?from=10` gives 10. A table in place of a type says more: see
----moonclave.argument. Null counts as absent, unless the type is "any". The arguments of a command
----or query that is not listed are not checked.
+---A command or query rejects a request by calling `error { code = "...", message = "..." }`. The
+---client receives this table with all of its fields, and an optional `status` between 400 and 599
+---sets the HTTP status. Any other Lua error reaches the client as `command_failed`. In both cases,
+---the command's changes are rolled back. See [Errors](apps.md#errors).
 ---@class moonclave.fsm
----@field version? integer of the form of the app's data; default 0
----@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table converts
----  the state
----@field rollback? table<integer, fun(state: table, ctx: moonclave.context): table> undoes each
----  version
----@field init? fun(config: table, ctx: moonclave.context): table                the first state
----@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any,
----  any>
----@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any,
----  any>
----@field arguments? table<string, table<string, moonclave.type|moonclave.argument>> of commands and
----  queries
----@field redis? table<string, "command"|"query"|table> the names that the Redis port serves:
----  `moonclave help redis`
----@field sql? moonclave.sql tables on disk, and the SELECTs that read them:
----  `moonclave help guide/sql`
----@field on_deploy? fun(state: table, ctx: moonclave.context): any, any runs after init and in
----  each deploy, which it may reject with `error { code = "...", message = "..." }`
----@field health? fun(state: table, ctx: moonclave.context): moonclave.problem[]? returns the app's
----  [own problems](monitoring.md#the-apps-own-problems). It is read-only, and may take
----  100,000 steps
+---@field version? integer The version of the structure of the app's data. Increase it when a deploy
+---  has to [migrate the state](deploys.md#versions-and-migrations). The default is 0.
+---@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table Converts
+---  the state when a higher version is deployed, and returns the state or a table to replace it. If
+---  it raises an error, the deploy is rejected and nothing changes.
+---@field rollback? table<integer, fun(state: table, ctx: moonclave.context): table> The functions
+---  that [undo migrations](deploys.md#rollbacks) when a lower version is deployed. For example,
+---  `rollback[3]` converts the state from version 3 to version 2, and returns it.
+---@field init? fun(config: table, ctx: moonclave.context): table Returns the initial state. It is
+---  called when the cluster is created, but not in a deploy.
+---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any>
+---  The functions that change the state, by name. Every node applies each command as one
+---  transaction.
+---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any> The
+---  functions that read the state without changing it, by name.
+---@field arguments? table<string, table<string, moonclave.type|moonclave.argument>> The
+---  [argument declarations](apps.md#arguments) of each command and query, as in
+---  `{ buy = { name = "string" } }`. A request that does not match is rejected with `bad_request`.
+---  Functions without a declaration accept any arguments.
+---@field redis? table<string, "command"|"query"|table> The commands and queries that clients can
+---  call through [the Redis port](redis.md).
+---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
+---  them.
+---@field on_deploy? fun(state: table, ctx: moonclave.context): any Runs after `init` and during
+---  every deploy. It can reject the deploy with `error { code = "...", message = "..." }`.
+---@field health? fun(state: table, ctx: moonclave.context): moonclave.problem[]? Returns the
+---  problems that the app wants to show in
+---  [`moonclave health`](monitoring.md#the-apps-own-problems). It cannot change the state, and is
+---  limited to 100,000 steps.
 
----A problem that `fsm.health` or the `health` of a module reports.
+---A problem that the `health` function of an app or module reports to operators.
 ---@class moonclave.problem
----@field code string lower-case letters, digits and _, at most 40. It becomes a label of a metric,
----  so use a few fixed words
----@field message string what is wrong, and what to do. The role `read` sees it, so it must not
----  contain the data of users
----@field severity? "note"|"warning"|"critical" default "warning". A note leaves the cluster healthy
----@field count? integer how many things have this problem; default 1. With 0, it is not reported
----@field detail? string  ids or error texts, which only the role `operate` sees
+---@field code string The kind of problem, in at most 40 lowercase letters, digits and underscores.
+---  It becomes the label of a metric, so use only a few fixed values.
+---@field message string An explanation of what is wrong and how to fix it. Clients with the `read`
+---  role can see it, so it must not contain user data.
+---@field severity? "note"|"warning"|"critical" How serious the problem is. The default is
+---  "warning". A cluster that has only notes counts as healthy.
+---@field count? integer The number of affected items, 1 by default. A problem with a count of 0 is
+---  not reported.
+---@field detail? string Further information, such as ids or error messages. A client needs the
+---  `operate` role to see it.
 
----`fsm.sql`: tables on disk, which commands read and write with `ctx.sql`, and SELECTs search.
+---The value of `fsm.sql`, which declares the app's [SQL tables](sql.md). The tables are stored on
+---disk. Commands access their rows through `ctx.sql`, and SELECT statements can search them.
 ---@class moonclave.sql
----@field tables table<string, moonclave.sql_table>  by name, in lower case
----@field queries? table<string, string> SELECTs by name, which are served as queries; `:name` is an
----  argument
+---@field tables table<string, moonclave.sql_table> The table declarations, by name. Names must be
+---  in lowercase.
+---@field queries? table<string, string> SELECT statements that clients can run as queries, by name.
+---  In a statement, `:name` stands for an argument of the query.
 
----A table of `fsm.sql`. Each row also has `_index` and `_number`, which say where in the log it was
----written.
+---The declaration of one table in `fsm.sql.tables`. Besides the declared columns, every row has
+---`_index` and `_number`, which identify the position in the log at which the row was written.
 ---@class moonclave.sql_table
----@field columns table<string, string|{ type: string, default: any }> "boolean", "bytes",
----  "integer", "number" or "string"; "string?" may be missing. A default replaces a missing value,
----  also in the existing rows when a deploy adds the column
----@field key string[]        the columns that identify a row: integers and strings
----@field indexes? string[][]  more orders in which SELECTs find rows quickly
----@field keep_ms? integer    a row is deleted so long after it was last written
+---@field columns table<string, string|{ type: string, default: any }> The type of each column:
+---  "boolean", "bytes", "integer", "number" or "string". A question mark, as in "string?", makes
+---  the column optional. A `default` is used when a value is omitted, and for existing rows when a
+---  deploy adds the column.
+---@field key string[] The columns of the primary key, which must be integers or strings.
+---@field indexes? string[][] Secondary indexes that speed up SELECT statements. Each index is a
+---  list of columns.
+---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
+---  written.
 
+---The name of a type in an [argument declaration](apps.md#arguments).
 ---@alias moonclave.type "any"|"boolean"|"integer"|"list"|"number"|"string"|"table"
 
----One argument in `fsm.arguments`: `{ type = "integer", default = 10, min = 1, max = 100 }`.
+---The declaration of one argument in `fsm.arguments`, for example
+---`{ type = "integer", default = 10, min = 1, max = 100 }`.
 ---@class moonclave.argument
----@field type moonclave.type
----@field required? boolean  a call without it is rejected
----@field default? any       its value if a call has none
----@field min? number the lowest number, or the least characters of a string or items of a list
----@field max? number        the highest number, or the most characters or items
----@field one_of? (string|integer)[]  the only values of a string or an integer
----@field fields? table<string, moonclave.type|moonclave.argument> of a table; other names are
----  rejected
----@field items? moonclave.type|moonclave.argument                  what each item of a list must be
+---@field type moonclave.type The type that the argument must have.
+---@field required? boolean If true, a request that omits the argument is rejected.
+---@field default? any The value to use when a request omits the argument.
+---@field min? number The minimum value of a number, or the minimum length of a string or list.
+---@field max? number The maximum value of a number, or the maximum length of a string or list.
+---@field one_of? (string|integer)[] The allowed values of a string or integer argument.
+---@field fields? table<string, moonclave.type|moonclave.argument> The declarations of a table
+---  argument's fields. Undeclared fields are rejected.
+---@field items? moonclave.type|moonclave.argument The declaration that every item of a list
+---  argument must match.
 
----The entry that is being applied: the same on every node.
+---The `ctx` parameter of commands and queries, which describes the current request. In a command,
+---its values are the same on every node.
 ---
----`time` never goes back, unless an operator runs `moonclave repair time`. It runs like real time,
----even if the clocks of a minority of the nodes are wrong, and it is right again after the cluster
----was stopped. Small differences are corrected slowly, by 1 % of the time that passes.
----In a query it is at most 10 ms behind, unless the query is stale. That may cost a write to the
+---`ctx.time` follows real time, even if a minority of the nodes have wrong clocks, and it catches
+---up after the cluster has been stopped. Small errors are corrected gradually, by running up to 1%
+---faster or slower. The time never decreases unless an operator runs `moonclave repair time`. In a
+---query without stale consistency, it is at most 10 ms behind, which can require a write to the
 ---log.
 ---
----`index` and `term` never go back, so they can serve as revisions and fencing tokens. They are the
----log's own numbers until a backup is restored or the cluster is recovered. Then both jump far
----ahead, and need 64 bits.
+---`ctx.index` and `ctx.term` never decrease, so you can use them as revision numbers and fencing
+---tokens. They match the index and term of the Raft log until you restore a backup or recover the
+---cluster. Both then jump far ahead, so always store them as 64-bit integers.
 ---@class moonclave.context
----@field index integer grows with each entry of the log. Timers and commands may share an entry, so
----  use ctx.new_id for ids
----@field term integer   grows with each new leader
----@field time integer   milliseconds since 1970
----@field downtime integer the total milliseconds for which the cluster has been unavailable, as in
----  a failover. It grows before any command or timer sees the time after the outage
----@field session integer  0: no session
----@field caller moonclave.caller who has sent the command or query
----@field user? moonclave.user a copy of the user, from api.authenticate; nil for tokens, timers
----  and tasks
----@field due? integer in a timer's command: the time for which the timer was set; nil if a client
----  calls the command
----@field timer? integer  in a timer's command: the timer's id
----@field denied? table<string, true> in a Redis command with `dispatches`: the names that its
----  client may not call
+---@field index integer The position of the current log entry. Several timers and a command can
+---  share an entry, so use `ctx.new_id` for unique ids.
+---@field term integer The election term, which increases with each new leader.
+---@field time integer The current time, in milliseconds since 1970.
+---@field downtime integer The total number of milliseconds for which the cluster has been
+---  unavailable. Use it to [extend deadlines after an outage](timers.md#deadlines-and-outages).
+---@field session integer The id of the client's session, or 0 if the command was sent without one.
+---@field caller moonclave.caller The role and name of the client that sent the request.
+---@field user? moonclave.user A copy of the user that `api.authenticate` returned. It is nil for
+---  anonymous clients, tokens, timers and tasks.
+---@field due? integer The time for which the running timer was set, or nil if a client sent the
+---  command.
+---@field timer? integer The id of the running timer, or nil if a client sent the command.
+---@field denied? table<string, true> The names that the client is not allowed to call. It is set
+---  only in a Redis command that is declared with `dispatches`.
 local ctx = {}
 
----Sets a timer: the command runs once, with a copy of the argument, at that time or as soon as
----possible after it. Under load, commands and queries may overtake a timer that is due. If the
----command fails or is rejected, that goes to the log and the events. Also for init and migrate.
----@param time integer  milliseconds since 1970
----@param command string
----@param argument? any
----@return integer id
+---Sets a [timer](timers.md#timers) that runs a command once at the given time. Under load, the
+---timer can run late. If the command fails or is rejected, the error is logged and reported as an
+---event. Timers can be set in commands, `init` and `migrate`.
+---@param time integer The time at which to run the command, in milliseconds since 1970.
+---@param command string The name of the command to run.
+---@param argument? any The arguments for the command. The timer stores a copy.
+---@return integer id The id of the timer, for use with `ctx.cancel`.
 function ctx.at(time, command, argument) end
 
----The same as ctx.at(ctx.time + ms, ...).
----@param ms integer
----@param command string
----@param argument? any
----@return integer id
+---Sets a [timer](timers.md#timers) that runs a command once after a delay. This is equivalent to
+---`ctx.at(ctx.time + ms, command, argument)`.
+---@param ms integer The delay in milliseconds.
+---@param command string The name of the command to run.
+---@param argument? any The arguments for the command. The timer stores a copy.
+---@return integer id The id of the timer, for use with `ctx.cancel`.
 function ctx.after(ms, command, argument) end
 
----Runs the command every `ms` from now, until the timer is cancelled. After a pause or a slow run,
----it runs once for all missed times.
----@param ms integer
----@param command string
----@param argument? any
----@return integer id
+---Sets a [timer](timers.md#timers) that runs a command at a fixed interval until it is cancelled.
+---If the timer misses several intervals, for example during an outage, it runs only once to catch
+---up.
+---@param ms integer The interval in milliseconds. The first run is one interval from now.
+---@param command string The name of the command to run.
+---@param argument? any The arguments for the command. The timer stores a copy.
+---@return integer id The id of the timer, for use with `ctx.cancel`.
 function ctx.every(ms, command, argument) end
 
----Cancels a timer.
----@param id? integer
----@return boolean pending  false: the timer has run, was cancelled before, or never existed
+---Cancels a timer, so that it does not run again.
+---@param id? integer The id that `ctx.at`, `ctx.after` or `ctx.every` returned.
+---@return boolean pending True if the timer was pending. False if it has already run, was already
+---  cancelled, or never existed.
 function ctx.cancel(id) end
 
----Sends a message to the subscribers of the Redis port on all nodes, if the command commits.
----@param channel string
----@param message string
+---Publishes a message to the subscribers of [the Redis port](redis.md) on all nodes. The message is
+---sent only if the command succeeds.
+---@param channel string The name of the channel to publish to.
+---@param message string The message that subscribers receive.
 function ctx.publish(channel, message) end
 
----Lets this command take the state above `state_bytes_max`. Use it for commands that users need in
----order to make room, and that add a little to the state first, such as one that sets an expiry.
----Such a command may also add data while disk space is low.
----@param percent integer  how far above the limit the state may then be, from 0 to 100
+---Allows the current command to grow the state beyond `state_bytes_max`, and to add data while disk
+---space is low. Use it in commands that help to free space but have to add a little data first,
+---such as a command that sets an expiry time.
+---@param percent integer The percentage by which the state may exceed its limit, from 0 to 100.
 function ctx.overdraw(percent) end
 
 ctx.sql = {}
 
----Returns a copy of the row that has this primary key, with its `_index` and `_number`, or nil. It
----sees all earlier commands and the command's own writes. Queries, init and migrate may also read.
----An unknown table, or a key that is incomplete or has a wrong type, raises an error.
----@param table string
----@param key table<string, string|integer>  a value for each column of the primary key
----@return table<string, any>?
+---Reads one row of an SQL table by its primary key. The result reflects all earlier commands and
+---the current command's own writes. Queries, `init` and `migrate` can also call it. It raises an
+---error if the table is unknown, or if the key is incomplete or has the wrong type.
+---@param table string The name of a table in `fsm.sql.tables`.
+---@param key table<string, string|integer> A value for each column of the primary key.
+---@return table<string, any>? row A copy of the row, including `_index` and `_number`, or nil if
+---  the row does not exist.
 function ctx.sql.get(table, key) end
 
----Changes some columns of a row. `null` clears a column, or sets it to its default. Raises an error
----if there is no row with this key, if a value does not fit its column, or if the key would change.
----@param table string
----@param key table<string, string|integer>
----@param values table<string, any>  the new values by column
+---Changes some columns of an existing row in an SQL table. It raises an error if the row does not
+---exist, if a value does not match its column's type, or if the primary key would change.
+---@param table string The name of a table in `fsm.sql.tables`.
+---@param key table<string, string|integer> A value for each column of the primary key.
+---@param values table<string, any> The new values, by column name. `null` clears a column, or
+---  resets it to its default if it has one.
 function ctx.sql.update(table, key, values) end
 
+---The options of `ctx.sql.range`.
 ---@class moonclave.sql_range
----@field from? string|integer the lowest value of the key's next column, inclusive
----@field to? string|integer its highest value, inclusive
----@field after? table|string|integer the last row of the previous page, or that row's key; or a
----  value of the key's next column, all of whose rows are then skipped
----@field limit? integer the most rows
----@field reverse? boolean
+---@field from? string|integer The inclusive lower bound for the first key column after the prefix.
+---@field to? string|integer The inclusive upper bound for the first key column after the prefix.
+---@field after? table|string|integer The position at which to continue when paginating: the last
+---  row of the previous page, or that row's key. You can also pass a value of the first key column
+---  after the prefix, to continue after all rows with that value.
+---@field limit? integer The maximum number of rows to return.
+---@field reverse? boolean If true, rows are returned in descending order of their keys.
 
----Iterates over the rows whose primary key begins with `prefix`, in the order of their keys. Each
----iteration finds the next row as the table is at that moment, so the loop may write to the table.
----@param table string
----@param prefix table<string, string|integer>|"all"  the first columns of the key, or "all"
----@param options? moonclave.sql_range
----@return fun(): table<string, any>?
+---Iterates over the rows of an SQL table whose primary key begins with `prefix`, in key order. You
+---can write to the table inside the loop, because each iteration looks up the next row afresh.
+---@param table string The name of a table in `fsm.sql.tables`.
+---@param prefix table<string, string|integer>|"all" Values for the leading columns of the primary
+---  key, or "all" for the whole table.
+---@param options? moonclave.sql_range The bounds, limit and direction of the iteration.
+---@return fun(): table<string, any>? iterator An iterator that returns one row at a time.
 function ctx.sql.range(table, prefix, options) end
 
----Inserts a row into a table of `fsm.sql`, or replaces the row that has its key, if the command
----commits. A wrong type, an unknown column or a missing value raises an error. Also for init and
----migrate.
----@param table string
----@param row table<string, any>  the values by column
+---Inserts a row into an SQL table, replacing any row that has the same primary key. The write is
+---part of the current transaction, which can be a command, `init` or `migrate`. It raises an error
+---if a column is unknown, a required value is missing, or a value has the wrong type.
+---@param table string The name of a table in `fsm.sql.tables`.
+---@param row table<string, any> The values of the row, by column name.
 function ctx.sql.put(table, row) end
 
----Deletes the row that has this key, if there is one and the command commits. With `range`, `key`
----has only the first columns of the key, and `range` names the next column and the values to
----delete: `{ n = "all" }`, or `{ n = { from = 1, to = 9 } }`, inclusive. `from = -math.huge` and
----`to = math.huge` leave an end open. Raises an error if a column or an end is missing.
----@param table string
----@param key table<string, string|integer>
----@param range? table<string, "all"|{ from: string|number, to: string|number }>
+---Deletes one row or a range of rows from an SQL table, as part of the current transaction.
+---Deleting a row that does not exist has no effect. It raises an error if a key column or a bound
+---is missing.
+---@param table string The name of a table in `fsm.sql.tables`.
+---@param key table<string, string|integer> A value for each column of the primary key, or only for
+---  its leading columns if you pass `range`.
+---@param range? table<string, "all"|{ from: string|number, to: string|number }> The next key column
+---  and the values to delete, as in `{ n = "all" }` or `{ n = { from = 1, to = 9 } }`. Both bounds
+---  are inclusive. Use `-math.huge` or `math.huge` for an open end.
 function ctx.sql.delete(table, key, range) end
 
----Returns an id that is higher than all earlier ones of this cluster, also within one entry and
----after a restore. Use it to name a record, a row or a job, and as a fencing token. Ids start at 1,
----have gaps, and stay below 2^53. If the command or savepoint is rolled back, its ids are given out
----again. Also for timers, init and migrate; a query cannot call it.
----@return integer id
+---Generates a [unique id](apps.md#unique-ids) for a record, a row or a job. Each id is higher than
+---all earlier ids of the cluster, even after a restore, so it can also serve as a fencing token. If
+---the command or savepoint is rolled back, its ids are handed out again. Queries cannot call this
+---function.
+---@return integer id A positive integer below 2^53. The sequence of ids has gaps.
 function ctx.new_id() end
 
----Like math.random, seeded by the entry.
+---Returns a pseudorandom number that is the same on every node. Like `math.random`, it returns a
+---float from 0 up to 1 when called without arguments, and otherwise an integer.
 ---@overload fun(): number
----@param m integer
----@param n? integer
+---@param m integer The lowest possible result. If `n` is omitted, the result is between 1 and `m`
+---  instead.
+---@param n? integer The highest possible result.
 ---@return integer
 function ctx.random(m, n) end
 
+---The options of the functions `range` and `count`.
 ---@class moonclave.range
----@field from? string|integer    the lowest key, inclusive; also with `reverse`
----@field to? string|integer      the highest key, inclusive
----@field after? string|integer the last key of the previous page: only higher keys follow; with
----  `reverse`, lower ones
----@field prefix? string
----@field limit? integer
----@field reverse? boolean
----@field fields? (string|integer)[] up to 15 keys: `range` returns these fields of each value
----  instead of the value. A missing field is nil. A value that is not a table raises an error
+---@field from? string|integer The lowest key to include, regardless of the direction.
+---@field to? string|integer The highest key to include, regardless of the direction.
+---@field after? string|integer The last key of the previous page. The iteration continues with the
+---  next higher key, or with the next lower key if `reverse` is set.
+---@field prefix? string If set, only keys that begin with this string are included.
+---@field limit? integer The maximum number of keys to include.
+---@field reverse? boolean If true, keys are visited in descending order.
+---@field fields? (string|integer)[] Up to 15 field names. `range` then returns these fields of each
+---  record instead of the record, which is faster. A missing field is nil, and a value that is not
+---  a table raises an error.
 
----JSON's null: a value within tables and lists, in the state and in results. It equals itself, and
----conditions treat it as true.
+---The value that represents JSON's null. Unlike nil, it can be stored in tables and lists.
+---Conditions treat it as true, so test for it with `value == null`.
 ---@type userdata
 null = nil
 
----The same as `null`.
+---The value that represents JSON's null. The global `null` is the same value.
 ---@type userdata
 moonclave.null = nil
 
----Marks a table as a JSON object, even if it is empty or has the keys 1..n. Returns the table; for
----nil, a new one.
+---Marks a table as a [JSON object](apps.md#objects-and-arrays), even if it is empty or its keys are
+---1 to n. It raises an error if the table is already in the state.
 ---@generic T: table
----@param table? T
----@return T
+---@param table? T The table to mark. The default is a new, empty table.
+---@return T table The marked table.
 function moonclave.object(table) end
 
----Marks a table as a JSON array. Use it for a list that may be empty when it is stored: in the
----state, an unmarked empty table is an object until the first append. Returns the table; for nil, a
----new one. Like `moonclave.object`, it raises for a table that is in the state already.
+---Marks a table as a [JSON array](apps.md#objects-and-arrays). Use it when you store a list that
+---might be empty, because the state treats an unmarked empty table as an object. It raises an error
+---if the table is already in the state.
 ---@generic T: table
----@param table? T
----@return T
+---@param table? T The table to mark. The default is a new, empty table.
+---@return T table The marked table.
 function moonclave.array(table) end
 
----Works like xpcall. If `f` raises, all its changes are undone: those of the state, of expiries,
----timers and rows, and its ctx.publish. The handler runs before that. Variables keep their values.
----Savepoints may be nested.
----To put a value back costs as much as to write it.
----@param f function
----@param handler fun(err: any): any
----@param ... any  the arguments of f
----@return boolean returned
----@return any ...  the results of f, or of the handler
+---Calls a function as `xpcall` does, and rolls back its changes if it raises an error. The rollback
+---covers the state, expiry times, timers, SQL rows and published messages, but not Lua variables.
+---Restoring a value costs as many steps as writing it. Savepoints can be nested.
+---@param f function The function to call.
+---@param handler fun(err: any): any The error handler, which runs before the rollback.
+---@param ... any The arguments to pass to `f`.
+---@return boolean returned True if `f` returned normally, and false if it raised an error.
+---@return any ... The results of `f`, or the result of the error handler.
 function moonclave.savepoint(f, handler, ...) end
 
----Lets a change outlast a rollback, such as the count of wrong guesses. `f` is called with the
----app's whole state after each rollback of a savepoint, nested call or command that is running now,
----and makes the change again. Several functions run in the order of their registration. They must
----not use tables of the state that were read earlier. If `f` fails, the caller gets that error.
----`f` is also called for a command that exceeds a limit, such as its steps or the state's size.
----@param f fun(state: table)
+---Registers a function that repeats a change after a rollback. Use it for a change that must
+---survive a rejected command, such as counting a wrong password.
+---
+---The registered function is called whenever the current command, or an enclosing savepoint or
+---nested call, is rolled back. This includes a command that exceeds its step limit or the size
+---limit of the state. Several functions run in the order of their registration. If one fails, the
+---caller receives its error.
+---@param f fun(state: table) The function that repeats the change. It receives the app's whole
+---  state, and must not use references to the state from before the rollback.
 function moonclave.on_rollback(f) end
 
----Makes the app itself the caller, as it is in a timer: ctx.user is nil, and ctx.caller has the
----role "internal". Call it within moonclave.savepoint or moonclave.limited, whose end restores the
----caller. The steps of workflows run in this way.
+---Runs the code that follows on behalf of the app instead of the client, as in a timer or a
+---workflow step. `ctx.user` becomes nil, and the role of `ctx.caller` becomes "internal". Call it
+---inside `moonclave.savepoint` or `moonclave.limited`, which restore the original caller when they
+---return.
 function moonclave.as_app() end
 
----A savepoint with a limit of its own. If `f` takes more steps or overflows the stack, it is
----undone, and the results are false and a message, without the handler. The steps count for the
----command, whose own limits are never caught.
----@param steps integer  at least 1000
----@param f function
----@param handler fun(err: any): any
----@param ... any  the arguments of f
----@return boolean returned
----@return any ...
+---Calls a function in a [savepoint](#moonclavesavepoint) that has its own step limit. If the
+---function exceeds this limit or overflows the stack, its changes are rolled back, and the call
+---returns false and a message without running the handler. The steps also count toward the
+---command's own limit, which cannot be caught.
+---@param steps integer The maximum number of steps that `f` may take. It must be at least 1,000.
+---@param f function The function to call.
+---@param handler fun(err: any): any The handler for errors that `f` raises.
+---@param ... any The arguments to pass to `f`.
+---@return boolean returned True if `f` returned normally, and false if it was rolled back.
+---@return any ... The results of `f`, the result of the handler, or a message about the limit.
 function moonclave.limited(steps, f, handler, ...) end
 
----Works like xpcall, but returns nil if `f` was ended by moonclave.stop. It undoes nothing.
----@param f function
----@param handler fun(err: any): any
----@param ... any  the arguments of f
----@return boolean? returned
----@return any ...
+---Calls a function as `xpcall` does, and allows it to exit early with `moonclave.stop`. The changes
+---that the function has made are not rolled back.
+---@param f function The function to call.
+---@param handler fun(err: any): any The handler for errors that `f` raises.
+---@param ... any The arguments to pass to `f`.
+---@return boolean? returned True if `f` returned, false if it raised an error, and nil if it was
+---  stopped.
+---@return any ... The results of `f`, or the result of the error handler.
 function moonclave.stoppable(f, handler, ...) end
 
----Ends the innermost moonclave.stoppable. No pcall or xpcall in between catches that, and no
----handler is called. Savepoints in between are undone, and to-be-closed variables are closed.
+---Exits from the innermost call of `moonclave.stoppable`. Unlike an error, this cannot be caught by
+---`pcall` or `xpcall`, and runs no error handler. Savepoints that it exits are rolled back, and
+---to-be-closed variables are closed.
 function moonclave.stop() end
 
----For functions that are replayed, such as workflows. While it is on, math.random raises, and so do
----calls of commands and queries. A change lasts until the innermost moonclave.stoppable ends.
----@param on? boolean
----@return boolean is_on
+---Turns pure mode on or off. In pure mode, `math.random` and nested calls of commands and queries
+---raise an error. This protects code that is replayed and must behave identically each time, such
+---as a workflow. The setting lasts until the innermost `moonclave.stoppable` returns.
+---@param on? boolean The new setting. Omit it to read the setting without changing it.
+---@return boolean is_on True if pure mode is on.
 function moonclave.pure(on) end
 
----A plain Lua table with the contents of `value`, a table of the state or any other. Other values
----are returned as they are.
+---Copies a table into a plain Lua table. Use it to modify data from the state without changing the
+---state.
 ---@generic T
----@param value T
+---@param value T The table to copy. Any other kind of value is returned unchanged.
 ---@return T
 function copy(value) end
 
----Iterates over a table in the order of its keys: integers, then strings. Unknown options raise an
----error. range, count, at and rank search a table of the state in O(log n). They sort a plain
----table's keys in each call.
----@param table table
----@param options? moonclave.range
----@return fun(): any, any, ...
+---Iterates over a table in the [order of its keys](apps.md#indexes), with integers before strings.
+---In a table of the state, it finds the first key in O(log n) time. An ordinary Lua table has to be
+---sorted on every call.
+---@param table table The table to iterate over.
+---@param options? moonclave.range The bounds, limit and direction of the iteration. An unknown
+---  option raises an error.
+---@return fun(): any, any, ... iterator An iterator that returns each key with its value, or with
+---  the requested `fields`.
 function range(table, options) end
 
----The number of keys in a table, or of those that range gives.
----@param table table
----@param options? moonclave.range
+---Returns the number of keys in a table. For a table of the state, this takes O(log n) time.
+---@param table table The table whose keys to count.
+---@param options? moonclave.range If given, only the keys that `range` would visit with these
+---  options are counted.
 ---@return integer
 function count(table, options) end
 
----The nth key and its value; nil if there is none.
----@param table table
----@param n integer  1 is the first, -1 the last
----@return string|integer|nil key
----@return any value
+---Returns the key and value at a position in a table's key order. For a table of the state, this
+---takes O(log n) time.
+---@param table table The table to search.
+---@param n integer The position, where 1 is the first key and -1 is the last.
+---@return string|integer|nil key The key at that position, or nil if the position is out of range.
+---@return any value The value that is stored under the key.
 function at(table, n) end
 
----The position of a key, from 1; nil if the table does not have the key.
----@param table table
----@param k string|integer
----@return integer?
+---Returns the position of a key in a table's key order. For a table of the state, this takes O(log
+---n) time.
+---@param table table The table to search.
+---@param k string|integer The key to look for.
+---@return integer? position The position, starting at 1, or nil if the table does not have the key.
 function rank(table, k) end
 
----A string that sorts as its parts do: numbers by value, then strings by bytes. It is valid UTF-8
----if the parts are. key(a, b) is key(a) .. key(b). So `prefix = key(a)` selects all keys that begin
----with the part a, and `to = key(a)` ends before key(a, b).
----@param ... number|string
----@return string
+---Combines several values into a compound key for an [index](apps.md#indexes). Keys sort by their
+---first part, then by their second, and so on. Numbers sort by value and come before strings, which
+---sort by their bytes.
+---
+---`key(a, b)` is equal to `key(a) .. key(b)`. In `range`, `prefix = key(a)` therefore selects all
+---keys whose first part is `a`, whereas `to = key(a)` stops before `key(a, b)`.
+---@param ... number|string The parts of the key, with the most significant part first.
+---@return string key The compound key. It is valid UTF-8 if all of its parts are.
 function key(...) end
 
----The parts of a string that key has made. A float such as 2.0 comes back as an integer.
----@param text string
----@return number|string ...
+---Splits a compound key into the values from which it was built.
+---@param text string A string that the function `key` has returned.
+---@return number|string ... The parts of the key. A float without a fraction, such as 2.0, is
+---  returned as an integer.
 function unkey(text) end
 
----Removes the key from a table of the state at that time (a TTL); at once if the time has come. nil
----ends the expiry. Assigning to the key ends it, too. A change within the key's value does not.
----@param table table
----@param key string|integer
----@param time integer|nil  milliseconds since 1970, such as ctx.time + 2000
----@return boolean exists  false: the table has no such key
+---Sets the time at which a key is removed from the state, like a TTL in Redis. If that time has
+---already come, the key is removed immediately. Assigning a new value to the key
+---[clears the expiry](timers.md#how-writes-affect-an-expiry), but changing a field inside the value
+---does not.
+---@param table table The table of the state that contains the key.
+---@param key string|integer The key that should expire.
+---@param time integer|nil The expiry time in milliseconds since 1970, such as `ctx.time + 2000`, or
+---  nil to clear the expiry.
+---@return boolean exists False if the table does not have the key.
 function expire(table, key, time) end
 
----The time at which the key expires; nil: never, or there is no such key.
----@param table table
----@param key string|integer
----@return integer?
+---Returns the expiry time that `expire` has set for a key.
+---@param table table The table of the state that contains the key.
+---@param key string|integer The key to look up.
+---@return integer? time The time in milliseconds since 1970, or nil if the key does not exist or
+---  does not expire.
 function expires(table, key) end
 
----Writes a line to the log of each node, with the values separated by spaces. `print` does the
----same. A table is written as Lua, up to 50 entries, 5 levels and 100 bytes of each string in it.
----That takes steps, whatever the log's level. A line that begins with `warning: ` has the level
----WARN, and any other has INFO.
----@param ... any
+---Writes a line to the log output of each node, as `print` also does. The line has the level WARN
+---if it begins with `warning: `, and INFO otherwise. Logging costs the same number of steps
+---regardless of the node's log level.
+---@param ... any The values to write, separated by spaces. A table is written in Lua syntax, and
+---  truncated to 50 entries, 5 levels and 100 bytes per string.
 function log(...) end

@@ -3,35 +3,48 @@
 --[[
 ## HTTP requests, from api.lua
 
-`local http = require "moonclave.http"` is the HTTP client of handlers and tasks.
+The module `moonclave.http` sends HTTP requests to other services from handlers, actions and tasks.
+
+    local http = require "moonclave.http"
 ]]
 local http = {}
 
+---The description of a request for `http.request`.
 ---@class moonclave.http.options
----@field url string  http:// or https://. The node's http_proxy, https_proxy and no_proxy apply
----@field method? string  "GET"; with a body "POST"
----@field headers? table<string, string|number>
----@field body? string
----@field json? any  sent as JSON, in place of body
----@field timeout_ms? number  for the whole request (10000)
----@field bytes_max? integer  of the response's body (8 MiB)
----@field ca_file? string  the certificates to trust, in place of the system's
+---@field url string The URL, which must begin with `http://` or `https://`. The node's environment
+---  variables `http_proxy`, `https_proxy` and `no_proxy` apply.
+---@field method? string The HTTP method. The default is "POST" if there is a body, and "GET"
+---  otherwise.
+---@field headers? table<string, string|number> The request headers, by name.
+---@field body? string The request body, which is sent unchanged.
+---@field json? any A value to send as a JSON body, instead of `body`.
+---@field timeout_ms? number The time limit for the whole request, in milliseconds. The default is
+---  10,000.
+---@field bytes_max? integer The maximum size of the response body, in bytes. The default is 8 MiB.
+---@field ca_file? string The path of a file with the certificates to trust, instead of the system's
+---  certificates.
 
+---The response that `http.request` returns.
 ---@class moonclave.http.response
----@field status integer  any status is a response. Redirects are not followed
----@field headers table<string, string>  names in lower case; equal names as one list
----@field body string
----@field json fun(self): any, moonclave.error?  the body as JSON
+---@field status integer The HTTP status. Always check it, because error statuses and redirects are
+---  returned like any other response.
+---@field headers table<string, string> The response headers, by lowercase name. The values of a
+---  repeated header are joined into one string.
+---@field body string The response body.
+---@field json fun(self): any, moonclave.error? Parses the response body as JSON. It returns nil and
+---  an error if the body is invalid.
 
----Sends a request and waits for the response. Other handlers run meanwhile. The request ends when
----its handler or task is cancelled. It does not work in the static program.
+---Sends an HTTP request, and waits for the response while other handlers keep running. The request
+---is aborted if its caller is cancelled. This function is not available in the statically linked
+---build of Moonclave.
 ---
----An error's code is "http_timeout", "http_too_large" or "http_failed". The server may have got the
----request anyway. A url can reach everything that the node can, the node included: check a url that
----comes from a client.
----@param options moonclave.http.options
----@return moonclave.http.response?
----@return moonclave.error? err
+---An HTTP request can reach every address that the node can reach, including the node itself.
+---Always validate a URL that comes from a client.
+---@param options moonclave.http.options The URL, method, headers, body and limits of the request.
+---@return moonclave.http.response? response The response, whatever its status, or nil after an
+---  error.
+---@return moonclave.error? err An error with the code "http_timeout", "http_too_large" or
+---  "http_failed". The other service may have received the request anyway.
 function http.request(options) end
 
 return http

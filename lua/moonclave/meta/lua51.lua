@@ -3,80 +3,94 @@
 --[[
 ## Scripts of clients, from fsm.lua
 
-`local lua51 = require "moonclave.lua51"` runs a text as Redis runs a script: as Lua 5.1,
-whose numbers are all doubles, with `string`, `table`, `math`, `bit`, `struct`, `cjson` and
-`cmsgpack`. A script spends the steps of its command. It reaches only what the app gives
-it, and keeps nothing between calls.
+The module `moonclave.lua51` lets a state machine run scripts that clients have sent, as the EVAL
+command of Redis does. Scripts are written in Lua 5.1, where all numbers are floats, and can use
+`string`, `table`, `math`, `bit`, `struct`, `cjson` and `cmsgpack`. Their steps count toward the
+limit of the calling command.
 
-A script gets copies of the app's values, and functions only through `lua51.globals`. The app gets a
-script's own values: every number is a float, and a table has no metamethods there.
+A script is isolated from the app, and keeps no data between calls. It receives copies of the app's
+values, and can call only the app functions that were passed to `lua51.globals`. When the app
+receives values from a script, all numbers are floats, and the metamethods of tables have no effect.
+
+    local lua51 = require "moonclave.lua51"
 ]]
 local lua51 = {}
 
+---The environment for one call of `lua51.call`. You can add fields of your own, for use by the
+---functions that the script calls.
 ---@class moonclave.lua51.run
----@field globals table  from lua51.globals
----@field name? string  of a text in errors, such as "@user_script"
----@field variables? table  more globals, for this call
+---@field globals table The script's global variables, as created by `lua51.globals`.
+---@field name? string The name of the script in error messages, such as "@user_script".
+---@field variables? table Additional global variables for this call only.
 
----Runs a script with the arguments. The app may keep fields of its own in `run`. A syntax error and
----a spent budget are raised. Nodes keep compiled scripts, but a call always costs one step for each
----byte of the text.
----@param run moonclave.lua51.run
----@param code string|table|function a text of at most 1 MiB; a table of the state with a `text`,
----  which is then not copied; or a function that a script has made during this command
----@return boolean done
----@return any value  the script's first result, or its error
----@return string? source  of the error, as in `name`
----@return integer? line
+---Runs a Lua 5.1 script, and passes any further arguments to it. A runtime error in the script is
+---returned, whereas a syntax error or an exceeded step limit is raised. Although nodes cache
+---compiled scripts, every call costs one step for each byte of the source code.
+---@param run moonclave.lua51.run The environment in which the script runs.
+---@param code string|table|function The source code, of at most 1 MiB. To avoid copying a stored
+---  script, pass a table of the state that has the code in its `text` field. You can also pass a
+---  function that a script has created during this command.
+---@return boolean done True if the script finished without an error.
+---@return any value The script's first result, or its error.
+---@return string? source The name of the script in which the error occurred.
+---@return integer? line The number of the line on which the error occurred.
 function lua51.call(run, code, ...) end
 
----Makes a function such as `redis.call`, for lua51.globals. A script calls it with a name and
----arguments, which become `args` as in lua51.strings. If `rows[name]` has an `arity` that fits as
----in Redis, and `run.checked` is not set, it calls `row.run(run.state, args, run.ctx,
----run.database)`; otherwise `other`. If `run.resp` is 2, the script gets these results directly: a
----string, an integer, nil (as false), a table with `ok`, and a list of strings and false, also from
----a field `map`. For other results and for errors it gets what `finish` returns.
----@param rows table
----@param other fun(run: table, name: any, args: string[]?): any
----@param finish fun(run: table, done: boolean, value: any): any
----@return function call
+---Creates a dispatch function such as `redis.call`, which you can pass to `lua51.globals`. A script
+---calls it with a command name and arguments. The arguments are converted to a list `args`, as by
+---`lua51.strings`.
+---
+---The dispatch function looks up the command in `rows`. If the number of arguments matches the
+---row's `arity` by the rules of Redis, and `run.checked` is not set, it calls
+---`row.run(run.state, args, run.ctx, run.database)`. Otherwise, it calls `other`.
+---
+---If `run.resp` is 2, simple results are passed directly to the script: a string, an integer, nil
+---(as false), a table with an `ok` field, or a list of strings and false values, which can also be
+---in a `map` field. All other results and errors are converted by `finish`.
+---@param rows table The available commands by name, each a table with `arity` and `run`.
+---@param other fun(run: table, name: any, args: string[]?): any Handles every call that is not
+---  dispatched directly to a row.
+---@param finish fun(run: table, done: boolean, value: any): any Converts a result or error into the
+---  value that the script receives.
+---@return function call The dispatch function for scripts to call.
 function lua51.caller(rows, other, finish) end
 
----Compiles a text, and returns its syntax error if it has one.
----@param text string
----@param name string  as in a run
----@return string? problem
+---Checks the syntax of a Lua 5.1 script without running it.
+---@param text string The source code of the script.
+---@param name string The name of the script in error messages, such as "@user_script".
+---@return string? problem The syntax error, or nil if the script is valid.
 function lua51.check(text, name) end
 
----Makes read-only globals for scripts. Call it while the app loads. When a script calls a function
----among the values, that function gets the run before the script's arguments, and its first result
----goes back.
----@param values table
----@param bare? boolean  true: without the functions and libraries of Lua
----@return table globals
+---Creates a read-only set of global variables for scripts. Call it while the app is loading.
+---@param values table The globals, by name. When a script calls one of these functions, the
+---  function receives the `run` table followed by the script's arguments, and its first result is
+---  returned to the script.
+---@param bare? boolean If true, Lua's standard functions and libraries are left out.
+---@return table globals The value for the `globals` field of a run.
 function lua51.globals(values, bare) end
 
----The keys of a script's table, in the order in which `pairs` visits them there.
----@param t table
+---Returns the keys of a table in the order in which `pairs` visits them inside a script.
+---@param t table A table that a script has created.
 ---@return any[] keys
 function lua51.keys(t) end
 
----The SHA-1 of a text, as 40 hexadecimal digits.
----@param text string
+---Returns the SHA-1 hash of a string as 40 hexadecimal digits. Redis identifies scripts by this
+---hash.
+---@param text string The data to hash.
 ---@return string
 function lua51.sha1(text) end
 
----Its arguments as a list of strings, with numbers as Redis passes them to a command (`%.17g`). Nil
----if one is neither a string nor a number.
----@return string[]?
+---Converts its arguments to a list of strings. Numbers are formatted with `%.17g`, as Redis does
+---for the arguments of a command.
+---@return string[]? strings The list, or nil if an argument is neither a string nor a number.
 function lua51.strings(...) end
 
----Makes a stand-in for a number that is not known yet. A script can keep it, return it and ask for
----its `type`. Whatever depends on the number, such as a comparison, raises `message`. The app sees
----a table with copies of `fields`.
----@param fields table
----@param message string
----@return table unknown
+---Creates a placeholder for a number that is not known until after the script has run. A script can
+---store the placeholder, return it and call `type` on it. Any operation that needs its value, such
+---as a comparison, raises an error.
+---@param fields table The fields that the app sees, as copies, when it gets the placeholder back.
+---@param message string The error message to raise if the script uses the value.
+---@return table unknown The placeholder to pass to the script.
 function lua51.unknown(fields, message) end
 
 return lua51

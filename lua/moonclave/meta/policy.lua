@@ -3,81 +3,92 @@
 --[[
 ## In policy.lua
 
-An app may have a policy, which decides about members. Without one, the default policy applies.
+An app's optional `policy.lua` decides which nodes may join the cluster, which of them vote, and
+when a node is removed. Apps without this file use the default policy.
 ]]
 
----What policy.lua returns: who may be a member, and who votes. It runs on the leader, every
----policy_interval_ms and for each server that asks to join. For functions that it does not define,
----the default policy applies, which it can also call: require "moonclave.policy". If it returns
----other fields, the app is rejected.
+---The [membership policy](operating.md#the-membership-policy) that `policy.lua` returns. The leader
+---runs it every `policy_interval_ms`, and whenever a node asks to join. Functions that you omit are
+---taken from the default policy, which is also available as `require "moonclave.policy"`. An
+---unknown field causes the app to be rejected.
 ---
----All its information is in the view: it has no files, clock, network or random numbers, and tables
----are iterated in order. It may use 500,000 steps for a view. If it raises an error, uses more
----steps, or returns an invalid answer, nothing changes, and the log and GET /v1/status
----(policy.problem) say so. The leader checks each answer, and [rejects unsafe
----changes](operating.md#the-membership-policy). It makes one change at a time; the next view shows
----the result.
+---A policy makes its decisions only from the `view` argument. It has no access to files, clocks,
+---the network or random numbers, and it iterates over tables in key order. If it raises an error,
+---returns an invalid value, or takes more than 500,000 steps for one view, the membership stays
+---unchanged. The problem is logged, and shown as `policy.problem` in the status.
+---
+---The leader checks every decision of the policy, and rejects unsafe changes. It makes one change
+---at a time, and the next view reflects the result.
 ---@class moonclave.policy
----@field admit? fun(server: moonclave.policy.server, view: moonclave.policy.view):
----  "learner"|"voter"|nil, string? may this server join, and as what? Or nil and the reason, which
----  the server is told. "voter": it votes as soon as it has caught up. For a server that an
----  operator adds, only yes or no counts
+---@field admit? fun(server: moonclave.policy.server, view: moonclave.policy.view): string?, string?
+---  Decides whether a node may join. It returns "learner" for a node without a vote, "voter" for a
+---  node that votes once it has caught up, or nil and a reason to send to the node. If an operator
+---  adds the node, the policy can accept or reject it, but does not choose its role.
 ---@field promote? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
----       should this learner vote? Called only for learners that are promotable
+---  Returns true if a learner should become a voter. It is called only for learners that are
+---  `promotable`.
 ---@field demote? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
----       should this voter become a learner? It may be promoted again later
----@field evict? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
----       should this server, voter or learner, be removed? It can come back only with an empty data
----       folder
+---  Returns true if a voter should become a learner. The node can be promoted again later.
+---@field evict? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean? Returns
+---  true if a node should be removed from the cluster. The node can then rejoin only with an empty
+---  data directory.
 ---@field replace? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
----       should this server be removed, so that it can join again? Called only for servers that are
----       `wiped`
----@field prefer_leader? fun(view: moonclave.policy.view): string? the id of the server to lead;
----  nil: no change
+---  Returns true if a node that has lost its data should be removed, so that it can join again. It
+---  is called only for nodes that are `wiped`.
+---@field prefer_leader? fun(view: moonclave.policy.view): string? Returns the id of the node that
+---  should be the leader, or nil to keep the current leader.
 
----A server as the leader sees it.
+---The information that a membership policy receives about one node, as observed by the leader.
 ---@class moonclave.policy.server
----@field id string
----@field address string              host:port for other nodes
----@field role "voter"|"learner"
----@field leader boolean              true for the leader, which runs this policy
----@field healthy boolean             it answers, has caught up and makes progress
----@field stable_for number seconds it has been healthy without a break, as far as this leader
----  knows; else 0
----@field silent_for number seconds since it last answered this leader; if it never did, since it
----  joined or since the leader was elected
----@field lag integer                 how many entries it is behind
----@field promotable boolean a learner that the policy may promote; false if an operator wants it to
----  stay one
----@field leaving? boolean it was told to stop, and
----  [waits](operating.md#stop-without-a-failed-request)
----@field wiped? boolean it is silent, and a node without data asks to join with its id and address
----@field priority integer the server with the highest priority should lead
----  (`moonclave member priority`)
----@field labels table<string, string>
----@field zone? string                labels.zone
+---@field id string The id of the node.
+---@field address string The address at which other nodes reach this node, as HOST:PORT.
+---@field role "voter"|"learner" Whether the node votes, or only receives a copy of the data as a
+---  learner.
+---@field leader boolean True if the node is the current leader.
+---@field healthy boolean True if the node responds, has caught up, and is making progress.
+---@field stable_for number The number of seconds for which this leader has seen the node
+---  continuously healthy, or 0 if it is unhealthy.
+---@field silent_for number The number of seconds since the node last responded to this leader. If
+---  it never has, the time counts from when it joined or the leader was elected.
+---@field lag integer The number of log entries by which the node is behind the leader.
+---@field promotable boolean True if the node is a learner that the policy may promote. It is false
+---  if an operator has chosen to keep the node as a learner.
+---@field leaving? boolean True if the node has been told to stop, and is waiting before it shuts
+---  down.
+---@field wiped? boolean True if the node appears to have lost its data: it does not respond, and an
+---  empty node is asking to join with the same id and address.
+---@field priority integer The value that was set with `moonclave member priority`. The node with
+---  the highest priority should be the leader.
+---@field labels table<string, string> The labels that an operator has given to the node, by name.
+---@field zone? string The node's `zone` label, if it has one.
 
----The cluster as the leader sees it.
+---The information that a membership policy receives about the whole cluster, as observed by the
+---leader.
 ---@class moonclave.policy.view
----@field servers moonclave.policy.server[]   by id
----@field voters moonclave.policy.server[]    those of them that vote
----@field learners moonclave.policy.server[]
----@field server? moonclave.policy.server for admit: the server that asks to join; it is not in the
----  lists
----@field leader string                       its id
----@field term integer
----@field quorum integer                      how many voters are needed for a decision
----@field tolerance integer how many more voters may fail; below 0: there is no quorum
----@field time number                         seconds since 1970, the replicated time
----@field settings moonclave.policy.settings  for the default policy
+---@field servers moonclave.policy.server[] All members of the cluster, sorted by id.
+---@field voters moonclave.policy.server[] The members that have a vote.
+---@field learners moonclave.policy.server[] The members that do not have a vote.
+---@field server? moonclave.policy.server In `admit`, the node that is asking to join. It is not yet
+---  in the lists of members.
+---@field leader string The id of the current leader.
+---@field term integer The current election term.
+---@field quorum integer The number of voters that form a majority.
+---@field tolerance integer The number of additional voters that can fail without losing the
+---  majority. It is negative if the majority is already lost.
+---@field time number The cluster's replicated time, in seconds since 1970.
+---@field settings moonclave.policy.settings The settings that the default policy uses.
 
+---The settings of the default membership policy, which your own policy can also use.
 ---@class moonclave.policy.settings
----@field stable_for number    policy_stable_ms in seconds
----@field dead_after number    policy_dead_ms in seconds
----@field lag_max integer      policy_lag_max
----@field voters_min integer policy_voters_min: the host rejects to remove a vote if fewer voters
----  would be left
+---@field stable_for number How long a learner must be healthy before it is promoted. This is
+---  `policy_stable_ms`, in seconds.
+---@field dead_after number How long a node must be silent before it is considered dead. This is
+---  `policy_dead_ms`, in seconds.
+---@field lag_max integer How many log entries a learner may be behind and still be promoted
+---  (`policy_lag_max`).
+---@field voters_min integer The minimum number of voters (`policy_voters_min`). The leader rejects
+---  a decision that would leave fewer.
 
----Writes a line to the node's log, as in fsm.lua. `print` does the same.
----@param ... any
+---Writes a line to the leader's log output from a membership policy, as `print` also does.
+---@param ... any The values to write, separated by spaces.
 function log(...) end

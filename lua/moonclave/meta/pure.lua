@@ -3,72 +3,79 @@
 --[[
 ## JSON, base64, SHA-256 and dates
 
-fsm.lua and api.lua have these functions under the same names. In a state machine they give the same
-result on every node, and cost steps for each byte. Specs, sim.lua and the prompt can require the
-three modules, too.
+The following functions are available in both `fsm.lua` and `api.lua`. In the state machine, they
+return the same result on every node, and cost steps in proportion to the size of their input.
+Tests, `sim.lua` and the REPL can also require the three modules.
 
-    local json, base64, sha256 = require "moonclave.json", require "moonclave.base64", require
-    "moonclave.sha256"
+    local base64 = require "moonclave.base64"
+    local json = require "moonclave.json"
+    local sha256 = require "moonclave.sha256"
 ]]
 local json, base64, sha256 = {}, {}, {}
 
----The JSON that a client would get for a value: keys in order, no spaces, integers with all their
----digits. A string that is not UTF-8 becomes {"$bytes": base64}, and a float that JSON lacks
----{"$float": "inf"}. Raises if the value is not plain data.
----@param value any
+---Encodes a value as JSON in the form that clients receive, with sorted keys, no whitespace and
+---exact integers. A string that is not valid UTF-8 becomes `{"$bytes": BASE64}`, and a float that
+---JSON cannot represent becomes an object such as `{"$float": "inf"}`.
+---@param value any The value to encode. Anything other than plain data raises an error.
 ---@return string
 function json.encode(value) end
 
----The value of a JSON text, as json.encode would have written it. Integers of 64 bits are exact.
----null becomes `null`. A key that occurs twice is an error.
----@param text string
----@return any value  nil if the text is not JSON
----@return string? problem  with line and column, except in a state machine
+---Parses JSON, including the `$bytes` and `$float` objects that `json.encode` writes. Integers of
+---up to 64 bits are exact, and JSON's null becomes `null`. An object with a duplicate key is
+---invalid.
+---@param text string The JSON text to parse.
+---@return any value The decoded value, or nil if the text is invalid.
+---@return string? problem The reason why the text is invalid. Outside the state machine, it
+---  includes the line and column.
 function json.decode(text) end
 
----Base64 with padding (RFC 4648, section 4).
----@param bytes string
+---Encodes a string in standard base64 with padding (RFC 4648, section 4).
+---@param bytes string The data to encode.
 ---@return string
 function base64.encode(bytes) end
 
----The reverse of base64.encode. It accepts no white space and no missing padding.
----@param text string
----@return string? bytes
----@return string? problem
+---Decodes standard base64.
+---@param text string The text to decode. It must be padded, and must not contain whitespace.
+---@return string? bytes The decoded data, or nil if the text is invalid.
+---@return string? problem The reason why the text is invalid.
 function base64.decode(text) end
 
----Base64 for URLs and tokens: with `-` and `_`, and without padding (RFC 4648, section 5).
----@param bytes string
+---Encodes a string in URL-safe base64, which uses `-` and `_` and has no padding (RFC 4648, section
+---5).
+---@param bytes string The data to encode.
 ---@return string
 function base64.encode_url(bytes) end
 
----The reverse of base64.encode_url. It also accepts padding.
----@param text string
----@return string? bytes
----@return string? problem
+---Decodes URL-safe base64.
+---@param text string The text to decode, with or without padding.
+---@return string? bytes The decoded data, or nil if the text is invalid.
+---@return string? problem The reason why the text is invalid.
 function base64.decode_url(text) end
 
----The SHA-256 of a string, as 32 bytes.
----@param bytes string
+---Returns the SHA-256 hash of a string as 32 raw bytes.
+---@param bytes string The data to hash.
 ---@return string
 function sha256.digest(bytes) end
 
----The SHA-256 of a string, as 64 hexadecimal digits.
----@param bytes string
+---Returns the SHA-256 hash of a string as 64 hexadecimal digits.
+---@param bytes string The data to hash.
 ---@return string
 function sha256.hex(bytes) end
 
----Lua's os.date, for the years 1000 to 9999. The time zone of an app is UTC, with or without `!`,
----whatever the node's is. For example, `os.date("!%FT%TZ", ctx.time // 1000)` is
----"2031-05-17T09:30:00Z". For other zones, see timezones.date.
----@param format? string  "*t" for a table; otherwise as for strftime, without `%E` and `%O`
----@param time? integer  seconds since 1970; required in a state machine
+---Formats a time like Lua's standard `os.date`, but always in UTC, and only for the years 1000 to
+---9999. For example, `os.date("!%FT%TZ", ctx.time // 1000)` returns a string such as
+---"2031-05-17T09:30:00Z". For other time zones, use `timezones.date`.
+---@param format? string A `strftime` format without the `%E` and `%O` modifiers, or "*t" to get a
+---  table.
+---@param time? integer The time in seconds since 1970. It is required in the state machine.
 ---@return string|table
 function os.date(format, time) end
 
----Lua's os.time, in UTC. Fields may be out of their range: day 0 is the last day of the previous
----month. Like Lua, it brings the table's fields into their ranges, unless the table is in the state
----or was made while fsm.lua loaded.
----@param date? table  year, month, day, hour (12), min (0) and sec (0); required in a state machine
----@return integer time  seconds since 1970
+---Converts a date to a time like Lua's standard `os.time`, but always in UTC. Fields can be outside
+---their normal range, so day 0 is the last day of the previous month. The function normalizes the
+---fields of the table in place, unless the table is in the state or was created while `fsm.lua` was
+---loading.
+---@param date? table A table with `year`, `month` and `day`, and optionally `hour` (12 by default),
+---  `min` and `sec`. It is required in the state machine.
+---@return integer time The time in seconds since 1970.
 function os.time(date) end

@@ -3,19 +3,24 @@
 --[[
 ## In sim.lua and specs
 
-`sim.lua` tells [the simulator](apps.md#test-it-with-faults) what clients ask, and which answers are
-right. Its functions get `random`, which is called like `math.random` and has the methods below.
+An app's `sim.lua` tells [the simulator](testing.md) which requests to send, and how to check the
+results. Its functions receive a generator named `random`, which you can call like `math.random`,
+and which has the methods that are listed below.
 
-`require "moonclave.sim"` is the [test kit](../../sim/README.md). It adds one function to busted's
-`assert`.
+In busted tests, `require "moonclave.sim"` loads the [test kit](testing.md), which also adds
+`assert.linearizable`.
 ]]
 
 ---@class luassert
 local luassert = {}
 
----Is the history linearizable? Uses the model of the app's sim.lua, unless another is given.
----@param history moonclave.model.operation[]  cluster:history()
----@param model? moonclave.model
+---Asserts that a history of requests is linearizable, which means that its results could have come
+---from executing the requests one at a time, each between its start and its response. Call it as
+---`assert.linearizable(cluster:history())`.
+---@param history moonclave.model.operation[] The requests and their results, as returned by
+---  `cluster:history()`.
+---@param model? moonclave.model The model that defines the correct results. The default is the
+---  model in the app's `sim.lua`.
 function luassert.linearizable(history, model) end
 
 return luassert

@@ -3,50 +3,51 @@
 --[[
 ## Time zones
 
-fsm.lua and api.lua convert between times and local dates with this module. Its rules are
-[deployed with the app](apps.md#time-zones). A zone is a name of tzdata, such as "Europe/Berlin",
-and a time is in seconds since 1970. Except for `check`, the functions raise an error for an unknown
-zone.
+The module `moonclave.timezones` converts between times and local dates in `fsm.lua` and `api.lua`.
+Its rules are [deployed with the app](timers.md#time-zones). All functions except `check` raise an
+error if the zone is unknown.
 
     local timezones = require "moonclave.timezones"
 ]]
 local timezones = {}
 
----Returns true if the zone exists. In a command, `assert(timezones.check(name))` rejects an unknown
----zone with `bad_request`.
----@param zone any
----@return true? exists
----@return table? err  with `code` and `message`
+---Checks whether a time zone exists. In a command, write `assert(timezones.check(name))` to reject
+---an unknown zone with `bad_request`.
+---@param zone any The value to check, typically an argument from a client.
+---@return true? exists True if the zone exists, and nil otherwise.
+---@return table? err An error with a `code` and a `message` if the zone is unknown.
 function timezones.check(zone) end
 
----Like os.date, in a zone. `%z` is the offset, such as "+0200", and `%Z` the abbreviation. For
----example, `timezones.date("Asia/Tokyo", "%F %R %Z", 0)` is "1970-01-01 09:00 JST".
----@param zone string
----@param format string  "*t" for a table; otherwise as for os.date, but without `!`
----@param time integer
+---Formats a time as a local date in a time zone. For example,
+---`timezones.date("Asia/Tokyo", "%F %R %Z", 0)` returns "1970-01-01 09:00 JST".
+---@param zone string The name of the time zone, such as "Europe/Berlin".
+---@param format string A format as for `os.date` but without `!`, or "*t" to get a table. `%z` is
+---  the zone's offset, such as "+0200", and `%Z` is its abbreviation.
+---@param time integer The time in seconds since 1970.
 ---@return string|table
 function timezones.date(zone, format, time) end
 
----Like os.time, in a zone: returns the first time at which the zone's clocks show the date, or a
----later one. That is the first of two occurrences if the clocks were set back, and the time of the
----change if they skipped the date. Fields may be out of their range: month 13 is January of the
----next year. The table is not changed, and its `isdst` is ignored.
----@param zone string
----@param date table  year, month, day, hour (12), min (0) and sec (0)
----@return integer time
+---Converts a local date in a time zone to a time. If the date occurs twice because the clocks were
+---set back, the result is its first occurrence. If the clocks skipped the date, the result is the
+---moment at which they changed. Fields can be outside their normal range, so month 13 is January of
+---the next year.
+---@param zone string The name of the time zone, such as "Europe/Berlin".
+---@param date table A table with `year`, `month` and `day`, and optionally `hour` (12 by default),
+---  `min` and `sec`. The table is not modified, and `isdst` is ignored.
+---@return integer time The time in seconds since 1970.
 function timezones.time(zone, date) end
 
----Returns the zone's offset from UTC at a time.
----@param zone string
----@param time integer
----@return integer offset  seconds; positive east of Greenwich
----@return integer? ends  the time of the zone's next transition; nil if there is none
+---Returns the offset of a time zone from UTC at a given time.
+---@param zone string The name of the time zone, such as "Europe/Berlin".
+---@param time integer The time in seconds since 1970.
+---@return integer offset The offset in seconds, which is positive east of Greenwich.
+---@return integer? ends The time of the zone's next clock change, or nil if there is none.
 function timezones.offset(zone, time) end
 
----Returns the names of all zones, sorted.
+---Returns a sorted list of the names of all time zones.
 ---@return string[]
 function timezones.names() end
 
----The release of tzdata that was deployed, such as "2025b".
+---The release of the time zone database (tzdata) that was deployed with the app, such as "2025b".
 ---@type string
 timezones.version = ""

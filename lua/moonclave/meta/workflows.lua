@@ -3,151 +3,180 @@
 --[[
 ## Workflows
 
-`local flows = fsm.use("flows", require "moonclave.workflows", options)` gives an app
-[workflows](workflows.md). Each is a function `flows.define.NAME(flow, input)`. Values that pass
-through a step are JSON of at most 256 KiB.
+To use [workflows](workflows.md), add their module to the app, and define each workflow as a
+function `flows.define.NAME(flow, input)`. The inputs and results of a workflow's steps are stored
+as JSON, and are limited to 256 KiB each.
+
+    local flows = fsm.use("flows", require "moonclave.workflows", options)
 ]]
 
----The options of the module.
+---The options of the workflows module, which you pass to `fsm.use`.
 ---@class moonclave.workflows.options
----@field actions? table<string, moonclave.workflows.action_options>  by the name of the action
----@field keep_ms? integer how long an ended workflow is kept, with its result and its id; default:
----  a day
----@field ended? string a command of the app. It gets each workflow that ends, in the same
----  transaction
----@field steps_max? integer  a workflow with more steps is suspended; default 1,000
----@field instructions_max? integer a wake-up that takes more, with its commands, suspends it;
----  default 8,000,000
----@field check_max? integer a deploy replays so many steps, and then only samples; default
----  100,000
+---@field actions? table<string, moonclave.workflows.action_options> The retry options and limits of
+---  each action, by the action's name.
+---@field keep_ms? integer How long the id and result of a workflow are kept after it ends, in
+---  milliseconds. The default is one day.
+---@field ended? string The name of a command to run whenever a workflow ends. It receives the
+---  workflow, and runs in the same transaction.
+---@field steps_max? integer The maximum number of steps in one workflow, 1,000 by default. A
+---  workflow that exceeds it is suspended.
+---@field instructions_max? integer The maximum number of Lua instructions that a workflow and its
+---  commands may take each time it resumes, 8,000,000 by default. A workflow that exceeds it is
+---  suspended.
+---@field check_max? integer The number of steps that a deploy replays to check running workflows
+---  against the new code, 100,000 by default. Beyond that, it checks only a sample.
 
----The options of an action. A deploy changes them also for the calls that wait.
+---The retry options and limits of an [action](actions.md). If a deploy changes them, the new values
+---also apply to calls that are already waiting.
 ---@class moonclave.workflows.action_options
----@field concurrency? integer how many calls of one group workers may have at once; default: no
----  limit
----@field rate? integer how many attempts of one group may begin within any `per_ms`; default: no
----  limit
----@field per_ms? integer    default 1,000
----@field attempts? integer after so many failed attempts the step raises `call_failed`; default: no
----  limit
----@field timeout_ms? integer an attempt is stopped and has failed after this time; default 600,000
----@field lease_ms? integer a worker outside the cluster must answer or renew within this time;
----  default 30,000
----@field retry_ms? integer the pause after the first failure, which doubles up to a minute, or to
----  120 times this value if that is more; default 500
+---@field concurrency? integer The maximum number of calls that can run at once in each group. By
+---  default, there is no limit.
+---@field rate? integer The maximum number of attempts that can start in each group within `per_ms`.
+---  By default, there is no limit.
+---@field per_ms? integer The period to which `rate` applies, in milliseconds. The default is 1,000.
+---@field attempts? integer The number of failed attempts after which the step raises `call_failed`.
+---  By default, a call is retried indefinitely.
+---@field timeout_ms? integer The time after which an attempt is stopped and counts as failed, in
+---  milliseconds. The default is 600,000.
+---@field lease_ms? integer The time within which an external worker must report a result or renew
+---  its lease, in milliseconds. The default is 30,000.
+---@field retry_ms? integer The delay before the first retry, in milliseconds, 500 by default. The
+---  delay doubles after each failure, up to one minute or 120 times this value, whichever is
+---  longer.
 
----The options of one call. They replace those of its action.
+---The options of a single `flow:call`, which override the options of its action.
 ---@class moonclave.workflows.call_options
----@field group? string the limits of the action count for each group on its own, such as a customer
----@field attempts? integer
----@field timeout_ms? integer
----@field lease_ms? integer
----@field retry_ms? integer
+---@field group? string The group that the call belongs to, such as a customer id. The action's
+---  concurrency and rate limits apply to each group separately.
+---@field attempts? integer The number of failed attempts after which the call raises `call_failed`.
+---@field timeout_ms? integer The time after which an attempt is stopped and counts as failed, in
+---  milliseconds.
+---@field lease_ms? integer The time within which an external worker must report a result or renew
+---  its lease, in milliseconds.
+---@field retry_ms? integer The delay before the first retry, in milliseconds.
 
----The options of a compensation. For an action, they include the options of its call.
+---The options of `flow:add_compensation`. If the compensation is an action, you can also set the
+---options of `flow:call`.
 ---@class moonclave.workflows.compensation_options: moonclave.workflows.call_options
----@field compensates? string the name of the command, call or child that it reverses, if other such
----  steps stand in between
+---@field compensates? string The name of the command, action or child workflow that the
+---  compensation reverses. Set it if you do not add the compensation directly after that step.
 
----The second argument of a function in `api.actions`.
+---Information about the current attempt of an action. A function in `api.actions` receives it as
+---its second argument.
 ---@class moonclave.workflows.call
----@field key string an idempotency key, which is the same in all attempts: 32 hexadecimal digits in
----  a workflow, and the job's id in a queue
----@field attempt integer     from 1. It also counts attempts that were released or lost
----@field failures integer    how many earlier attempts count towards the option `attempts`
----@field id string|integer   of the workflow, or of the job in a queue
----@field timeout_ms integer  how long this attempt may take
+---@field key string An idempotency key to send to other services. It is the same in every attempt:
+---  32 hexadecimal digits in a workflow, and the id of the job in a queue.
+---@field attempt integer The number of this attempt, starting at 1. Attempts that were released or
+---  lost are also counted.
+---@field failures integer The number of earlier attempts that count toward the `attempts` limit.
+---@field id string|integer The id of the workflow or queue job that has made the call.
+---@field timeout_ms integer The time limit of this attempt, in milliseconds.
 
----What a workflow gets as its first argument. Each method is a step.
+---The first argument of a workflow function. Each call of one of its methods is a step, whose
+---result is recorded so that the workflow can resume later.
 ---@class moonclave.flow
----@field id string
----@field version integer  `flows.versions.NAME` when the workflow started; default 1. A
----  rollback lowers it to that of the running code
+---@field id string The id of the running workflow.
+---@field version integer The value that `flows.versions.NAME` had when the workflow started, 1 by
+---  default. Rolling back a deploy lowers it to the version of the running code.
 local flow = {}
 
----Runs a command of the app exactly once, and returns its result. Raises its rejection.
----@param name string
----@param arguments? any
+---Runs a command of the app exactly once, and returns its result. If the command rejects, the
+---rejection is raised in the workflow.
+---@param name string The name of the command.
+---@param arguments? any The arguments for the command.
 ---@return any
 function flow:command(name, arguments) end
 
----Runs a query of the app, and returns its result. Raises its rejection.
----@param name string
----@param arguments? any
+---Runs a query of the app, and returns its result. If the query rejects, the rejection is raised in
+---the workflow.
+---@param name string The name of the query.
+---@param arguments? any The arguments for the query.
 ---@return any
 function flow:query(name, arguments) end
 
----Has a worker run an action at least once, and returns its result. Raises its rejection, or
----`call_failed`.
----@param action string
----@param input? any
----@param options? moonclave.workflows.call_options
+---Calls an [action](actions.md), waits for it, and returns its result. Failed attempts are retried,
+---so the action can run more than once. This method raises the action's rejection, or `call_failed`
+---if no attempts are left.
+---@param action string The name of the action.
+---@param input? any The value that the action receives as its first argument.
+---@param options? moonclave.workflows.call_options The group, timeout and retry options for this
+---  call.
 ---@return any
 function flow:call(action, input, options) end
 
----Registers what must be done if the workflow fails or is cancelled: the app's command of that
----name, or else an action.
----@param name string
----@param input? any
----@param options? moonclave.workflows.compensation_options
+---Registers a compensation, which reverses an earlier step if the workflow later fails or is
+---cancelled. For example, register a refund directly after a charge.
+---@param name string The name of the command to run. If the app has no such command, the action of
+---  that name is called.
+---@param input? any The value to pass to the command or action.
+---@param options? moonclave.workflows.compensation_options The step that is reversed, and the retry
+---  options for an action.
 function flow:add_compensation(name, input, options) end
 
----Waits for so many milliseconds.
----@param ms number
+---Pauses the workflow for a period of time. The pause survives restarts and changes of leader.
+---@param ms number The time to wait, in milliseconds.
 function flow:sleep(ms) end
 
----Waits for a signal of that name. Returns its value, or true if it has none. Returns nil after
----the timeout, and for the value null.
----@param name string
----@param timeout_ms? number
----@return any
+---Pauses the workflow until it receives a signal, which is a named message such as an approval.
+---@param name string The name of the signal to wait for.
+---@param timeout_ms? number The maximum time to wait, in milliseconds. By default, there is no
+---  limit.
+---@return any value The value of the signal, or true if it has none. It is nil after a timeout, and
+---  if the value is null.
 function flow:wait(name, timeout_ms) end
 
----Runs functions side by side, and returns the list of their results. If one raises an error with a
----code, the others are called off, and this raises that error.
----@param branches (fun(): any)[]
----@return any[]
+---Runs several branches of a workflow concurrently, and waits for all of them. If a branch raises
+---an error that has a `code`, the other branches are cancelled, and this method raises that error.
+---@param branches (fun(): any)[] A list with one function for each branch.
+---@return any[] results The results of the branches, in the same order.
 function flow:all(branches) end
 
----Runs functions side by side until one ends. Returns its position and its result, or raises its
----error.
----@param branches (fun(): any)[]
----@return integer position
----@return any result
+---Runs several branches of a workflow concurrently, until one of them ends. If that branch has
+---raised an error, this method raises it too.
+---@param branches (fun(): any)[] A list with one function for each branch.
+---@return integer position The position in the list of the branch that ended first.
+---@return any result The value that this branch returned.
 function flow:first(branches) end
 
----Runs the workflow `name` as a child, and returns its result. Raises its error, with the child's
----id in `child`. The child is cancelled with this workflow, and its compensations run if this
----workflow fails.
----@param name string
----@param input? any
----@param options? { id: string? }  by default, the id is derived from that of this workflow
+---Starts a child workflow, waits for it, and returns its result. If the child fails, its error is
+---raised with the child's id in the field `child`. Cancelling the parent also cancels the child,
+---and the child's compensations run if the parent fails.
+---@param name string The name of the workflow to start.
+---@param input? any The input for the child workflow.
+---@param options? { id: string? } The `id` of the child, which by default is derived from the
+---  parent's id.
 ---@return any
 function flow:child(name, input, options) end
 
----Runs the workflow `name` as a child for each of up to 20,000 items, and returns the results in
----the order of the items, with null for nil. If a child fails, the others are cancelled, and this
----raises its error.
----@param name string
----@param items any[]
----@param options? { concurrency: integer? }  how many children may be open at once; default 10
----@return any[]
+---Runs a child workflow for each item of a list, and waits for all of them. If a child fails, the
+---others are cancelled, and this method raises the child's error.
+---@param name string The name of the workflow to start for each item.
+---@param items any[] The inputs for the child workflows, at most 20,000.
+---@param options? { concurrency: integer? } The `concurrency` is the number of children that can
+---  run at once, 10 by default.
+---@return any[] results The results in the order of the items. A nil result is represented by
+---  `null`.
 function flow:map(name, items, options) end
 
----Begins the workflow again under the same id, in its newest version, without its steps. Unread
----signals stay. It does not return. If compensations are registered, the option `compensations` is
----required: "keep" runs them if a later round fails or is cancelled, and "drop" makes this round
----final. Kept compensations count towards `steps_max`. Those of children can only be dropped.
----@param input? any
----@param options? { compensations: "keep"|"drop" }
+---Starts the workflow over with the newest version of its code, and does not return. Use it to keep
+---a long-running loop below `steps_max`. The recorded steps are discarded, but the workflow keeps
+---its id and any unread signals.
+---@param input? any The input for the restarted workflow.
+---@param options? { compensations: "keep"|"drop" } Required if compensations are registered. With
+---  "keep", they still run if the restarted workflow fails or is cancelled, and they count toward
+---  `steps_max`. With "drop", they are discarded. The compensations of child workflows can only be
+---  dropped.
 function flow:restart(input, options) end
 
----The time at which this step was first reached, in milliseconds since 1970.
+---Returns the current time in milliseconds since 1970. The value is recorded, so it is the same
+---whenever the workflow is replayed.
 ---@return integer
 function flow:now() end
 
----Like math.random, with the same number in each replay.
----@param m? integer
----@param n? integer
+---Returns a random number, like `math.random`. The value is the same whenever the workflow is
+---replayed.
+---@param m? integer The lowest possible result. If `n` is omitted, the result is between 1 and `m`
+---  instead.
+---@param n? integer The highest possible result.
 ---@return number
 function flow:random(m, n) end

@@ -21,36 +21,48 @@ local GLOBALS = setmetatable({}, {
   end,
 })
 
----The table that sim.lua returns. All fields are optional.
+---The table that `sim.lua` returns, which describes how to test an app. All fields are optional.
 ---@class moonclave.sim.scenario
----@field commands? table<string, fun(random: moonclave.sim.random): any> for each command, a
----  function that returns random arguments
----@field queries? table<string, fun(random: moonclave.sim.random): any>
----@field user? fun(random: moonclave.sim.random): table? returns the ctx.user of a request, or nil;
----  by default users are generated
----@field weights? table<string, number> the relative frequency of each request; default 1
----@field answered? fun(operation: moonclave.model.operation) is called with each outcome, so that
----  later requests can use the outcome
----@field model? moonclave.model
----@field invariants? table<string, fun(state: table, problems: table[]): boolean, string?> must
----  hold on every node. `problems` are those that the app's health functions report for that state
----@field modules? table<string, true|table> the modules whose own requests the clients also send,
----  each with its settings
----@field settings? moonclave.sim.scenario_settings
+---@field commands? table<string, fun(random: moonclave.sim.random): any> The commands that
+---  simulated clients send, each with a function that generates its arguments.
+---@field queries? table<string, fun(random: moonclave.sim.random): any> The queries that simulated
+---  clients send, each with a function that generates its arguments.
+---@field user? fun(random: moonclave.sim.random): table? Returns the `ctx.user` for a request, or
+---  nil for no user. By default, the simulator generates users.
+---@field weights? table<string, number> The relative frequency of each command and query, by name.
+---  The default is 1.
+---@field answered? fun(operation: moonclave.model.operation) Receives each completed request, so
+---  that later requests can use values from its result.
+---@field model? moonclave.model The model against which the results of all requests are checked.
+---@field invariants? table<string, fun(state: table, problems: table[]): boolean, string?>
+---  Conditions that the state must satisfy on every node, by name. Each function returns true, or
+---  false and a reason. `problems` is the list that the app's health functions report for the
+---  state.
+---@field modules? table<string, true|table> The modules whose own test requests the clients also
+---  send. Each value is true or a table of settings for the module.
+---@field settings? moonclave.sim.scenario_settings The size and duration of the simulation.
 
+---The `settings` table of `sim.lua`.
 ---@class moonclave.sim.scenario_settings
----@field nodes? integer        cluster size; default: random, 3 or 5
----@field clients? integer      1 to 28, each sends one request at a time; default: random, 1 to 20
----@field duration? number      virtual seconds with faults; default: random
----@field state_every? integer  commands between two checks of the state; default 20
----@field stale? number         share of the queries that are stale; default 0.05
----@field model_steps? integer  the step limit of the model's search; default 200,000
----@field state_bytes_max? integer  the cluster's setting of that name; default: no limit
+---@field nodes? integer The number of nodes. By default, each run chooses 3 or 5 at random.
+---@field clients? integer The number of clients, from 1 to 28, each of which sends one request at a
+---  time. By default, each run chooses between 1 and 20.
+---@field duration? number How long faults are injected, in virtual seconds. By default, each run
+---  chooses at random.
+---@field state_every? integer The number of commands between two checks of the invariants. The
+---  default is 20.
+---@field stale? number The fraction of queries that are sent with stale consistency. The default is
+---  0.05.
+---@field model_steps? integer The maximum number of model steps in the search for a valid order of
+---  requests. The default is 200,000.
+---@field state_bytes_max? integer The size limit of the simulated cluster's state, in bytes. By
+---  default, there is no limit.
 
 ---@class moonclave.sim.app
 ---@field path string
 ---@field bundle string
----@field names { commands: string[], queries: string[], types: table<string, table<string, string>> }
+---@field names { commands: string[], queries: string[], types: table<string, table<string, string>>
+---  }
 ---@field users? fun(random: moonclave.sim.random): table generates users; nil if the app does not
 ---  read ctx.user
 ---@field scenario_path? string  the path of sim.lua; nil: there is none

@@ -37,7 +37,7 @@ end
 function random:key() return KEYS[1 + below(self, #KEYS)] end
 
 ---Returns a random element of the list.
----@param list any[]
+---@param list any[] The values to choose from.
 function random:choice(list)
   if type(list) ~= "table" or #list == 0 then
     error("random:choice takes a list that is not empty", 2)
@@ -45,8 +45,8 @@ function random:choice(list)
   return list[1 + below(self, #list)]
 end
 
----Returns a string of 0 to `max` letters and digits (default 12).
----@param max? integer
+---Returns a random string of letters and digits, which can be empty.
+---@param max? integer The maximum length of the string. The default is 12.
 ---@return string
 function random:string(max)
   local out = {}
@@ -57,7 +57,8 @@ function random:string(max)
   return table.concat(out)
 end
 
----@param share? number  the probability of true; default 0.5
+---Returns true or false at random.
+---@param share? number The probability of true, from 0 to 1. The default is 0.5.
 ---@return boolean
 function random:boolean(share) return self() < (share or 0.5) end
 
@@ -70,11 +71,11 @@ function random:unique()
 end
 
 ---Restarts the generator with another seed. The values of unique() still do not repeat.
----@param seed integer
+---@param seed integer The new seed for the generator.
 function random:reseed(seed) self.state = seed end
 
 ---Returns a random element of the list, with a probability proportional to its `weight`.
----@param list { weight: number }[]
+---@param list { weight: number }[] The tables to choose from, each with a `weight` field.
 function random:weighted(list)
   local weights = 0
   for _, one in ipairs(list) do

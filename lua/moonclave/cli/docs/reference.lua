@@ -38,15 +38,17 @@ local CLIENT = {
 local CLIENT_HEAD = [[
 ## The Lua client
 
-A program in Lua 5.4 calls a cluster with `require "moonclave"`. Functions that fail return nil and an error.]]
+Lua 5.4 programs connect to a cluster with the [client library](clients.md), which they load with
+`require "moonclave"`. When one of its functions fails, it returns nil and an error.]]
 
 local HEAD = [[
-# Everything a script may call
+# Lua API
 
-The functions, tables and fields of `fsm.lua`, `api.lua`, `policy.lua` and `sim.lua`, and of the Lua client.
+This page lists the functions, tables and fields that apps and the Lua client can use.
 
-`moonclave help expire`, or `help "expire"` at the prompt, shows one entry. A `?` marks what may be nil. This page is
-made from the annotations that editors read (`lua/moonclave/meta`).]]
+To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
+A `?` after a name or type means that the value is optional or can be nil. The page is generated
+from the annotations in `lua/moonclave/meta`, which editors also use for completion.]]
 
 local function escape(text)
   return (
