@@ -8,12 +8,14 @@ local BACKOFF_S, BACKOFF_S_MAX = 0.25, 8.0
 local address_book = {}
 address_book.__index = address_book
 
+---A node in the result of `client:nodes`.
 ---@class moonclave.client.node
----@field id? string       nil: an address from the script, not yet known as a member
----@field address string
----@field role? string     "voter" or "learner"
----@field leader boolean   the last known leader
----@field seen? number     seconds since it last answered; nil: never
+---@field id? string The id of the node. It is nil for a configured address that is not yet known to
+---  belong to a member.
+---@field address string The address at which the client reaches the node.
+---@field role? string The node's role in the cluster, "voter" or "learner".
+---@field leader boolean True if this node was the leader when the client last found out.
+---@field seen? number The number of seconds since the node last responded, or nil if it never has.
 
 local function add(self, address)
   local node = { address = address, failures = 0, backoff_until = 0, rank = channel.random() }

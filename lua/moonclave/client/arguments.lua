@@ -39,16 +39,22 @@ local function is_cluster_id(value)
   return type(value) == "string" and #value == 16 and not value:find "[^0-9a-f]"
 end
 
+---The options of `moonclave.connect`.
 ---@class moonclave.client.connect_options
----@field addresses string[] HOST:PORT or Unix socket path of each node; one live node is enough
----@field timeout? number default timeout of a call, in seconds; default 5
----@field session? boolean send commands in a session, so that each is applied once; default true
----@field secret_file? string the file with the cluster's secret; default MOONCLAVE_SECRET_FILE
----@field token? string a token from `moonclave token`, instead of the secret; default
----  MOONCLAVE_TOKEN
----@field cluster? string the cluster's id, as in `status`; by default the client learns it from the
----  first member that answers
----@field loop? "luv" calls within coroutines yield to luv's loop instead of blocking
+---@field addresses string[] The addresses of the nodes, as HOST:PORT or as paths of Unix sockets.
+---  One reachable node is enough.
+---@field timeout? number The timeout for requests that do not set their own, in seconds. The
+---  default is 5.
+---@field session? boolean Whether to send commands in a session, which makes retries safe. The
+---  default is true.
+---@field secret_file? string The path of the file that contains the cluster's secret. The default
+---  is the environment variable `MOONCLAVE_SECRET_FILE`.
+---@field token? string A token from `moonclave token`, to use instead of the secret. The default is
+---  the environment variable `MOONCLAVE_TOKEN`.
+---@field cluster? string The id of the expected cluster, as shown in its status. By default, the
+---  client takes it from the first member that responds.
+---@field loop? "luv" With "luv", requests from coroutines yield to luv's event loop instead of
+---  blocking.
 M.CONNECT = {
   addresses = { is_addresses, 'a list of texts, as in { "127.0.0.1:5001" }' },
   timeout = SECONDS,
@@ -59,29 +65,36 @@ M.CONNECT = {
   cluster = { is_cluster_id, "the id of a cluster, which has 16 hexadecimal digits" },
 }
 
+---The options of `client:command`.
 ---@class moonclave.client.command_options
----@field timeout? number seconds, for the whole call
----@field key? string idempotency key: commands with the same key are applied only once; the call
----  ends within 150 s
----@field session? boolean false: use no session, and retry the command only if it was certainly not
----  applied
----@field user? table call as this user of the app, such as { id = "ann" }; needs the role admin
+---@field timeout? number How long to wait for the result, including retries, in seconds.
+---@field key? string An idempotency key. Commands with the same key are applied only once. With a
+---  key, the client retries for at most 150 seconds.
+---@field session? boolean If false, the command is sent outside the session, and is retried only if
+---  it was certainly not applied.
+---@field user? table The user on whose behalf to send the command, such as `{ id = "ann" }`. This
+---  requires the `admin` role.
 M.COMMAND = { timeout = SECONDS, key = KEY, session = FLAG, user = USER }
 
+---The options of `client:query` and `client:live`.
 ---@class moonclave.client.query_options
----@field timeout? number
----@field consistency? "linearizable"|"lease"|"stale"  default "linearizable"
----@field node? string         the id of the only node to ask
----@field address? string
----@field user? table call as this user of the app, such as { id = "ann" }; needs the role admin
+---@field timeout? number How long to wait for a result, in seconds.
+---@field consistency? "linearizable"|"lease"|"stale" How current the result must be. The default,
+---  "linearizable", sees every completed command.
+---@field node? string If set, only the node with this id is asked.
+---@field address? string If set, only the node at this address is asked.
+---@field user? table The user on whose behalf to run the query, such as `{ id = "ann" }`. This
+---  requires the `admin` role.
 M.QUERY =
   { timeout = SECONDS, consistency = CONSISTENCY, node = TEXT, address = TEXT, user = USER }
 
+---The options of `client:rpc`, `client:status`, `client:members` and `client:admin`.
 ---@class moonclave.client.rpc_options
----@field timeout? number
----@field node? string         the id of the only node to ask
----@field address? string
----@field again? boolean       true if executing the call twice is harmless
+---@field timeout? number How long to wait for the response, in seconds.
+---@field node? string If set, only the node with this id is asked.
+---@field address? string If set, only the node at this address is asked.
+---@field again? boolean Set this to true if executing the request twice is harmless, so that the
+---  client may retry it.
 M.RPC = { timeout = SECONDS, node = TEXT, address = TEXT, again = FLAG }
 
 local TYPES = {

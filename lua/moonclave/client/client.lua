@@ -18,10 +18,12 @@ local REFRESH_LEADERLESS_S = 0.25 -- the refresh interval while no leader is kno
 local LEADER_S = 1.0 -- how old a cached answer of leader() may be
 local CLOSE_S = 0.5 -- how long close() waits for the session to be closed
 
+---A client of a cluster, as returned by `moonclave.connect`. It finds the leader, and switches to
+---another node when one fails.
 ---@class moonclave.client
----@field closed boolean
----@field cluster? string the id of the only cluster that this client talks to; nil until a member
----  has answered
+---@field closed boolean True after the client has been closed.
+---@field cluster? string The id of the cluster to which the client is bound. It is nil until a
+---  member has responded.
 local client = {}
 client.__index = client
 client.__name = "moonclave.client"
@@ -197,13 +199,15 @@ local function in_session(self, name, arguments, user, deadline)
   end
 end
 
----Sends a command. With a `key` or in the client's session, the command is applied exactly once,
----however often it is sent. Without either, it is retried only if it was certainly not applied.
----@param name string       a command of the app
----@param arguments? any    plain data; nil is an empty table
----@param options? moonclave.client.command_options
----@return any result
----@return moonclave.client.error? err  "timeout": the command may or may not have been applied
+---Sends a command, and waits for its result. The client retries automatically, and the command is
+---applied only once, however often it is sent. If you disable the session and pass no `key`, the
+---client retries only when the command was certainly not applied.
+---@param name string The name of the command.
+---@param arguments? any The command's arguments, as plain data. The default is an empty table.
+---@param options? moonclave.client.command_options The timeout, idempotency key and other options.
+---@return any result The value that the command returned, or nil after an error.
+---@return moonclave.client.error? err The rejection or error, if any. After "timeout", the command
+---  may or may not have been applied.
 function client:command(name, arguments, options)
   check.open(self)
   check.name("command", name)
@@ -227,11 +231,11 @@ function client:command(name, arguments, options)
 end
 
 ---Runs a query of the app and returns its result.
----@param name string
----@param arguments? any
----@param options? moonclave.client.query_options
----@return any result       may be nil without an error
----@return moonclave.client.error? err
+---@param name string The name of the query.
+---@param arguments? any The query's arguments, as plain data.
+---@param options? moonclave.client.query_options The timeout, consistency and other options.
+---@return any result The value that the query returned. It can be nil even if there is no error.
+---@return moonclave.client.error? err The rejection or error, if any.
 function client:query(name, arguments, options)
   check.open(self)
   check.name("query", name)
@@ -258,10 +262,10 @@ end
 ---The first result arrives at once, and another whenever the result changes. If a node fails, the
 ---iteration continues on another node, and never returns an older result. A nil result is returned
 ---as `null`, and a rejection by the query as `null, err`. Any other error is raised.
----@param name string
----@param arguments? any
----@param options? moonclave.client.query_options timeout: the loop ends after so long without a new
----  result
+---@param name string The name of the query.
+---@param arguments? any The query's arguments, as plain data.
+---@param options? moonclave.client.query_options With `timeout`, the loop ends after that many
+---  seconds without a new result.
 ---@return fun(): any, moonclave.client.error?
 function client:live(name, arguments, options)
   check.open(self)
@@ -298,11 +302,12 @@ local READ_ONLY = {
 
 ---Calls an RPC method directly. The call is retried only if it was certainly not executed, or has
 ---no side effects.
----@param method string     "status", "admin/transfer", "session/open" ...
----@param params? table     a list: the RPC's params; anything else: its only param
----@param options? moonclave.client.rpc_options
----@return any result
----@return moonclave.client.error? err
+---@param method string The name of the RPC method, such as "status" or "admin/transfer".
+---@param params? table The list of the method's parameters. Any other value is sent as the only
+---  parameter.
+---@param options? moonclave.client.rpc_options The timeout, and the node to ask.
+---@return any result The result of the method.
+---@return moonclave.client.error? err The error, if the request failed.
 function client:rpc(method, params, options)
   check.open(self)
   check.name("rpc", method)
@@ -324,16 +329,17 @@ function client:rpc(method, params, options)
   }, deadline_of(self, options))
 end
 
----Returns the status of any node, or of options.node.
----@param options? moonclave.client.rpc_options
----@return table? status
----@return moonclave.client.error? err
+---Returns the status of a node, including its role, term and log indexes.
+---@param options? moonclave.client.rpc_options The timeout, and the node to ask. By default, any
+---  node can respond.
+---@return table? status The status, as in `GET /v1/status`.
+---@return moonclave.client.error? err The error, if the request failed.
 function client:status(options) return self:rpc("status", nil, options) end
 
 ---Returns the members of the cluster as a node sees them.
----@param options? moonclave.client.rpc_options
----@return table[]? members
----@return moonclave.client.error? err
+---@param options? moonclave.client.rpc_options The timeout, and the node to ask.
+---@return table[]? members The list of members, as in `GET /v1/members`.
+---@return moonclave.client.error? err The error, if the request failed.
 function client:members(options)
   check.open(self)
   options = check.options("members", options, check.RPC)
@@ -343,22 +349,23 @@ function client:members(options)
 end
 
 ---Calls a read-only RPC method without params on several nodes at once, without retries.
----@param addresses string[]
----@param method string     "status", "health" ...
----@param timeout number    seconds
----@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers
----  in the same order as the addresses
+---@param addresses string[] The addresses of the nodes to ask.
+---@param method string The name of the RPC method, such as "status" or "health".
+---@param timeout number How long to wait for the responses, in seconds.
+---@return { result?: any, err?: moonclave.client.error, seconds?: number }[] responses The outcome
+---  for each node, in the order of `addresses`.
 function client:ask_each(addresses, method, timeout)
   check.open(self)
   return retry.ask_each(self, addresses, method, channel.clock() + timeout)
 end
 
----Changes the cluster itself: "add", "remove", "promote", "demote", "transfer", "snapshot" ...
----@param action string
----@param arguments? table
----@param options? moonclave.client.rpc_options
----@return any result
----@return moonclave.client.error? err
+---Performs an administrative operation on the cluster, such as adding a node.
+---@param action string The name of the operation, such as "add", "remove", "transfer" or
+---  "snapshot".
+---@param arguments? table The arguments of the operation, as for `cluster.admin`.
+---@param options? moonclave.client.rpc_options The timeout, and the node to ask.
+---@return any result The result of the operation.
+---@return moonclave.client.error? err The error, if the operation was rejected or timed out.
 function client:admin(action, arguments, options)
   check.open(self)
   check.name("admin", action)
@@ -382,7 +389,8 @@ end
 ---
 ---The events come from one node, and from another if that node fails. The iterator returns nil, err
 ---when there is no next event.
----@param options? moonclave.client.events_options
+---@param options? moonclave.client.events_options The types of events, the node to ask, and where
+---  to start.
 ---@return fun(): moonclave.client.event?, moonclave.client.error?
 function client:events(options)
   check.open(self)
@@ -391,10 +399,10 @@ function client:events(options)
   return function() return stream:next() end
 end
 
----Returns the leader. Asks the cluster only if the last answer is older than a second.
----@param options? { timeout?: number }
----@return string? id
----@return string? address
+---Returns the current leader. The client caches this information for one second.
+---@param options? { timeout?: number } The `timeout` is how long to wait, in seconds.
+---@return string? id The id of the leader, or nil if none was found.
+---@return string? address The address of the leader.
 function client:leader(options)
   check.open(self)
   check.options("leader", options, check.RPC)
@@ -411,8 +419,8 @@ function client:nodes() return self.address_book:list() end
 
 -- ---- connecting and closing ----
 
----From now on, calls within coroutines yield to luv's loop instead of blocking. Many coroutines may
----share the client.
+---Makes the client cooperate with luv's event loop. Afterwards, a request from within a coroutine
+---yields instead of blocking, so many coroutines can share the client.
 ---@return moonclave.client self
 function client:use_luv()
   check.open(self)
@@ -425,9 +433,9 @@ end
 ---Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if
 ---the secret or token is missing, unreadable or rejected, and "unavailable" if no node answers at
 ---any of the addresses.
----@param options moonclave.client.connect_options
----@return moonclave.client? client
----@return moonclave.client.error? err
+---@param options moonclave.client.connect_options The addresses of the nodes, and the credentials.
+---@return moonclave.client? client The connected client, or nil after an error.
+---@return moonclave.client.error? err The reason why the client could not connect.
 function client.connect(options)
   options = check.connect(options)
   local self = setmetatable({

@@ -2,10 +2,13 @@
 -- file also classifies each code by whether the request was executed, or may still take effect.
 local M = {}
 
+---An error that a function of the Lua client returns.
 ---@class moonclave.client.error : moonclave.error
----@field code string      one of the cluster's codes (README.md), or a code of the app
----@field message string   what happened, and what to do
----@field rejected? any    not nil: the app rejected the command, and the code is the app's
+---@field code string One of the cluster's error codes, or the code with which the app rejected the
+---  request.
+---@field message string An explanation of what happened and what to do about it.
+---@field rejected? any Set if the app itself rejected the request, in which case `code` is the
+---  app's own.
 
 M.type = {
   __name = "moonclave.error",

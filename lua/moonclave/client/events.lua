@@ -10,23 +10,31 @@ local M = {}
 local POLL_S = 5.0 -- the length of one long poll
 local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 
+---An event that `client:events` returns.
 ---@class moonclave.client.event
----@field id? integer     the event's number since the node started; nil for "lost"
----@field boot_id? integer   when the node started, in milliseconds
----@field node? string    the node that reports the event
----@field time_ms? integer
----@field type string     "role", "leader", "configuration" ...; "lost": some events were missed
----@field data table for the type "lost": `lost` is the number of events that the node no longer
----  keeps, `restarted` is true if the node has restarted, and `moved` is the address of the node
----  that took over after the previous node failed
+---@field id? integer The sequence number of the event since the node started. It is nil for the
+---  type "lost".
+---@field boot_id? integer The time at which the node started, in milliseconds. It changes with each
+---  restart.
+---@field node? string The id of the node that reports the event.
+---@field time_ms? integer The time of the event, in milliseconds since 1970.
+---@field type string The type of the event, such as "role" or "leader". The type "lost" means that
+---  the client has missed some events.
+---@field data table The details of the event. For the type "lost", `lost` is the number of events
+---  that the node no longer has, `restarted` is true if the node has restarted, and `moved` is the
+---  new address if the client has switched nodes.
 
+---The options of `client:events`.
 ---@class moonclave.client.events_options
----@field types? string[]   report only events of these types
----@field node? string      ask only this node; default: any node, and another when that one fails
----@field address? string
----@field after? integer    with node and boot_id: events after this one; default: from now on
----@field boot_id? integer
----@field timeout? number   seconds to wait for each event, then nil, err; default: no limit
+---@field types? string[] If set, only events of these types are returned.
+---@field node? string If set, only the node with this id is asked. By default, the client uses any
+---  node, and switches to another if it fails.
+---@field address? string If set, only the node at this address is asked.
+---@field after? integer The id of the event after which to resume, which also requires `node` and
+---  `boot_id`. By default, only new events are returned.
+---@field boot_id? integer The `boot_id` of the event that `after` refers to.
+---@field timeout? number The number of seconds without an event after which the iterator returns
+---  nil and an error. By default, it waits indefinitely.
 
 local stream = {}
 stream.__index = stream
