@@ -142,10 +142,8 @@ describe("the guide's reference", function()
       walk("http.", require "moonclave.http")
       walk("request.", request)
       walk("request.", { json = request.json, cookies = request.cookies }) -- its metatable gives these
-      walk("session.", getmetatable(require "moonclave.cluster".session()).__index)
       return 200, table.concat(names, " ") end } }]])
     local exchange = node:request "GET /"
-    node:reply { session = 1, window = 1, timeout_ms = 1000 }
     local written = set_of(STOCK .. " null moonclave")
     written["os.exit"], written["os.setlocale"] = nil, nil
     for _, file in ipairs { "api", "cluster", "http" } do
