@@ -81,7 +81,7 @@ describe("moonclave help", function()
       ["client:command"] = "client:command(name",
       connect = "moonclave.connect(options)",
       ["no-open"] = "help dev\n",
-      kill = 'kill "n2"',
+      kill = "Kill a node",
     } do
       has(help(words), wanted)
     end
