@@ -1,5 +1,4 @@
--- Who the users are: those of the provider in config.lua, or else those who have signed up with a
--- password.
+-- Users come from the identity provider in config.lua, or else sign up with a password.
 local cluster, config = require "moonclave.cluster", require "config"
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 
@@ -25,18 +24,14 @@ local function credentials(request)
   if valid and form.name:find "^[%l%d]+$" and #form.password >= 8 then
     return form.name, form.password
   end
-  error {
-    code = "bad_request",
-    message = "a name has small letters and digits, and a password at least 8 characters",
-  }
+  local rules = "a name has small letters and digits, and a password at least 8 characters"
+  error { code = "bad_request", message = rules }
 end
 
 api.routes["POST /sign-up"] = function(request)
   local name, password = credentials(request)
   local hash = crypto.hash_password(password)
-  local _, err = cluster.command("sign_up", { name = name, hash = hash })
-  if err then error(err) end
-  return 200, moonclave.null
+  return 200, assert(cluster.command("sign_up", { name = name, hash = hash }))
 end
 
 api.routes["POST /sign-in"] = function(request)

@@ -1,7 +1,5 @@
--- A chat with private rooms. Only the members of a room can read it, write to it, and invite
--- others.
+-- A chat with private rooms. Only a room's members can read it, write to it, and invite others.
 local fsm = require "moonclave.app" { version = 1 }
-fsm.sql = { tables = {}, queries = {} }
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
 local INVITED_MAX = 200 -- the people whom one person may invite in a week
 local ONLINE_MS, WEEK_MS, YEAR_MS = 90 * 1000, 7 * 86400 * 1000, 365 * 86400 * 1000
@@ -11,16 +9,17 @@ function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {}
 -- Messages are on disk. A SELECT cannot read the state, so `members` repeats who may read them.
 local MESSAGE =
   { room = "integer", number = "integer", author = "string", text = "string", time = "integer" }
+local MEMBER = { room = "integer", name = "string" }
+fsm.sql = { tables = {}, queries = {} }
 fsm.sql.tables.messages = { columns = MESSAGE, key = { "room", "number" }, keep_ms = YEAR_MS }
-fsm.sql.tables.members =
-  { columns = { room = "integer", name = "string" }, key = { "room", "name" } }
+fsm.sql.tables.members = { columns = MEMBER, key = { "room", "name" } }
 fsm.sql.queries.messages =
   [[SELECT number, author, text, time FROM members JOIN messages USING (room)
   WHERE room = :room AND name = :user AND number < :before ORDER BY number DESC LIMIT 100]]
 
 local function text(max) return { type = "string", required = true, min = 1, max = max } end
-local NAME, ROOM, BEFORE =
-  text(255), { type = "integer", required = true }, { type = "integer", default = 1 << 53 }
+local NAME, ROOM = text(255), { type = "integer", required = true }
+local BEFORE = { type = "integer", default = 1 << 53 }
 fsm.arguments = {
   sign_up = { name = NAME, hash = text(255) },
   attempt = { name = NAME, address = NAME },
@@ -83,6 +82,7 @@ end
 function fsm.commands.sign_up(state, a, ctx)
   if state.people[a.name] then reject(409, "taken", "this name is taken") end
   add_person(state, a.name, a.hash, ctx)
+  return true
 end
 
 local function count_attempt(state, counter, max, ctx)
