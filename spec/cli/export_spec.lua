@@ -561,7 +561,7 @@ describe("a cluster's state", function()
     for word, wanted in pairs {
       restore = "usage: moonclave restore",
       ["client:command"] = "client:command(name, arguments",
-      undecided = 'help "backup/export-and-import"',
+      undecided = 'help "backup/the-export-format"',
       ["dry-run"] = 'help "deploy"',
     } do
       assert.matches(wanted, eval(("help %q"):format(word)), 1, true)

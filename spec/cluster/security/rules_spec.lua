@@ -72,7 +72,7 @@ for _, route in ipairs { "POST /search", "GET /below/public/staff/a", "GET /belo
   api.routes[route] = run
 end
 api.access.who, api.access.me = "public", "public"
-api.routes["PUT /who"] = function() return 200, require("moonclave.cluster").command "who" end
+api.routes["PUT /who"] = function() return 200, { assert(require("moonclave.cluster").command "who") } end
 return api]]
 
 local c
