@@ -70,6 +70,8 @@ describe("the locks example", function()
       )
       c:run(7.5) -- The lease is longer by the time of the failover.
       assert.same({}, { c:query("locks.holder", { name = "a" }) })
+      local late = { name = "a", owner = "ann", token = token }
+      assert.equal("not_held", rejection(c:command("locks.acquire", late)))
       assert.is_true(acquire "bob".token > token)
       assert.equal("bad_request", rejection(acquire(nil)))
     end

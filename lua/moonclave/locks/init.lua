@@ -19,6 +19,7 @@ M.arguments = {
     name = NAME,
     owner = NAME,
     ttl_ms = { type = "integer", default = 10000, min = 1, max = DAY_MS },
+    token = "integer",
   },
   release = { name = NAME, owner = NAME },
   holder = { name = NAME },
@@ -58,10 +59,13 @@ local function remove(state, name, ctx)
 end
 
 -- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before
--- it.
+-- it. With a `token`, only that lease is renewed, so a late renewal never takes the lock again.
 function M.commands.acquire(state, command, ctx)
   local name, ends = command.name, ctx.time + command.ttl_ms
   local lease = find(state, name, ctx)
+  if command.token and command.token ~= (lease and lease.token) then
+    error { code = "not_held", message = "the lease with this token has ended" }
+  end
   if not lease then
     remove(state, name, ctx)
     state.leases[name] = { owner = command.owner, token = ctx.new_id(), since = ctx.time }
