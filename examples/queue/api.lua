@@ -2,6 +2,7 @@
 return {
   access = {
     ["queue.push"] = "write",
+    ["queue.work"] = "write",
     ["queue.take"] = "write",
     ["queue.renew"] = "write",
     ["queue.release"] = "write",

@@ -23,7 +23,8 @@ local APPS = {
   orders = { read = "flows.result, totals", write = "order, stock" },
   queue = {
     read = "queue.counts, queue.ready",
-    write = "queue.ack, queue.fail, queue.push, queue.release, queue.renew, queue.take",
+    write = "queue.ack, queue.fail, queue.push, queue.release, queue.renew, queue.take, "
+      .. "queue.work",
   },
   quota = { read = "quota.used", write = "quota.take" },
   scheduler = {},

@@ -1,6 +1,6 @@
 -- A job queue. A job is a call of the runner (../runner/calls.lua) until it is done, or has used up
--- its attempts. Outside workers run jobs with `take` and `ack`. With the option `action`, that
--- function of api.actions runs them.
+-- its attempts. Outside workers run jobs with `work`, as the client libraries do, or one at a time
+-- with `take` and `ack`. With the option `action`, that function of api.actions runs them.
 --
 --   state.calls[tostring(id)]  a job that is delayed, ready or taken
 --   state.dead[id]             a dead letter: the job's last record, with the `reason`
@@ -120,11 +120,7 @@ return function(name, given)
     access = { work = limits.action and "internal" },
     sim = "moonclave.queue.sim",
   }
-  if limits.action then
-    runner.mount(M, worker_world, on_end)
-  else
-    runner.add_timers(M, worker_world, on_end)
-  end
+  runner.mount(M, worker_world, on_end)
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
 

@@ -39,11 +39,8 @@ local function timer_of(state, call_key)
   return call and call.timer
 end
 
----Adds the commands of the runner's timers, and the query `ready`, to a module's table.
----`world_of(state, ctx)` returns the `world` for calls.lua. `on_end(world, endings, careful)` gets
----a list of the endings of calls (calls.lua). If `careful` is true, it should handle each in a
----transaction of its own if that may exceed a limit.
-function M.add_timers(module, world_of, on_end)
+-- Adds the commands of the runner's timers, and the query `ready`.
+local function add_timers(module, world_of, on_end)
   function module.commands.end_lease(state, call_key, ctx)
     check_timer(ctx, timer_of(state, call_key))
     local world = world_of(state, ctx)
@@ -69,9 +66,12 @@ function M.add_timers(module, world_of, on_end)
   end
 end
 
----Like M.add_timers, but also adds the command `work`, which worker.lua sends.
+---Adds the command `work`, the query `ready` and the commands of the timers to a module's table.
+---`world_of(state, ctx)` returns the `world` for calls.lua. `on_end(world, endings, careful)` gets
+---a list of the endings of calls (calls.lua). If `careful` is true, it should handle each in a
+---transaction of its own if that may exceed a limit.
 function M.mount(module, world_of, on_end)
-  M.add_timers(module, world_of, on_end)
+  add_timers(module, world_of, on_end)
   module.arguments.work = WORK
 
   -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
