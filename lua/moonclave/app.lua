@@ -469,6 +469,51 @@ local function describe(mounts)
   return about
 end
 
+-- ---- fsm.feed ----
+
+local FEED_OPTIONS = { table = "string", columns = "string", where = "string" }
+local FEED_SELECT = 'SELECT _index, _number, %s FROM "%s" WHERE (_index, _number) > '
+  .. "(:index, :number) AND (%s\n) ORDER BY _index, _number LIMIT :limit"
+local FEED_ARGUMENTS = {
+  index = { type = "integer", default = 0 },
+  number = { type = "integer", default = 0 },
+  limit = { type = "integer", default = 500, min = 1, max = 500 },
+}
+
+local function check_feed(name, feed)
+  if type(name) ~= "string" or type(feed) ~= "table" or not feed.table then
+    error('write: fsm.feed("NAME", { table = "TABLE" })', 3)
+  end
+  for option, value in pairs(feed) do
+    if type(value) ~= FEED_OPTIONS[option] then
+      error("fsm.feed: the options are the strings table, columns and where", 3)
+    end
+  end
+end
+
+-- Adds the SELECT of a feed to the app, and the arguments of its cursor to the app's own.
+local function add_feed(app, name, feed)
+  local declared = app.sql and app.sql.tables and app.sql.tables[feed.table]
+  if not declared then fail("the feed %s: fsm.sql has no table %s", name, feed.table) end
+  local columns, arguments = {}, copy(FEED_ARGUMENTS)
+  for column in pairs(declared.columns or {}) do
+    columns[#columns + 1] = ('"%s"'):format(column)
+  end
+  for argument, form in pairs(app.arguments[name] or {}) do
+    if arguments[argument] then
+      fail("the feed %s needs the argument `%s` for its cursor: rename yours", name, argument)
+    end
+    arguments[argument] = form
+  end
+  app.arguments[name], app.sql.queries = arguments, app.sql.queries or {}
+  if app.sql.queries[name] then fail("%s is both a feed and a SELECT: rename one", name) end
+  app.sql.queries[name] = FEED_SELECT:format(
+    feed.columns or table.concat(columns, ", "),
+    feed.table,
+    feed.where or "1"
+  )
+end
+
 -- ---- fsm.use ----
 
 -- Returns the result of fsm.use: a table of the module's commands, queries and exports.
@@ -525,6 +570,14 @@ return function(app)
     return handle_of(name, module, calls)
   end
 
+  local feeds = {}
+  local function feed(name, options)
+    if host.ctx then error("fsm.feed: call it while fsm.lua loads", 2) end
+    check_feed(name, options)
+    if feeds[name] then error(("fsm.feed: the name %s is in use"):format(name), 2) end
+    feeds[name] = options
+  end
+
   local function assemble(assembly, ctx, prepare, read_only)
     for _, mount in ipairs(mounts) do
       mount.ctx = context_of(mount, calls, ctx)
@@ -532,6 +585,9 @@ return function(app)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check
       end
+    end
+    for name, options in pairs(feeds) do
+      add_feed(app, name, options)
     end
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.bodies = { command = app.commands, query = app.queries or {} }
@@ -546,8 +602,8 @@ return function(app)
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end
   end
 
-  return setmetatable(
-    app,
-    { __index = setmetatable({ use = use }, { __index = calls }), __assemble = assemble }
-  )
+  return setmetatable(app, {
+    __index = setmetatable({ use = use, feed = feed }, { __index = calls }),
+    __assemble = assemble,
+  })
 end

@@ -23,6 +23,15 @@ local fsm = {}
 ---  and queries. These functions return the same results as `fsm.command`.
 function fsm.use(name, module, options) end
 
+---Declares a feed: a query that returns the rows of an SQL table in the order in which they were
+---written, for the `feed` method of the [client libraries](clients.md#feeds). Call it while fsm.lua
+---loads.
+---@param name string  the name of the query
+---@param options { table: string, columns?: string, where?: string } `columns` is an SQL list of
+---  the columns to return, by default all. `where` is an SQL condition, which may use `:user` and
+---  the arguments in `fsm.arguments[name]`
+function fsm.feed(name, options) end
+
 ---Runs a command of the app or a module within the current transaction. If that command rejects the
 ---call, only its own changes are rolled back, and the rejection is returned. Any other error is
 ---raised in the caller.

@@ -1,0 +1,47 @@
+-- fsm.feed, which declares the query that the client libraries read.
+local cluster = require "support.cluster"
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local APP = [[
+local fsm = require "moonclave.app" { version = 1 }
+%s
+fsm.sql = { tables = { order = { columns = { from = "string" }, key = { "from" } } } }
+function fsm.commands.add(_, names, ctx)
+  for _, name in ipairs(names) do ctx.sql.put("order", { from = name }) end
+end
+return fsm
+]]
+
+local function app_with(folder, declaration)
+  cluster.write_file(folder.path .. "/fsm.lua", APP:format(declaration))
+  return folder.path
+end
+
+describe("fsm.feed", function()
+  it("returns the matching rows after a cursor, in the order of writing", function()
+    local folder <close> = shell.folder()
+    local declaration = [[
+      fsm.feed("rows", { table = "order", where = '"from" = :user OR "from" = :also' })
+      fsm.arguments = { rows = { also = "string" } }]]
+    local c <close> = sim.cluster { app = app_with(folder, declaration) }
+    c:command("add", { "zoe", "bob", "ann" })
+    local as_ann = { user = { id = "ann" } }
+    local rows = assert(c:query("rows", { also = "zoe" }, as_ann))
+    assert.same({ "zoe", "ann" }, { rows[1].from, rows[2].from, rows[3] })
+    local after = { also = "zoe", index = rows[1]._index, number = rows[1]._number }
+    assert.same({ rows[2] }, c:query("rows", after, as_ann))
+  end)
+
+  it("rejects a wrong declaration when the app loads", function()
+    local folder <close> = shell.folder()
+    for declaration, message in pairs {
+      ['fsm.feed("a", { table = "orders" })'] = "fsm.sql has no table orders",
+      ['fsm.feed("a", { table = "order", were = "1" })'] = "fsm.lua:2: fsm.feed: the options",
+      ['fsm.feed("a", { table = "order" }) fsm.arguments.a = { index = "any" }'] = "rename yours",
+    } do
+      local _, text = shell.run("'%s' check '%s'", shell.program, app_with(folder, declaration))
+      assert.matches(message, text, 1, true)
+    end
+  end)
+end)
